@@ -1,16 +1,25 @@
-# One image for every node; the configuration comes from HOLDFAST_ variables.
+# One image for every node, for amd64 and arm64; the configuration comes from HOLDFAST_ variables.
 FROM python:3.11-slim AS build
 WORKDIR /source
-RUN python -m venv /opt/holdfast
-ENV PATH=/opt/holdfast/bin:$PATH PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1
-COPY pyproject.toml constraints.txt README.md LICENSE ./
+RUN python -m venv --without-pip /opt/holdfast
+ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1 PIP_ROOT_USER_ACTION=ignore
+# zfec has no wheel for ARM64, nor for Python 3.14: pip compiles it there.
+RUN apt-get update \
+ && apt-get install --yes --no-install-recommends gcc libc6-dev \
+ && rm -rf /var/lib/apt/lists/*
+COPY pyproject.toml constraints.txt alerts.yml README.md LICENSE ./
+COPY monitoring monitoring
 COPY chaos chaos
 COPY erasure erasure
 COPY iam iam
 COPY locks locks
 COPY node node
 # A wheel, not the source tree: what runs is what is tested.
-RUN pip install --constraint constraints.txt .
+RUN pip --python /opt/holdfast/bin/python install --constraint constraints.txt .
+# What is inside, for those who look for weaknesses: in /opt/holdfast/share/sbom.cdx.json of the image.
+RUN pip install 'cyclonedx-bom>=7' \
+ && mkdir /opt/holdfast/share \
+ && cyclonedx-py environment --output-file /opt/holdfast/share/sbom.cdx.json /opt/holdfast/bin/python
 
 FROM python:3.11-slim
 LABEL org.opencontainers.image.title="Holdfast" org.opencontainers.image.licenses="Apache-2.0"

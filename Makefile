@@ -71,8 +71,12 @@ format: setup ## Format the code
 
 .PHONY: docs
 docs: setup ## Write docs/S3_COMPATIBILITY.md and docs/IAM_COMPATIBILITY.md from the tables of operations
-	@$(BIN)/python -m node.s3.compatibility >docs/S3_COMPATIBILITY.md
+	@$(BIN)/python -m node.s3.operations.compatibility >docs/S3_COMPATIBILITY.md
 	@$(BIN)/python -m node.query.compatibility >docs/IAM_COMPATIBILITY.md
+
+.PHONY: surface
+surface: setup ## For a release: add what is new to tests/golden/surface.txt, which later ones keep
+	@$(BIN)/python -m tests.surface --write
 
 .PHONY: bench
 bench: setup ## Measure, print, and keep the figures in bench-results/
@@ -94,6 +98,10 @@ proto: setup ## Generate node/rpc/wire from proto/
 up: ## Start four nodes and Prometheus with docker compose (creates .env once)
 	@scripts/create-env.sh .env
 	docker compose up -d --build
+
+.PHONY: packages
+packages: setup ## Make a .deb and an .rpm with the systemd unit, in dist/
+	@scripts/packages.sh
 
 .PHONY: clean
 clean: ## Remove .venv, caches and build results; data under var/cluster stays

@@ -1,6 +1,6 @@
 # Alerts for Holdfast. Every rule can be reached by a fault, and the comment above it names the one of the
 # laboratory (chaos/lab) that fires it; tests/cluster/test_alerts_fire.py lets a real Prometheus see power-offs.
-# monitoring/alerts_test.yml has a case in which it fires and one in which it stays silent. docs/OPERATIONS.md
+# monitoring/alerts_test.yml has a case in which it fires and one in which it stays silent. docs/ALERTS.md
 # has a heading for each.
 #
 # Expressions expect a scrape every 15 s or more often. A breaker probes its peer now and then, which is
@@ -21,7 +21,7 @@ groups:
             {{ $value | humanize }} identity locks per second were given up after all retries (limit 0.1). Users,
             keys and policies cannot be changed; signing in and access go on from memory.
           remediation: Bring back nodes until more than half of them are up, then repeat the changes.
-          runbook: docs/OPERATIONS.md#iamlocktimeouthigh
+          runbook: docs/ALERTS.md#iamlocktimeouthigh
 
       # Fault: two of four nodes lose power.
       - alert: MultipleNodesUnreachable
@@ -39,7 +39,7 @@ groups:
           remediation: >-
             Find out whether these nodes have power and network. If only this node reports it, this node is
             the one that is cut off.
-          runbook: docs/OPERATIONS.md#multiplenodesunreachable
+          runbook: docs/ALERTS.md#multiplenodesunreachable
 
       # Fault: three nodes are frozen, or the drives that hold identities hang on three of them, while clients
       # come with keys that a survivor does not know: each of those reads runs into its 10 s.
@@ -53,7 +53,7 @@ groups:
             {{ $value | humanize }} reads per second reached their bound of 10 s (limit 0.5). Requests that
             need them are answered with 503.
           remediation: Look for unreachable nodes and hung drives; the reads recover with their quorum.
-          runbook: docs/OPERATIONS.md#configreadtimeouthigh
+          runbook: docs/ALERTS.md#configreadtimeouthigh
 
       # Fault: one drive hangs (freeze its block device). While it does not answer it is looked at every 1.5 s, and
       # a check that is refused or still unanswered counts too: 0.67 timeouts per second and drive.
@@ -67,7 +67,7 @@ groups:
             {{ $value | humanize }} state checks per second found no answer within 3 s (limit 0.5). A hung drive
             makes 0.67.
           remediation: See DriveOffline for which drives; look at the kernel's log of their nodes.
-          runbook: docs/OPERATIONS.md#diskstatechecktimeouthigh
+          runbook: docs/ALERTS.md#diskstatechecktimeouthigh
 
       # Fault: one drive of a node's four is slowed to 2.5 s per sync.
       - alert: DiskStateCheckSlow
@@ -80,7 +80,7 @@ groups:
           summary: "Drive state checks of {{ $labels.instance }} are slow"
           description: "95 % of the checks take up to {{ $value | humanizeDuration }} (limit 2 s)."
           remediation: Find the slow drive on the dashboard (sync latency by drive) and replace it.
-          runbook: docs/OPERATIONS.md#diskstatecheckslow
+          runbook: docs/ALERTS.md#diskstatecheckslow
 
       # Fault: two peers are frozen, so that the refresh of identities waits 3 s for an answer and is repeated.
       - alert: IAMOperationSlow
@@ -94,7 +94,7 @@ groups:
           description: >-
             95 % of the reads take up to {{ $value | humanizeDuration }} (limit 5 s); their bound is 10 s.
           remediation: Look for peers that are slow or frozen, and for slow drives.
-          runbook: docs/OPERATIONS.md#iamoperationslow
+          runbook: docs/ALERTS.md#iamoperationslow
 
       # Fault: one node loses power for more than five minutes.
       - alert: NodeUnreachableExtended
@@ -107,7 +107,7 @@ groups:
             A circuit breaker to {{ $labels.peer }} has been open for more than five minutes. Requests go on
             without the node; what it misses is queued for repair.
           remediation: Bring the node back; it is used again, and repaired, without further steps.
-          runbook: docs/OPERATIONS.md#nodeunreachableextended
+          runbook: docs/ALERTS.md#nodeunreachableextended
 
       # Fault: all drives of three nodes are slowed to 3 s per sync, and clients delete objects. Uploads and
       # copies are left out: their duration is their size. Of a download the first byte counts.
@@ -121,7 +121,7 @@ groups:
           summary: "Requests to {{ $labels.instance }} take long"
           description: "The mean time to the first byte of an answer is {{ $value | humanizeDuration }} (limit 3 s)."
           remediation: Compare latencies by operation, peer and drive on the dashboard to find the slow part.
-          runbook: docs/OPERATIONS.md#operationdurationspike
+          runbook: docs/ALERTS.md#operationdurationspike
 
       # Fault: sixteen clients overwrite one key (its lock is contended), or a lock server is frozen.
       - alert: LockRetryRateHigh
@@ -134,7 +134,7 @@ groups:
           remediation: >-
             Look at which class of resource it is; object means that clients write the same keys at the same
             time.
-          runbook: docs/OPERATIONS.md#lockretryratehigh
+          runbook: docs/ALERTS.md#lockretryratehigh
 
   # ---- what is stored --------------------------------------------------------------------------------------
   - name: holdfast-data
@@ -150,7 +150,7 @@ groups:
             The write quorum of set {{ $labels.set }} misses drives (tolerance {{ $value }}), as one node at
             least sees it. Writes are refused with 503 and resume by themselves.
           remediation: Bring back nodes or drives of this set.
-          runbook: docs/OPERATIONS.md#writequorumlost
+          runbook: docs/ALERTS.md#writequorumlost
 
       # Fault: three of four nodes lose power.
       - alert: ReadQuorumLost
@@ -163,7 +163,7 @@ groups:
             Set {{ $labels.set }} misses drives for reads (tolerance {{ $value }}), as one node at least sees
             it. Nothing is lost by that; requests are answered with 503 until they are back.
           remediation: Bring back nodes or drives of this set; do not replace drives now.
-          runbook: docs/OPERATIONS.md#readquorumlost
+          runbook: docs/ALERTS.md#readquorumlost
 
       # Fault: one node loses power under load in a 12+4 cluster, or two drives of each survivor are slowed in an
       # 8+8 cluster with one dark node: writes are acknowledged by few drives. An idle cluster tells by its
@@ -182,7 +182,7 @@ groups:
             Writes are acknowledged with fewer spare shards than one node holds, or the drives in reach are
             just enough for reads. The next loss makes data unreadable until repair or return.
           remediation: Bring back what is missing before maintenance on any other node; let repair finish.
-          runbook: docs/OPERATIONS.md#stripemarginspent
+          runbook: docs/ALERTS.md#stripemarginspent
 
       # Fault: a node returns after an hour and one of the drives it needs for repair hangs; or a node stays away.
       - alert: RepairBacklogOld
@@ -193,7 +193,7 @@ groups:
           summary: "Repair on {{ $labels.instance }} does not get on"
           description: "The oldest entry of the repair queue has waited for {{ $value | humanizeDuration }}."
           remediation: Bring back the nodes and drives that the entries are for; see the queue on the console.
-          runbook: docs/OPERATIONS.md#repairbacklogold
+          runbook: docs/ALERTS.md#repairbacklogold
 
       # Fault: bits are flipped in shard files below the file system, then the objects are read. The second
       # part is for a drive whose first rotten block this is: a counter that appears has not grown yet.
@@ -209,7 +209,7 @@ groups:
             {{ $labels.instance }} met blocks of {{ $labels.drive }} with a wrong checksum. Clients got the right
             bytes from other shards, and the bad ones are queued for repair.
           remediation: Watch the drive; replace it when this comes again.
-          runbook: docs/OPERATIONS.md#rottenblocksfound
+          runbook: docs/ALERTS.md#rottenblocksfound
 
       # Fault: the scrub is switched off, and the wall clock of the laboratory is set 40 days ahead.
       - alert: ScrubOverdue
@@ -220,7 +220,7 @@ groups:
           summary: "{{ $labels.drive }} of {{ $labels.instance }} was not scrubbed for long"
           description: "Its last full pass ended {{ $value | humanizeDuration }} ago (limit 35 days)."
           remediation: See whether the scrub runs, and whether the drive is too slow for its rate.
-          runbook: docs/OPERATIONS.md#scruboverdue
+          runbook: docs/ALERTS.md#scruboverdue
 
       # Fault: two nodes lose power in the middle of writes and stay away: those keys cannot be settled.
       - alert: UndecidedWritesOld
@@ -233,7 +233,7 @@ groups:
             The oldest write of unknown outcome is {{ $value | humanizeDuration }} old. Reads of its key are
             answered with 503 until it is settled.
           remediation: Bring back the nodes or drives that hold these keys; they are settled by themselves then.
-          runbook: docs/OPERATIONS.md#undecidedwritesold
+          runbook: docs/ALERTS.md#undecidedwritesold
 
   # ---- drives ----------------------------------------------------------------------------------------------
   - name: holdfast-drives
@@ -249,7 +249,7 @@ groups:
             Its state is {{ $value }} (1 starting, 2 unformatted, 3 foreign, 4 wrong, 5 corrupt, 6 condemned,
             7 hung, 8 offline). Requests go on without it.
           remediation: Look at the drive's line on the console and at the kernel's log; replace the drive if need be.
-          runbook: docs/OPERATIONS.md#driveoffline
+          runbook: docs/ALERTS.md#driveoffline
 
       # Fault: a node's certificate is replaced by one that ends in ten days.
       - alert: CertificateExpiring
@@ -260,7 +260,7 @@ groups:
           summary: "The certificate of {{ $labels.instance }} ends soon"
           description: "It ends in {{ $value | humanizeDuration }}; then clients and peers refuse it (limit 14 days)."
           remediation: Write a renewed certificate and its key into the same files; they come into use within a minute.
-          runbook: docs/OPERATIONS.md#certificateexpiring
+          runbook: docs/ALERTS.md#certificateexpiring
 
       # Fault: a drive is filled to 90 %.
       - alert: DriveFull
@@ -273,7 +273,7 @@ groups:
           summary: "{{ $labels.drive }} of {{ $labels.instance }} is filling up"
           description: "{{ $value | humanizePercentage }} of the drive are used (limit 85 %)."
           remediation: Delete what is not needed, or plan larger drives; all drives of a set fill alike.
-          runbook: docs/OPERATIONS.md#drivefull
+          runbook: docs/ALERTS.md#drivefull
 
       # Fault: a drive is filled to 97 %.
       - alert: DriveFull
@@ -292,7 +292,7 @@ groups:
             {{ $value | humanizePercentage }} of the drive are used (limit 95 %, or all but its reserve). It refuses
             new shards when only the reserve is left, and with too many such drives writes are refused (507).
           remediation: Free space now; deletes still work on full drives.
-          runbook: docs/OPERATIONS.md#drivefull
+          runbook: docs/ALERTS.md#drivefull
 
   # ---- locks and nodes -------------------------------------------------------------------------------------
   - name: holdfast-nodes
@@ -311,7 +311,7 @@ groups:
             {{ $labels.instance }} reaches {{ $value }} lock servers, itself among them: exactly the quorum. Without
             one more, no lock can be taken and writes are refused.
           remediation: Bring back the missing node before any maintenance on another.
-          runbook: docs/OPERATIONS.md#lockhealthdegraded
+          runbook: docs/ALERTS.md#lockhealthdegraded
 
       # Fault: two of four nodes lose power.
       - alert: LockHealthUnhealthy
@@ -326,7 +326,7 @@ groups:
             {{ $labels.instance }} reaches {{ $value }} lock servers, itself among them: too few. Writes and changes
             of users are refused; reads go on.
           remediation: Bring back nodes until more than half of them are up.
-          runbook: docs/OPERATIONS.md#lockhealthunhealthy
+          runbook: docs/ALERTS.md#lockhealthunhealthy
 
       # Fault: two nodes lose power under load: peers are lost, and lock timeouts follow within 30 s.
       - alert: CascadingFailureDetected
@@ -336,7 +336,7 @@ groups:
           summary: "One failure pulls others along: {{ $labels.pattern }}"
           description: "{{ $labels.instance }} sees failures that follow each other within their window."
           remediation: Treat the first failure of the pattern's name; the others are its effects.
-          runbook: docs/OPERATIONS.md#cascadingfailuredetected
+          runbook: docs/ALERTS.md#cascadingfailuredetected
 
       # Fault: the same, three times within an hour (a node that loses power again and again).
       - alert: RecurringCascadingFailures
@@ -346,7 +346,7 @@ groups:
           summary: "The same cascade comes again: {{ $labels.pattern }}"
           description: "{{ $labels.instance }} counted it {{ $value | humanize }} times within an hour."
           remediation: Take the part that keeps failing out of the cluster until it is mended.
-          runbook: docs/OPERATIONS.md#recurringcascadingfailures
+          runbook: docs/ALERTS.md#recurringcascadingfailures
 
       # Fault: a quarter of a second is added to one node's links (slow-link of `holdfast chaos`), for a quarter of an hour
       # after ten minutes of health.
@@ -362,7 +362,7 @@ groups:
             {{ $labels.instance }} asks it after the others (step {{ $value }}: 1 for reads, 2 for writes too), since it
             is slower than usual or throws errors.
           remediation: Look for what else uses it, then at its hardware; it is preferred again by itself.
-          runbook: docs/OPERATIONS.md#conditiondegraded
+          runbook: docs/ALERTS.md#conditiondegraded
 
       # Fault: one drive takes twice its usual time for half a day, or fails its syncs six times within hours.
       - alert: FailurePredicted
@@ -373,7 +373,7 @@ groups:
           description: >-
             {{ $labels.instance }} has seen it get slower for hours, or throw errors again and again. Nothing is lost yet.
           remediation: Plan its replacement while everything else is well.
-          runbook: docs/OPERATIONS.md#failurepredicted
+          runbook: docs/ALERTS.md#failurepredicted
 
       # Fault: more clients upload long objects to one node than it has places for, and go on for minutes.
       - alert: Overloaded
@@ -386,7 +386,7 @@ groups:
             {{ $value | humanize }} requests a second are told SlowDown since all places of their class are taken
             (limit 0.2). Other classes are served as usual.
           remediation: Spread clients over all nodes, give nodes more memory, or start fewer transfers at once.
-          runbook: docs/OPERATIONS.md#overloaded
+          runbook: docs/ALERTS.md#overloaded
 
       # Fault: memory that requests took is never freed, under load for hours.
       - alert: MemoryBeyondLimit
@@ -399,7 +399,7 @@ groups:
             The node and the processes of its drives take {{ $value | humanize1024 }}B, a tenth more than
             HOLDFAST_MEMORY_LIMIT. Where the machine has no more, the kernel ends one of them.
           remediation: Restart the node (holdfast node restart) while the others serve, and report what it had done.
-          runbook: docs/OPERATIONS.md#memorybeyondlimit
+          runbook: docs/ALERTS.md#memorybeyondlimit
 
       # Fault: the wall clock of one node is set a minute ahead. The scrape's own duration is below the limit.
       - alert: ClockSkew
@@ -413,7 +413,7 @@ groups:
             It differs from Prometheus' clock by {{ $value | humanizeDuration }} (limit 15 s). Nothing stored
             depends on it, but beyond 15 minutes clients' signatures are refused.
           remediation: Repair time synchronisation (chrony, systemd-timesyncd) on the node, or on Prometheus'.
-          runbook: docs/OPERATIONS.md#clockskew
+          runbook: docs/ALERTS.md#clockskew
 
       # Fault: the endpoint that a bucket replicates to is stopped for half an hour while clients write.
       - alert: ReplicationBehind
@@ -424,4 +424,4 @@ groups:
           summary: "Replication to another endpoint is behind"
           description: "The oldest version that has not arrived there waits for {{ $value | humanizeDuration }}."
           remediation: Ask `holdfast replication status BUCKET` for the endpoint and the reason, and mend it.
-          runbook: docs/OPERATIONS.md#replicationbehind
+          runbook: docs/ALERTS.md#replicationbehind

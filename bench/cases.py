@@ -22,6 +22,9 @@ class Case:
     full: bool = False
     frozen_node: int | None = None  # SIGSTOP for the length of the case: dark to its peers
     clear: bool = False  # delete what it wrote: big objects would fill a tmpfs
+    nodes: int = 4
+    workers: tuple[int, ...] = ()  # HOLDFAST_WORKERS of the clusters that take turns
+    beside: bool = False  # measured in turns with bench.yardstick, where that is installed
 
 
 PER_MIB = "server_cpu_ms_per_mib"
@@ -60,6 +63,45 @@ def _sizes() -> list[Case]:
     return found
 
 
+def _large() -> list[Case]:
+    """Large objects one and eight at a time, and those of a MiB."""
+    found = []
+    for size, conns, count in (("64M", 1, 4), ("64M", 8, 16), ("1M", 8, 200)):
+        common = f"--size {size} --conns {conns} --count {count}"
+        for op, load in (
+            ("put", f"--op put {common}"),
+            ("get", f"--op get --prepare --keys {conns} {common}"),
+        ):
+            found.append(
+                Case(
+                    name=f"{op}-{size.lower()}-{conns}",
+                    durability="strict",
+                    load=_load(load),
+                    metric=PER_MIB,
+                    clear=True,
+                    beside=True,
+                )
+            )
+    return found
+
+
+def _workers() -> list[Case]:
+    """What a second worker brings, on one node."""
+    keys = "--prepare --prepare-conns 32 --keys 2000"
+    found = []
+    for op, load in (("get", f"--op get {keys} --random"), ("put", "--op put")):
+        found.append(
+            Case(
+                name=f"{op}-4k-32-workers",
+                durability="strict",
+                load=_load(f"{load} --size 4K --conns 32 --duration 6"),
+                nodes=1,
+                workers=(1, 2),
+            )
+        )
+    return found
+
+
 CASES: tuple[Case, ...] = (
     Case(name="idle", durability="relaxed", kind="memory", metric="node_pss_mib", aim=120),
     Case(
@@ -78,6 +120,7 @@ CASES: tuple[Case, ...] = (
         aim=2.0,
         clear=True,
     ),
+    *_large(),
     *_sizes(),
     Case(
         name="multipart-1g",
@@ -123,6 +166,9 @@ CASES: tuple[Case, ...] = (
         durability="strict",
         load=_load("--op delete --prepare --prepare-conns 32 --size 4K --conns 32 --count 2000"),
     ),
+    *_workers(),
+    Case(name="delete-many", durability="strict", kind="delete-many"),
+    Case(name="delete-many-versioned", durability="strict", kind="delete-many"),
     Case(
         name="list-10k",
         durability="strict",

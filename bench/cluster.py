@@ -52,10 +52,10 @@ class ClusterFailed(RuntimeError):
 
 
 class DevCluster:
-    """Four nodes of four drives on this machine."""
+    """Nodes of four drives on this machine."""
 
-    def __init__(self, folder: Path, settings: dict[str, str]) -> None:
-        self.folder, self.settings = folder, settings
+    def __init__(self, folder: Path, settings: dict[str, str], nodes: int = NODES) -> None:
+        self.folder, self.settings, self.nodes = folder, settings, nodes
         self.access_key, self.secret_key = "bench-root", secrets.token_hex(16)
         self.base_port = free_base_port()
         self.process: subprocess.Popen[str] | None = None
@@ -63,7 +63,7 @@ class DevCluster:
 
     @property
     def endpoints(self) -> list[str]:
-        return [f"http://127.0.0.1:{self.base_port + 10 * n}" for n in range(NODES)]
+        return [f"http://127.0.0.1:{self.base_port + 10 * n}" for n in range(self.nodes)]
 
     def start(self) -> float:
         """Seconds until the cluster took writes."""
@@ -72,13 +72,16 @@ class DevCluster:
         self.ready.clear()
         self.folder.mkdir(parents=True, exist_ok=True)
         inherited = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
+        settings = dict(self.settings)
+        durability = settings.pop("HOLDFAST_DURABILITY", "strict")  # `dev` has an option for it
         env = {
             **inherited,
             "HOLDFAST_ROOT_USER": self.access_key,
             "HOLDFAST_ROOT_PASSWORD": self.secret_key,
-            **self.settings,
+            **settings,
         }
-        options = ["--nodes", str(NODES), "--drives", "4", "--dir", str(self.folder / "data")]
+        options = ["--nodes", str(self.nodes), "--drives", "4", "--dir", str(self.folder / "data")]
+        options += ["--durability", durability]
         begun = time.monotonic()
         self.process = subprocess.Popen(
             [*DEV, *options, "--base-port", str(self.base_port)],

@@ -50,6 +50,17 @@ def cpu_ticks(pids: list[int]) -> dict[int, tuple[int, int]]:
     return found
 
 
+def loops_and_rest(pids: list[int]) -> dict[int, tuple[int, int]]:
+    """Ticks of each process's first thread, which has the event loop, and of all others."""
+    found = {}
+    for pid, (user, system) in cpu_ticks(pids).items():
+        with contextlib.suppress(OSError):
+            first = Path(f"/proc/{pid}/task/{pid}/stat").read_bytes().rsplit(b")", 1)[1].split()
+            loop = int(first[11]) + int(first[12])
+            found[pid] = loop, max(0, user + system - loop)
+    return found
+
+
 def cpu_between(
     before: dict[int, tuple[int, int]], after: dict[int, tuple[int, int]]
 ) -> tuple[float, float]:

@@ -18,7 +18,7 @@ from typing import Any
 from bench.cluster import ClusterFailed, DevCluster, scratch_dir
 from bench.run import CaseFailed, load
 from node.cli.client import Access, AdminClient, RequestFailed, console_of
-from node.options import Secret
+from node.config.options import Secret
 
 DARK = 4  # the node that misses the writes
 SETTLE_S = 1.0

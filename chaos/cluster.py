@@ -39,7 +39,7 @@ class Cluster:
     def program(self, module: str, *argv: str) -> subprocess.Popen[str]:
         """One of our client programs, where clients live."""
         return self.world.client(
-            [sys.executable, "-m", f"chaos.{module}", *argv],
+            [sys.executable, "-P", "-m", f"chaos.{module}", *argv],
             cwd=ROOT,
             env=self.world.credentials.environment(),
             stdin=subprocess.PIPE,

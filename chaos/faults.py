@@ -10,6 +10,7 @@ import msgspec
 class Kind(enum.StrEnum):
     POWER_OFF = "power-off"
     KILL = "kill"
+    KILL_WORKER = "kill-worker"
     FREEZE = "freeze"
     FREEZE_HOST = "freeze-host"
     UNPLUG = "unplug"
@@ -22,11 +23,13 @@ class Kind(enum.StrEnum):
     DRIVE_FULL = "drive-full"
     DRIVE_READONLY = "drive-readonly"
     DRIVE_REPLACE = "drive-replace"
+    DRIVE_OLDER = "drive-older"
 
 
 FAULTS: dict[Kind, str] = {
     Kind.POWER_OFF: "a silent cut: no FIN, no RST; the laboratory loses page caches as well",
     Kind.KILL: "SIGKILL: the kernel tells every peer",
+    Kind.KILL_WORKER: "SIGKILL of one of the processes that serve a node's clients, any of them",
     Kind.FREEZE: "the processes stop; their kernel goes on accepting connections",
     Kind.FREEZE_HOST: "the processes stop, and the kernel is silent too",
     Kind.UNPLUG: "the cable is out; the processes run on",
@@ -39,12 +42,13 @@ FAULTS: dict[Kind, str] = {
     Kind.DRIVE_FULL: "4 MiB are left on the drive",
     Kind.DRIVE_READONLY: "the file system becomes read-only",
     Kind.DRIVE_REPLACE: "a new empty drive stands in its place; it stays",
+    Kind.DRIVE_OLDER: "at its end the drive is put back as it was at its beginning; the node is killed for both",
 }
 DRIVE_FAULTS = frozenset(kind for kind in Kind if kind.startswith("drive-"))
 SILENT = frozenset(
     {Kind.POWER_OFF, Kind.KILL, Kind.FREEZE, Kind.FREEZE_HOST, Kind.UNPLUG, Kind.MUTE}
 )
-NODE_FAULTS = SILENT | {Kind.SLOW_LINK}
+NODE_FAULTS = SILENT | {Kind.SLOW_LINK, Kind.DRIVE_OLDER}
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -4,19 +4,24 @@ from __future__ import annotations
 
 import contextlib
 import os
+import random
+import shutil
 import signal
+import tempfile
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from chaos.faults import Fault, Kind
 from chaos.lab import LabError
 from chaos.running import Compose, RunningDev
-from chaos.world import LabWorld, LoopbackWorld, World, drive_process
+from chaos.world import LabWorld, LoopbackWorld, World, drive_process, workers
 
 MIB = 1 << 20
+ENDED_S = 15.0  # for the processes of a killed node
 Act = Callable[[Any, Fault], object]
 
 
@@ -54,6 +59,75 @@ def _end_readonly(world: LabWorld, node: int, drive: int, _fault: Fault) -> None
     world.lab.drives.ok(node, drive)
 
 
+def _killed(world: Any, node: int) -> None:
+    """The node's server and the processes of its drives have ended; what they wrote is there."""
+    kill = world.lab.kill if isinstance(world, LabWorld) else world.kill
+    processes = [Path(f"/proc/{pid}/cwd") for pid in world.pids(node)]
+    kill(node)
+    end = time.monotonic() + ENDED_S
+    while any(process.is_symlink() and _lives(process) for process in processes):
+        if time.monotonic() > end:
+            raise LabError(f"processes of node {node} do not end")
+        time.sleep(0.05)
+
+
+def _lives(cwd: Path) -> bool:
+    """Whether a process still runs: one that has ended and was not collected yet has no folder."""
+    try:
+        cwd.readlink()
+    except OSError:
+        return False
+    return True
+
+
+def _kill_worker(world: Any, node: int) -> None:
+    """Any of them; its node has another one soon."""
+    there = workers(world.pids(node))
+    if not there:
+        raise LabError(f"node {node} has no workers: start it with HOLDFAST_WORKERS=2 or more")
+    with contextlib.suppress(ProcessLookupError):
+        os.kill(random.choice(there), signal.SIGKILL)
+
+
+def _started(world: Any, node: int) -> None:
+    start = world.lab.start if isinstance(world, LabWorld) else world.poweron
+    start(node)
+
+
+def _aside(drive: Path) -> Path:
+    """Where an older copy is kept: on another file system than a drive of the laboratory."""
+    return Path(tempfile.gettempdir()) / f"holdfast-older-{drive.parent.name}-{drive.name}"
+
+
+def _copy(source: Path, target: Path) -> None:
+    """The content of one directory takes the place of another's; the directory itself may be a mount."""
+    target.mkdir(exist_ok=True)
+    for entry in target.iterdir():
+        if entry.is_dir() and entry.name != "lost+found":
+            shutil.rmtree(entry)
+        elif not entry.is_dir():
+            entry.unlink()
+    shutil.copytree(source, target, dirs_exist_ok=True, ignore=shutil.ignore_patterns("lost+found"))
+
+
+def _keep_copy(world: Any, fault: Fault) -> None:
+    for node in fault.nodes:
+        _killed(world, node)
+        for drive in fault.drives:
+            _copy(world.drive(node, drive), _aside(world.drive(node, drive)))
+        _started(world, node)
+
+
+def _put_back(world: Any, fault: Fault) -> None:
+    for node in fault.nodes:
+        _killed(world, node)
+        for drive in fault.drives:
+            aside = _aside(world.drive(node, drive))
+            _copy(aside, world.drive(node, drive))
+            shutil.rmtree(aside)
+        _started(world, node)
+
+
 def _mute(world: LabWorld, node: int) -> None:
     others = ",".join(str(other) for other in world.nodes if other != node)
     world.lab.fabric.partition(f"{node}>{others}")
@@ -65,6 +139,8 @@ _SAME: Mapping[Kind, tuple[Act, Act]] = {  # what every world can do
         _each(lambda w, n: w.poweron(n)),
     ),
     Kind.DRIVE_STOP: (_signal_drive(signal.SIGSTOP), _signal_drive(signal.SIGCONT)),
+    Kind.DRIVE_OLDER: (_keep_copy, _put_back),
+    Kind.KILL_WORKER: (_each(_kill_worker), lambda _w, _f: None),
 }
 _DRIVE_OK = _each_drive(lambda w, n, d, _: w.lab.drives.ok(n, d))
 _STOPPED = (

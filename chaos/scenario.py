@@ -22,12 +22,13 @@ from __future__ import annotations
 import difflib
 import itertools
 import tomllib
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from chaos.faults import DRIVE_FAULTS, FAULTS, NODE_FAULTS, Fault
+from chaos.faults import DRIVE_FAULTS, FAULTS, NODE_FAULTS, Fault, Kind
 from chaos.figures import FIGURES
 
 SHIPPED = Path(__file__).with_name("scenarios")
@@ -81,6 +82,11 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         return {node for fault in self.fault if fault.kind in NODE_FAULTS for node in fault.nodes}
 
     @property
+    def wants_workers(self) -> bool:
+        """Whether several processes have to serve the clients of each node."""
+        return any(fault.kind is Kind.KILL_WORKER for fault in self.fault)
+
+    @property
     def survivors(self) -> list[int]:
         return [node for node in range(1, NODES + 1) if node not in self.touched]
 
@@ -102,15 +108,15 @@ def find(name: str) -> Path:
     )
 
 
-def read(name: str) -> Scenario:
-    """A checked scenario; WrongScenario names every problem."""
+def read(name: str, decode: Callable[[bytes], str] = bytes.decode) -> Scenario:
+    """A checked scenario; WrongScenario names every problem. `decode` makes text of a file that somebody saved."""
     path = find(name)
     try:
         with path.open("rb") as file:
             data = file.read(MAX_BYTES + 1)
         if len(data) > MAX_BYTES:
             raise ValueError("it is too large")
-        made = msgspec.convert(tomllib.loads(data.decode()), Scenario)
+        made = msgspec.convert(tomllib.loads(decode(data)), Scenario)
     except msgspec.ValidationError as error:
         raise WrongScenario(name, [_in_words(str(error))]) from None
     except (OSError, ValueError) as error:

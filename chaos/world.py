@@ -27,7 +27,7 @@ from chaos.proxy import Proxy
 from chaos.wire import S3, Connection, Credentials
 
 ROOT = Path(__file__).resolve().parents[1]  # where the packages `chaos` and `node` lie
-SERVE = [sys.executable, "-m", "node.cli", "serve"]
+SERVE = [sys.executable, "-P", "-m", "node.cli", "serve"]
 NODES = range(1, 5)
 DRIVES = range(1, 5)
 S3_PORT, CONSOLE_PORT, PEER_PORT = 9000, 9001, 9002
@@ -39,6 +39,7 @@ SETTINGS = {
     "HOLDFAST_ROOT_USER": ROOT_USER.access_key,
     "HOLDFAST_ROOT_PASSWORD": ROOT_USER.secret_key,
     "HOLDFAST_DURABILITY": "strict",
+    "HOLDFAST_WORKERS": "1",  # four nodes share the cores of one machine
 }
 
 
@@ -194,6 +195,16 @@ def drive_process(pids: list[int], drive: Path) -> int:
             if b"drive_process" in line and path in line:
                 return pid
     raise ProcessLookupError(f"no process serves {drive}")
+
+
+def workers(pids: list[int]) -> list[int]:
+    """Those of these processes that serve clients beside others of their node."""
+    found = []
+    for pid in pids:
+        with contextlib.suppress(OSError):
+            if Path(f"/proc/{pid}/comm").read_text().strip() == "holdfast-worker":
+                found.append(pid)
+    return found
 
 
 def tcp_ports(pids: list[int]) -> set[int]:

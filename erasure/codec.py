@@ -43,6 +43,7 @@ _ffi.cdef(
                         unsigned char **data, unsigned char **coding);
     """
 )
+_ROW = _ffi.typeof("unsigned char[]")
 
 
 class Backend(StrEnum):
@@ -227,15 +228,15 @@ class _IsaL:
         self, tables: Any, source: Sequence[Buffer], target: Sequence[Buffer], row_bytes: int
     ) -> None:
         # The from_buffer objects pin the buffers; they must outlive the call.
-        sources = [_ffi.from_buffer("unsigned char[]", row) for row in source]
-        targets = [_ffi.from_buffer("unsigned char[]", row, True) for row in target]
+        sources = [_ffi.from_buffer(_ROW, row) for row in source]
+        targets = [_ffi.from_buffer(_ROW, row, True) for row in target]
         self._library.ec_encode_data(
             row_bytes,
             len(sources),
             len(targets),
             tables,
-            _ffi.new("unsigned char *[]", sources),
-            _ffi.new("unsigned char *[]", targets),
+            sources,
+            targets,
         )
 
 

@@ -163,7 +163,7 @@ def verify(frame: Buffer, *, data_id: bytes, shard: int, block: int) -> bool:
 
 def seal_inline(payload: Buffer, *, data_id: bytes, shard: int) -> bytes:
     """The frame (checksum and payload) of an inline shard, which is a single block 0."""
-    return xxh3_128_digest(payload, seed=_seed(data_id, shard, 0)) + bytes(payload)
+    return xxh3_128_digest(payload, seed=_seed(data_id, shard, 0)) + payload
 
 
 def verify_inline(frame: Buffer, *, data_id: bytes, shard: int) -> bool:

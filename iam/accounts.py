@@ -23,6 +23,7 @@ from .errors import (
     NoSuchProvider,
     ProviderExists,
 )
+from .ids import roles_by_id
 from .model import ACCOUNT_ID, AccessKey, Account, Directory, KeyStatus, Provider
 
 MAX_ACCOUNTS = 1_000
@@ -97,7 +98,16 @@ def change_keys(
 def within(
     directory: Directory, account: str, modify: Callable[[Directory], Directory]
 ) -> Directory:
-    """Change the identities of the account with this id, by a function of ``iam.directory``."""
+    """Change the identities of the account with this id, by a function of ``iam.directory``.
+
+    MalformedPolicy where a new trust policy names somebody who is not there.
+    """
+    return roles_by_id(_within(directory, account, modify), refuse=True)
+
+
+def _within(
+    directory: Directory, account: str, modify: Callable[[Directory], Directory]
+) -> Directory:
     if account == directory.account:
         return modify(directory)
     found = next((each for each in directory.accounts if each.id == account), None)

@@ -1,50 +1,71 @@
-"""The condition keys that a policy may name.
+"""The condition keys that a policy may name, and who sets them.
 
-A key that no request ever has would silently decide a condition (a negated operator over it always
-holds), so other keys are refused when the policy is written. Keys of environments that do not
-exist here (a VPC, an organisation) are known and always absent, which is what they mean there too.
+A key that no request ever has would silently decide a condition (a negated operator over it always holds), so keys
+that are not here are refused when a policy is written. Some belong to what does not exist here: a VPC, an
+organisation, a service that asks on somebody's behalf. Requests lack them, as they do at AWS where none of that is
+involved; ``iam.effects`` refuses a Deny that would wait for one.
 
-Source: "AWS global condition context keys" and "Actions, resources, and condition keys for Amazon
-S3" in the service authorization reference.
+Source: "AWS global condition context keys" in the IAM user guide; "Actions, resources, and condition keys" for Amazon
+S3, IAM and STS in the service authorization reference.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from enum import StrEnum
+
 from .patterns import normal_key
 
-_AWS = """
-CurrentTime EpochTime SourceIp VpcSourceIp SourceVpc SourceVpce SecureTransport UserAgent Referer
-username userid PrincipalArn PrincipalType PrincipalAccount PrincipalOrgID PrincipalIsAWSService
-RequestedRegion ResourceAccount ResourceOrgID TokenIssueTime MultiFactorAuthPresent
-MultiFactorAuthAge SourceArn SourceAccount SourceIdentity ViaAWSService CalledVia TagKeys
-FederatedProvider
-"""
-_S3 = """
-prefix delimiter max-keys VersionId versionid LocationConstraint authType signatureAge
-signatureversion TlsVersion ResourceAccount RequestObjectTagKeys if-match if-none-match
-x-amz-acl x-amz-content-sha256 x-amz-copy-source x-amz-metadata-directive
-x-amz-server-side-encryption x-amz-server-side-encryption-aws-kms-key-id
-x-amz-server-side-encryption-customer-algorithm x-amz-storage-class
-x-amz-website-redirect-location x-amz-object-ownership x-amz-grant-read x-amz-grant-write
-x-amz-grant-read-acp x-amz-grant-write-acp x-amz-grant-full-control
-object-lock-mode object-lock-retain-until-date object-lock-legal-hold
-object-lock-remaining-retention-days
-"""
-_IAM = "PolicyARN PassedToService PermissionsBoundary ResourceTag"
-_STS = "ExternalId RoleSessionName SourceIdentity TransitiveTagKeys"
 
-_KNOWN = frozenset(
-    f"{service}:{key}".lower()
-    for service, keys in (("aws", _AWS), ("s3", _S3), ("iam", _IAM), ("sts", _STS))
-    for key in keys.split()
-)
-_TAG_PREFIXES = (
-    "aws:principaltag/",
-    "aws:requesttag/",
-    "aws:resourcetag/",
-    "iam:resourcetag/",
-    "s3:existingobjecttag/",
-    "s3:requestobjecttag/",
+class SetBy(StrEnum):
+    """Where a key gets its value."""
+
+    DECISION = "iam.decide"  # who asks, and whose the resource is
+    FACES = "node.s3.authorization.context, node.query.api"  # any request
+    S3 = "node.s3.authorization.context"
+    QUERY = "node.query.api"  # IAM, and STS where it concerns a role
+    STS = "node.query.handlers.sessions"
+    NOBODY = ""
+
+
+_KEYS = {
+    SetBy.DECISION: """
+        aws:username aws:userid aws:PrincipalArn aws:PrincipalType aws:PrincipalAccount aws:PrincipalIsAWSService
+        aws:ResourceAccount aws:TokenIssueTime aws:MultiFactorAuthPresent aws:MultiFactorAuthAge aws:ViaAWSService
+        aws:FederatedProvider aws:PrincipalTag/
+    """,
+    SetBy.FACES: """
+        aws:CurrentTime aws:EpochTime aws:SourceIp aws:SecureTransport aws:UserAgent aws:Referer aws:RequestedRegion
+        aws:TagKeys aws:RequestTag/
+    """,
+    SetBy.S3: """
+        s3:ResourceAccount s3:prefix s3:delimiter s3:max-keys s3:VersionId s3:LocationConstraint
+        s3:authType s3:signatureAge s3:signatureversion s3:TlsVersion s3:if-match s3:if-none-match
+        s3:x-amz-acl s3:x-amz-content-sha256 s3:x-amz-copy-source s3:x-amz-metadata-directive
+        s3:x-amz-server-side-encryption s3:x-amz-server-side-encryption-aws-kms-key-id
+        s3:x-amz-server-side-encryption-customer-algorithm s3:x-amz-storage-class
+        s3:x-amz-website-redirect-location s3:x-amz-object-ownership s3:x-amz-grant-read s3:x-amz-grant-write
+        s3:x-amz-grant-read-acp s3:x-amz-grant-write-acp s3:x-amz-grant-full-control
+        s3:object-lock-mode s3:object-lock-retain-until-date s3:object-lock-legal-hold
+        s3:object-lock-remaining-retention-days
+        s3:RequestObjectTagKeys s3:RequestObjectTag/ s3:ExistingObjectTag/
+    """,
+    SetBy.QUERY: """
+        iam:PolicyARN iam:PassedToService iam:PermissionsBoundary iam:ResourceTag/ aws:ResourceTag/
+    """,
+    SetBy.STS: "sts:ExternalId sts:RoleSessionName sts:TransitiveTagKeys",
+    SetBy.NOBODY: """
+        aws:VpcSourceIp aws:SourceVpc aws:SourceVpce aws:PrincipalOrgID aws:ResourceOrgID aws:SourceArn
+        aws:SourceAccount aws:SourceIdentity sts:SourceIdentity aws:CalledVia iam:ResourceTag
+    """,
+}
+# By their normal names; those that end with a slash go on with the name of a tag.
+CONDITION_KEYS: Mapping[str, SetBy] = {
+    key.lower(): setter for setter, keys in _KEYS.items() for key in keys.split()
+}
+# Those that requests here may have, as AWS writes them.
+WRITTEN = tuple(
+    key for setter, keys in _KEYS.items() if setter is not SetBy.NOBODY for key in keys.split()
 )
 # Claims of a web identity token, named "<issuer>:<claim>"; an issuer is a host name, maybe with
 # a path.
@@ -53,10 +74,16 @@ CLAIMS = ("sub", "aud", "oaud", "azp", "amr", "email", "groups")
 
 def is_known_key(key: str) -> bool:
     """Whether policies may use the condition key, in any case of letters."""
-    normal = normal_key(key)
-    if normal in _KNOWN:
-        return True
-    if normal.startswith(_TAG_PREFIXES):
-        return not normal.endswith("/")
+    return setter_of(key) is not None
+
+
+def setter_of(key: str) -> SetBy | None:
+    """None: there is no such key."""
+    head, slash, tag = normal_key(key).partition("/")
+    if not slash or tag:
+        found = CONDITION_KEYS.get(head + slash)
+        if found is not None:
+            return found
     issuer, colon, claim = key.rpartition(":")
-    return bool(colon) and claim in CLAIMS and ("." in issuer or issuer.lower() == "jwt")
+    is_claim = bool(colon) and claim in CLAIMS and ("." in issuer or issuer.lower() == "jwt")
+    return SetBy.STS if is_claim else None

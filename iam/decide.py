@@ -5,11 +5,16 @@
     a principal of another account             an allow in both
     one with a permissions boundary,           an allow in each of these, too, or one in the policy of its
     a session that was narrowed                account's resource that names the very user or session
+    an access key with a policy of its own     an allow in this, too, whoever else allows it
+
+Temporary credentials of a key's own holder (GetSessionToken) reach the identities only with a second factor, whoever
+that is: lasting keys would outlive them.
 
 The root is above policies, so that none can lock everybody out. The owner of an account may all in it, and
 with it, but nothing that concerns the cluster; no policy keeps it from those of its own buckets.
 
-Source: "Policy evaluation logic" and "Cross-account policy evaluation logic" in the IAM user guide.
+Source: "Policy evaluation logic", "Cross-account policy evaluation logic" and "Permissions for GetSessionToken" in
+the IAM user guide.
 """
 
 from __future__ import annotations
@@ -19,8 +24,9 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from .document import Document, PolicyKind
+from .document import Document
 from .evaluate import CompiledPolicy, Decision, Request, evaluate, load
+from .ids import load_trust
 from .model import (
     ANONYMOUS,
     BUILT_IN_POLICIES,
@@ -33,12 +39,14 @@ from .model import (
     User,
     canonical_id,
     iam_arn,
+    principal_id,
 )
 from .patterns import ContextValue
 from .session import Session
 
 OWN_KEPT = 4096  # principals whose policies and condition keys a directory remembers
-CLUSTER_ACTIONS = "admin:"  # for the first account alone
+CLUSTER_ACTIONS = ("admin:", "organizations:", "kms:")  # for the first account alone
+IDENTITY_ACTIONS = ("iam:", "organizations:")
 POLICY_ACTIONS = frozenset({"s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"})
 
 AnyPolicy = Document | CompiledPolicy
@@ -54,11 +62,18 @@ _PRINCIPAL_KEYS = frozenset(
         "aws:federatedprovider",
         "aws:multifactorauthpresent",
         "aws:multifactorauthage",
+        "aws:principalisawsservice",
+        "aws:viaawsservice",
     }
 )
 
 
 _PRINCIPAL_TAG = "aws:principaltag/"
+# No service asks here on behalf of anybody.
+_BY_NO_SERVICE: dict[str, ContextValue] = {
+    "aws:PrincipalIsAWSService": "false",
+    "aws:ViaAWSService": "false",
+}
 
 
 def lookup(directory: Directory, access_key_id: str) -> Credential | None:
@@ -78,15 +93,20 @@ def authorize(
 
     The principal's own condition keys (aws:username and the like) are set here, over whatever the request has.
     """
+    if lacks_second_factor(principal, request.action):
+        return Decision.EXPLICIT_DENY
     if principal.kind is PrincipalKind.ROOT:
         return Decision.ALLOW
     found = _own(directory, principal)
     if found is None:
         return Decision.IMPLICIT_DENY
-    at_home = not owner or directory.account_of(owner) == principal.account
+    account = directory.account_of(owner) if owner else principal.account
+    at_home = account == principal.account
     if principal.kind is PrincipalKind.OWNER and request.action in POLICY_ACTIONS and at_home:
         return Decision.ALLOW
-    asked = _asked(principal, request, found.keys)
+    asked = _asked(principal, request, found.keys, account)
+    if not _key_allows(principal, asked):
+        return Decision.EXPLICIT_DENY  # neither an ACL nor a bucket's policy makes up for it
     policies, limits = found.policies, _limits(directory, principal, found)
     limited = [evaluate(limit, asked) for limit in limits]
     if Decision.EXPLICIT_DENY in limited:
@@ -106,6 +126,13 @@ def authorize(
     if Decision.IMPLICIT_DENY in limited and not (at_home and _names_itself(resource, asked)):
         return Decision.IMPLICIT_DENY
     return decision
+
+
+def lacks_second_factor(principal: Principal, action: str) -> bool:
+    """Whether it acts on identities by a session of its own key without the code of an MFA device."""
+    session = principal.session
+    by_own_key = session is not None and bool(session.parent) and not principal.mfa_s
+    return by_own_key and action.lower().startswith(IDENTITY_ACTIONS)
 
 
 def may_assume(
@@ -128,8 +155,10 @@ def may_assume(
         return False
     arn = iam_arn(account, "role", role.name, role.path)
     request = Request(action, arn, context)
-    asked = _asked(principal, request, found.keys)
-    trust = [load(role.trust, PolicyKind.TRUST)]
+    asked = _asked(principal, request, found.keys, account)
+    if not _key_allows(principal, asked):
+        return False
+    trust = [load_trust(role.trust, role.principals or ())]
     if evaluate(trust, asked) is not Decision.ALLOW:
         return False
     own = authorize(directory, principal, request)
@@ -153,9 +182,14 @@ def is_public(resource_policy: AnyPolicy, request: Request) -> bool:
 # ---- parts --------------------------------------------------------------------------------------
 
 
-def _asked(principal: Principal, request: Request, own: dict[str, ContextValue]) -> Request:
-    """The request with who asks, whatever it said itself about that."""
-    context = {
+def _asked(
+    principal: Principal, request: Request, own: dict[str, ContextValue], account: str
+) -> Request:
+    """The request with who asks, whatever it said itself about that. ``account`` has the resource."""
+    context: dict[str, ContextValue] = {"aws:ResourceAccount": account}
+    if request.action.startswith("s3:"):
+        context["s3:ResourceAccount"] = account
+    context |= {
         name: value
         for name, value in request.context.items()
         if name.lower() not in _PRINCIPAL_KEYS and not name.lower().startswith(_PRINCIPAL_TAG)
@@ -164,13 +198,17 @@ def _asked(principal: Principal, request: Request, own: dict[str, ContextValue])
         context["aws:MultiFactorAuthPresent"] = "true" if principal.mfa_s else "false"
     if principal.mfa_s and isinstance(now_s := request.context.get("aws:EpochTime"), str):
         context["aws:MultiFactorAuthAge"] = str(max(0, int(now_s) - int(principal.mfa_s)))
+    identifier = str(own.get("aws:userid", ""))
+    of_role = principal.kind is PrincipalKind.ROLE
     return Request(
         request.action,
         request.resource,
         context | own,
         principal.arn,
         canonical_id=canonical_id(principal.owner) if principal.owner else "",
-        role=str(own["aws:PrincipalArn"]) if principal.kind is PrincipalKind.ROLE else "",
+        role=str(own["aws:PrincipalArn"]) if of_role else "",
+        principal_id=identifier,
+        role_id=identifier.partition(":")[0] if of_role else "",
     )
 
 
@@ -202,7 +240,7 @@ def _own(directory: Directory, principal: Principal) -> Own | None:
 def _gathered(directory: Directory, principal: Principal) -> Own | None:
     kind = principal.kind
     if kind is PrincipalKind.ANONYMOUS:
-        return Own((), {"aws:PrincipalType": kind.value})
+        return Own((), {"aws:PrincipalType": kind.value, **_BY_NO_SERVICE})
     identities = directory.identities.get(principal.account)
     if identities is None:
         return None
@@ -210,6 +248,7 @@ def _gathered(directory: Directory, principal: Principal) -> Own | None:
         "aws:PrincipalType": kind.value,
         "aws:PrincipalArn": principal.arn,
         "aws:PrincipalAccount": principal.account,
+        **_BY_NO_SERVICE,
     }
     if principal.session is not None:
         issued = datetime.fromtimestamp(principal.session.issued_s, UTC)
@@ -218,7 +257,8 @@ def _gathered(directory: Directory, principal: Principal) -> Own | None:
         user = identities.user_index.get(principal.name)
         if user is None or not user.enabled:
             return None
-        keys |= {"aws:username": user.name, "aws:userid": user.name, **_tag_keys(user.tags)}
+        identifier = principal_id(principal.account, user)
+        keys |= {"aws:username": user.name, "aws:userid": identifier, **_tag_keys(user.tags)}
         return Own(identities.compiled_policies(user), keys, _boundary(identities, user))
     if kind is PrincipalKind.OWNER:
         keys |= {"aws:PrincipalType": "Account", "aws:userid": principal.account}
@@ -229,7 +269,7 @@ def _gathered(directory: Directory, principal: Principal) -> Own | None:
         return None
     keys |= {
         "aws:PrincipalArn": iam_arn(principal.account, "role", role.name, role.path),
-        "aws:userid": f"{role.name}:{session.name}",
+        "aws:userid": f"{principal_id(principal.account, role)}:{session.name}",
         **_tag_keys(role.tags),
         **session.claims,
     }
@@ -250,10 +290,16 @@ _ALL = (load(BUILT_IN_POLICIES["admin"].document),)
 def _names_itself(resource: Sequence[AnyPolicy], asked: Request) -> bool:
     """Whether the resource's policy allows it to the user or the session by its own ARN: not by its role's, nor
     to everybody."""
-    named = replace(asked, canonical_id="", role="", direct=True)
+    named = replace(asked, canonical_id="", role="", role_id="", direct=True)
     if evaluate(resource, named) is not Decision.ALLOW:
         return False
-    return evaluate(resource, replace(named, principal="")) is not Decision.ALLOW
+    return evaluate(resource, replace(named, principal="", principal_id="")) is not Decision.ALLOW
+
+
+def _key_allows(principal: Principal, asked: Request) -> bool:
+    """Whether the policy of the access key that was used, if it has one, allows it."""
+    text = principal.key_policy
+    return not text or evaluate([load(text)], asked) is Decision.ALLOW
 
 
 def _limits(directory: Directory, principal: Principal, own: Own) -> list[Sequence[CompiledPolicy]]:

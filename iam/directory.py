@@ -1,6 +1,7 @@
 """Changes of a directory. Each returns a new one, or raises an error that says what is wrong.
 
-users    add_user move_user remove_user set_user_enabled, add_access_key remove_access_key set_access_key_status
+users    add_user move_user remove_user set_user_enabled
+keys     add_access_key change_access_key remove_access_key set_access_key_status
 groups   add_group remove_group add_member remove_member
 roles    add_role change_role remove_role
 
@@ -17,7 +18,8 @@ from typing import TypeVar
 
 import msgspec
 
-from .document import PolicyKind, parse
+from .document import PolicyKind
+from .effects import parse_new
 from .errors import (
     AccessKeyExists,
     GroupExists,
@@ -52,7 +54,7 @@ MAX_ROLES = 1_000
 MAX_TAGS = 50
 MAX_ACCESS_KEYS = 20  # of one user
 
-_USER_NAME = re.compile(r"[A-Za-z0-9_+=,.@\-]{1,64}")
+USER_NAME = re.compile(r"[A-Za-z0-9_+=,.@\-]{1,64}")
 OTHER_NAME = re.compile(r"[A-Za-z0-9_+=,.@\-]{1,128}")
 _KEY_ID = re.compile(r"[A-Za-z0-9_.@\-]{3,128}")
 _SECRET = re.compile(r"[!-~]{8,128}")
@@ -74,7 +76,7 @@ def add_user(
     tags: Tags = (),
     boundary: str = "",
 ) -> Directory:
-    check_name(_USER_NAME, "user", name)
+    check_name(USER_NAME, "user", name)
     check_path(path)
     # Users of the first account own for themselves: their names and those of accounts are one space.
     if _is_taken(name, directory.owner_names):
@@ -116,7 +118,7 @@ def rename_user(directory: Directory, name: str, new: str) -> Directory:
     user = _user(directory, name)
     if new == name:
         return directory
-    check_name(_USER_NAME, "user", new)
+    check_name(USER_NAME, "user", new)
     if _is_taken(new, directory.owner_names - {name, user.first_name}):
         raise UserExists(new)
     made_as = "" if new == user.first_name else user.first_name
@@ -160,6 +162,14 @@ def remove_access_key(directory: Directory, access_key_id: str) -> Directory:
     )
 
 
+def change_access_key(directory: Directory, key: AccessKey) -> Directory:
+    """The access key with this id gets another secret, policy, end or whatever else it has."""
+    check_key(key)
+    return _with_keys(
+        directory, key.id, lambda keys: tuple(key if each.id == key.id else each for each in keys)
+    )
+
+
 def set_access_key_status(directory: Directory, access_key_id: str, status: KeyStatus) -> Directory:
     return _with_keys(
         directory,
@@ -183,24 +193,23 @@ def set_tags(directory: Directory, holder: User | Role | Policy, tags: Tags) -> 
 
 
 def add_role(directory: Directory, role: Role) -> Directory:
-    check_name(_USER_NAME, "role", role.name)
+    check_name(USER_NAME, "role", role.name)
     if _is_taken(role.name, directory.role_index):
         raise RoleExists(role.name)
     check_room("role", role.name, len(directory.roles), MAX_ROLES)
-    _check_role(role)
+    check_path(role.path)
+    parse_new(role.trust, PolicyKind.TRUST)
     return changed(directory, roles=(*directory.roles, role))
 
 
 def change_role(directory: Directory, role: Role) -> Directory:
     """The role of this name gets another trust policy, description or longest session."""
-    holder_of(directory, role=role.name)
-    _check_role(role)
-    return changed(directory, roles=replaced(directory.roles, role))
-
-
-def _check_role(role: Role) -> None:
+    old = holder_of(directory, role=role.name)
     check_path(role.path)
-    parse(role.trust, PolicyKind.TRUST)
+    if not isinstance(old, Role) or role.trust != old.trust:
+        parse_new(role.trust, PolicyKind.TRUST)
+        role = msgspec.structs.replace(role, principals=None)
+    return changed(directory, roles=replaced(directory.roles, role))
 
 
 def remove_role(directory: Directory, name: str) -> Directory:
@@ -286,6 +295,8 @@ def check_key(key: AccessKey) -> None:
         raise InvalidName(
             "access key", key.id, "a secret key has 8 to 128 visible ASCII characters"
         )
+    if key.policy:
+        parse_new(key.policy)
 
 
 def _is_taken(name: str, others: Iterable[str]) -> bool:

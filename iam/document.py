@@ -45,11 +45,16 @@ class Effect(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Principals:
-    """A Principal or (``negated``) NotPrincipal element; ``everyone`` is "*"."""
+    """A Principal or (``negated``) NotPrincipal element; ``everyone`` is "*".
+
+    ``ids`` has those of whom an entry meant when the policy was stored: it stands for them alone from then on
+    (``iam.principals``).
+    """
 
     negated: bool
     everyone: bool
     entries: tuple[tuple[str, str], ...]  # ("AWS", arn), ("Federated", provider), ...
+    ids: tuple[tuple[str, str], ...] = ()  # an entry's text and the id, "" for nobody
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -143,7 +148,7 @@ def _decode(source: bytes | str) -> str:
     if len(raw) > MAX_DOCUMENT_BYTES:
         raise MalformedPolicy(f"the document is larger than {MAX_DOCUMENT_BYTES} bytes")
     try:
-        return raw.decode("utf-8")
+        return raw.decode(json.detect_encoding(raw))  # editors write UTF-16 as well, and marks
     except UnicodeDecodeError:
         raise MalformedPolicy("the document is not UTF-8") from None
 

@@ -14,9 +14,11 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import lru_cache
 
+from .aliases import actions_behind, with_other_names
 from .conditions import CompiledCondition, compile_condition
-from .document import Document, Effect, PolicyKind, Principals, Statement, parse
+from .document import Document, Effect, PolicyKind, Statement, parse
 from .patterns import Context, ContextValue, Matcher, Pattern, Wild, glob, parse_tokens
+from .principals import CompiledPrincipals
 
 COMPILED_KEPT = 4096
 
@@ -34,6 +36,7 @@ class Request:
     ``context`` has the condition keys (``aws:SourceIp``, ``s3:prefix``, ...; their case does not
     count). ``principal`` is the ARN or, for the type Federated, the provider; "" is anonymous.
     ``canonical_id`` is the other name that S3 has for it, ``role`` the ARN of the role it has taken on.
+    ``principal_id`` and ``role_id`` are the same for as long as they are there, whatever their names.
     ``direct``: a policy that names the principal's whole account does not speak of it.
     """
 
@@ -45,6 +48,8 @@ class Request:
     canonical_id: str = ""
     role: str = ""
     direct: bool = False
+    principal_id: str = ""
+    role_id: str = ""
 
 
 class Names:
@@ -96,8 +101,11 @@ class CompiledStatement:
 
     def __init__(self, statement: Statement, *, variables: bool, trust: bool) -> None:
         self._allow = statement.effect is Effect.ALLOW
-        self._principals = statement.principals
-        self._actions = Names(_plain(action.lower()) for action in statement.actions)
+        principals = statement.principals
+        self._principals = None if principals is None else CompiledPrincipals(principals)
+        actions = [_plain(action.lower()) for action in statement.actions]
+        actions += [[action] for action in actions_behind(Names(actions).__contains__)]
+        self._actions = Names(actions)
         self._not_action = statement.not_action
         self._without_resource = trust
         self._not_resource = statement.not_resource
@@ -113,7 +121,12 @@ class CompiledStatement:
         self._resources = Names(fixed)
         self._patterns = tuple(patterns)
         self._conditions: tuple[CompiledCondition, ...] = tuple(
-            compile_condition(c.operator, c.key, c.values, variables=variables)
+            compile_condition(
+                c.operator,
+                c.key,
+                with_other_names(c.operator, c.key, c.values),
+                variables=variables,
+            )
             for c in statement.conditions
         )
 
@@ -121,7 +134,7 @@ class CompiledStatement:
         """``action`` is the request's in lower case."""
         if (action in self._actions) is self._not_action:
             return False
-        if self._principals is not None and not _is_principal(self._principals, request):
+        if self._principals is not None and request not in self._principals:
             return False
         if not self._without_resource and not self._is_resource(request.resource, context):
             return False
@@ -139,30 +152,6 @@ class CompiledStatement:
                     found = True
                     break
         return found is not self._not_resource
-
-
-def _is_principal(principals: Principals, request: Request) -> bool:
-    return _names_principal(principals, request) is not principals.negated
-
-
-def _names_principal(principals: Principals, request: Request) -> bool:
-    if principals.everyone:
-        return True
-    if not request.principal:
-        return False
-    kind, name = request.principal_type, request.principal
-    if (kind, name) in principals.entries:
-        return True
-    if request.canonical_id and ("CanonicalUser", request.canonical_id) in principals.entries:
-        return True
-    if request.role and ("AWS", request.role) in principals.entries:
-        return True
-    parts = name.split(":", 5)
-    if kind != "AWS" or len(parts) != 6 or request.direct:
-        return False
-    account = parts[4]
-    root = f"arn:{parts[1]}:iam::{account}:root"
-    return ("AWS", account) in principals.entries or ("AWS", root) in principals.entries
 
 
 class CompiledPolicy:

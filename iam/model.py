@@ -4,11 +4,12 @@ A directory is never changed: ``directory`` and ``accounts`` make new ones. Its 
 they are first asked for, once for each version, and are no part of its value.
 
 An account is a directory of its own inside the one of the cluster, which is that of the first account.
-Buckets and objects belong to a name: "root", a user of the first account, or an account.
+Buckets and objects belong to a name: "root", that of a user of the first account as an owner, or an account.
 """
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import json
 from collections.abc import Mapping
@@ -24,6 +25,7 @@ from .session import Session
 ACCOUNT_ID = (
     "000000000000"  # the first account: that of the root and of everybody nobody said else of
 )
+_APART = "#"  # in the names of owners, behind the user's name, which cannot have it
 AWS = "aws"  # stands for the account in the ARNs of built-in policies
 
 
@@ -42,12 +44,17 @@ class AccessKey(msgspec.Struct, frozen=True, kw_only=True):
     secret: str
     status: KeyStatus = KeyStatus.ACTIVE
     created_s: float  # seconds since 1970, as all times here
+    policy: str = ""  # a document that has to allow, too, whatever its user may
+    expires_s: float = 0.0  # 0: never
+    title: str = ""  # for people, as the description
+    description: str = ""
 
     def __repr__(self) -> str:
         return f"AccessKey(id={self.id!r}, status={self.status.value})"
 
 
 Tags: TypeAlias = tuple[tuple[str, str], ...]  # names and values
+Ids: TypeAlias = tuple[tuple[str, str], ...]  # principals as a policy names them, and their ids
 
 
 class InlinePolicy(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,7 +74,7 @@ class User(msgspec.Struct, frozen=True, kw_only=True):
     inline: tuple[InlinePolicy, ...] = ()
     tags: Tags = ()
     boundary: str = ""  # the name of a policy that has to allow, too, whatever others do
-    made_as: str = ""  # its first name, once it has another: what it made belongs to that one
+    made_as: str = ""  # under which name it owns what it makes, where that is not its name
 
     @property
     def first_name(self) -> str:
@@ -118,9 +125,23 @@ class Role(msgspec.Struct, frozen=True, kw_only=True):
     max_session_s: int = 3600
     tags: Tags = ()
     boundary: str = ""
+    principals: Ids | None = None  # whom ``trust`` means (``iam.ids``); None: not known yet
 
 
 Holder: TypeAlias = User | Group | Role
+
+
+def unique_id(prefix: str, account: str, name: str, created_s: float) -> str:
+    """An id that a later holder of the same name does not have."""
+    seed = f"{prefix} {account} {name} {created_s!r}".encode()
+    return prefix + base64.b32encode(hashlib.sha256(seed).digest()).decode("ascii")[:17]
+
+
+def principal_id(account: str, holder: Holder) -> str:
+    """The same for as long as it is there, whatever its name."""
+    prefix = {User: "AIDA", Group: "AGPA", Role: "AROA"}[type(holder)]
+    name = holder.name if isinstance(holder, Role) else holder.first_name
+    return unique_id(prefix, account, name, holder.created_s)
 
 
 class PolicyVersion(msgspec.Struct, frozen=True, kw_only=True):
@@ -204,6 +225,16 @@ def canonical_id(name: str) -> str:
     return hashlib.sha256(b"holdfast-owner:" + name.encode()).hexdigest()
 
 
+def owner_of_its_own(user: User) -> str:
+    """An owner's name that no other user of this name has, before or after."""
+    return unique_id(f"{user.name}{_APART}", ACCOUNT_ID, user.name, user.created_s)
+
+
+def owner_shown(owner: str) -> str:
+    """An owner's name for people. Two owners may show the same; their canonical ids differ."""
+    return owner.partition(_APART)[0]
+
+
 class Principal(msgspec.Struct, frozen=True, kw_only=True):
     """Who asks, once the signature was verified. ``arn`` is empty for nobody in particular."""
 
@@ -214,6 +245,7 @@ class Principal(msgspec.Struct, frozen=True, kw_only=True):
     owner: str = ""  # under which name it owns what it makes
     mfa_s: float = 0.0  # when it gave the code of an MFA device; 0: it did not
     session: Session | None = None  # whose credentials are temporary
+    key_policy: str = ""  # of the access key that it used
 
     @property
     def is_root(self) -> bool:
@@ -239,6 +271,7 @@ class Credential(msgspec.Struct, frozen=True, kw_only=True):
     principal: Principal
     access_key_id: str
     secret: str
+    expires_s: float = 0.0  # 0: never
 
     def __repr__(self) -> str:
         return f"Credential({self.access_key_id!r} of {self.principal.name!r})"
@@ -340,6 +373,16 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         """The directory of each account by its id."""
         return {self.account: self} | {each.id: each.identities for each in self.accounts}
 
+    @cached_property
+    def principal_index(self) -> Mapping[str, str]:
+        """The ARNs of the users and roles of every account by their ids."""
+        return {
+            principal_id(account, holder): iam_arn(account, kind, holder.name, holder.path)
+            for account, each in self.identities.items()
+            for kind, holders in (("user", each.users), ("role", each.roles))
+            for holder in holders
+        }
+
     def account_of(self, owner: str) -> str:
         """The id of the account to which the things of an owner belong."""
         found = self.account_index.get(owner)
@@ -364,9 +407,11 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
                     arn=iam_arn(self.account, "user", user.name, user.path),
                     account=self.account,
                     owner=self.owner or user.first_name,
+                    key_policy=key.policy,
                 ),
                 access_key_id=key.id,
                 secret=key.secret,
+                expires_s=key.expires_s,
             )
             for user in self.users
             if user.enabled

@@ -18,7 +18,7 @@ from .directory import (
     with_holder,
     without,
 )
-from .document import parse
+from .effects import parse_new
 from .errors import (
     NoSuchInlinePolicy,
     NoSuchPolicy,
@@ -38,7 +38,7 @@ MAX_INLINE = 20  # policies inside one holder
 def put_policy(directory: Directory, name: str, document: str | bytes) -> Directory:
     """Create or replace a policy. Raises MalformedPolicy for a document that is not one."""
     check_name(OTHER_NAME, "policy", name)
-    text = parse(document).text
+    text = parse_new(document).text
     if name in directory.policy_index:
         old = stored_policy(directory, name)
         return with_policy(directory, msgspec.structs.replace(old, document=text))
@@ -56,15 +56,20 @@ def add_policy(directory: Directory, policy: Policy) -> Directory:
 
 def with_policy(directory: Directory, policy: Policy) -> Directory:
     """A stored policy of this name is replaced by another value, documents checked."""
-    stored_policy(directory, policy.name)
-    _check_policy(policy)
+    _check_policy(policy, stored_policy(directory, policy.name))
     return changed(directory, policies=replaced(directory.policies, policy))
 
 
-def _check_policy(policy: Policy) -> None:
+def _check_policy(policy: Policy, old: Policy | None = None) -> None:
     check_path(policy.path)
-    for document in (policy.document, *(version.document for version in policy.others)):
-        parse(document)
+    known = () if old is None else _documents(old)
+    for document in _documents(policy):
+        if document not in known:
+            parse_new(document)
+
+
+def _documents(policy: Policy) -> tuple[str, ...]:
+    return (policy.document, *(version.document for version in policy.others))
 
 
 def remove_policy(directory: Directory, name: str) -> Directory:
@@ -117,7 +122,7 @@ def put_inline(directory: Directory, holder: Holder, name: str, document: str | 
     check_name(OTHER_NAME, "policy", name)
     others = tuple(policy for policy in holder.inline if policy.name != name)
     check_room("inline policy", holder.name, len(others), MAX_INLINE)
-    policy = InlinePolicy(name=name, document=parse(document).text)
+    policy = InlinePolicy(name=name, document=parse_new(document).text)
     return with_holder(directory, msgspec.structs.replace(holder, inline=(*others, policy)))
 
 

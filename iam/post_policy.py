@@ -185,7 +185,13 @@ def _check_conditions(
         if not isinstance(second, str):
             raise _bad_document(f"Invalid value in condition {json.dumps(condition)[:256]}")
         value = fields.get(name, "")
-        held = value == second if operator == "eq" else value.startswith(second)
+        # A list of types is one where each begins so.
+        items = value.split(",") if name == "content-type" else [value]
+        held = (
+            value == second
+            if operator == "eq"
+            else all(item.strip().startswith(second) for item in items)
+        )
         if not held:
             raise _refused(f"Policy Condition failed: {json.dumps(condition)[:1024]}")
         covered.add(name)

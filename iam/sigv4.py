@@ -136,7 +136,10 @@ def _mismatch(auth: Authentication, text: str, canonical: bytes) -> AuthError:
 
 def _check_scope(auth: Authentication, region: str, service: str, presigned: bool) -> None:
     if auth.region != region:
-        message = f"the region '{auth.region}' is wrong; expecting '{region}'"
+        message = (
+            f"the region '{auth.region}' is wrong; expecting '{region}'. "
+            f"Set the region of your client to {region} and sign again."
+        )
         details = {"Region": region}
     elif auth.service != service:
         message = f'incorrect service "{auth.service}". This endpoint belongs to "{service}".'

@@ -3,6 +3,8 @@
 Format 2 has roles, accounts, inline policies, master keys and what else came with them. A directory that uses
 nothing of it is still written as format 1, so that nodes of the version before go on while a cluster is being
 upgraded. They refuse format 2 by its number: a deny that they ignored would be an allow, and a key they dropped gone.
+
+Format 3 has access keys that expire or that may less than their users.
 """
 
 from __future__ import annotations
@@ -16,13 +18,14 @@ from .errors import CorruptDirectory, MalformedPolicy
 from .evaluate import load
 from .model import Directory, Group
 
-FORMAT = 2
-_READ = (1, 2)
+FORMAT = 3
+_READ = (1, 2, FORMAT)
 _SINCE_2 = {  # what format 1 would lose
     "User": ("path", "inline", "tags", "boundary", "made_as"),
     "Group": ("path", "inline", "made_as"),
     "Policy": ("path", "description", "newest", "others", "tags"),
 }
+_SINCE_3 = ("policy", "expires_s", "title", "description")  # of access keys
 _DEFAULTS = ("/", (), "", 1)
 
 
@@ -42,17 +45,28 @@ def encode(directory: Directory) -> bytes:
 
 def format_of(directory: Directory) -> int:
     """The oldest format that can say all of it."""
+    if any(_has_new_keys(each) for each in directory.identities.values()):
+        return FORMAT
     if directory.roles or directory.providers or directory.accounts or directory.master_keys:
-        return FORMAT
+        return 2
     if directory.mfa_devices or directory.alias:
-        return FORMAT
+        return 2
     items = (*directory.users, *directory.groups, *directory.policies)
     new = any(
         getattr(item, field) not in _DEFAULTS
         for item in items
         for field in _SINCE_2[type(item).__name__]
     )
-    return FORMAT if new else 1
+    return 2 if new else 1
+
+
+def _has_new_keys(directory: Directory) -> bool:
+    return any(
+        getattr(key, field)
+        for user in directory.users
+        for key in user.access_keys
+        for field in _SINCE_3
+    )
 
 
 def decode(raw: bytes) -> Directory:
@@ -95,6 +109,10 @@ def _check(directory: Directory) -> None:
                 raise CorruptDirectory(f"{holder.name!r} has the policy {name!r}, which is missing")
         for inline in holder.inline:
             _check_document(inline.name, inline.document)
+    for user in directory.users:
+        for key in user.access_keys:
+            if key.policy:
+                _check_document(key.id, key.policy)
     for role in directory.roles:
         _check_document(role.name, role.trust, PolicyKind.TRUST)
     _check_unique("MFA device", (device.name for device in directory.mfa_devices))

@@ -8,19 +8,45 @@ their order is the order of arrival.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable
+from typing import Protocol
 
-from locks.messages import Acquire, Granted, LockMode, Owner, Refused, Release, Reply
+from locks.messages import Acquire, Granted, LockMode, Owner, Refused, Release, Reply, Request
+from locks.policy import LockPolicy
 from locks.round import LossCause, Round, RoundState
 
-if TYPE_CHECKING:
-    from locks.driver import LockService
+
+class Clock(Protocol):
+    def monotonic(self) -> float: ...
+
+
+class LockService(Protocol):
+    """Of locks.driver."""
+
+    @property
+    def clock(self) -> Clock: ...
+    @property
+    def policy(self) -> LockPolicy: ...
+    @property
+    def servers(self) -> tuple[str, ...]: ...
+    @property
+    def new_owner(self) -> Callable[[], Owner]: ...
+    def full(self) -> bool: ...
+    def in_order_of_health(self) -> tuple[str, ...]: ...
+    def call(
+        self,
+        server: str,
+        message: Request,
+        timeout_s: float,
+        then: Callable[[str, Reply | None], None],
+    ) -> None: ...
+    def release_at(self, servers: Iterable[str], message: Release) -> None: ...
 
 
 class Pursuit:
     """One round on the wire, of `attempt_s` at the most.
 
-    Who stands in line at the gate asks it again when half of that is over, and the round begins anew with its
+    Who waits in the queue at the gate asks it again when half of that is over, and the round begins anew with its
     place kept, until `deadline_s`.
     """
 
@@ -51,7 +77,7 @@ class Pursuit:
         """Until the round is decided or its time is up. True if it is won; else it is abandoned."""
         try:
             self._ask()
-            while self._keeps_standing():
+            while self._keeps_waiting():
                 await self._wait(0.5)
                 if (gate := self.round.gate) is not None:
                     self._until_s = self._round_ends()
@@ -73,7 +99,7 @@ class Pursuit:
         service = self._service
         return min(service.clock.monotonic() + service.policy.attempt_s, self._deadline_s)
 
-    def _keeps_standing(self) -> bool:
+    def _keeps_waiting(self) -> bool:
         return self.round.gate is not None and self._until_s < self._deadline_s
 
     async def _wait(self, share: float) -> None:
@@ -82,7 +108,7 @@ class Pursuit:
         await asyncio.wait((self._decided,), timeout=max(0.0, left_s * share))
 
     def _give_up(self) -> None:
-        """Others have it, and who has not said so by now may be dark: better to stand in line."""
+        """Others have it, and who has not said so by now may be dark: better to wait in the queue."""
         if not self._decided.done():
             self._decided.set_result(None)
 
@@ -112,7 +138,7 @@ class Pursuit:
         def answered(server: str, reply: Reply | None) -> None:
             if server == self.round.gate:
                 if isinstance(reply, Refused) and number < self._times_asked:
-                    return  # it was asked again since, and we stand in line still
+                    return  # it was asked again since, and we wait in the queue still
                 if isinstance(reply, Granted):
                     self.begun_s = asked_s
                     self._until_s = self._round_ends()

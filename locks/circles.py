@@ -36,7 +36,7 @@ class WaitGraph:
             del self._waiting[waiter.owner]
 
     def mark(self, entry: Entry) -> None:
-        """Somebody may stand in line behind the holders of this entry."""
+        """Somebody may wait in the queue behind the holders of this entry."""
         if not entry.line:
             return
         for grant in entry.holders:
@@ -77,7 +77,7 @@ class WaitGraph:
     def _ahead(
         self, resource: str, owner: Owner, mode: LockMode, until: Waiter | None
     ) -> list[Owner]:
-        """Whom a request waits for at one resource: holders in the way, and those before it in line."""
+        """Whom a request waits for at one resource: holders in the way, and those before it in the queue."""
         entry = self._entries.get(resource)
         if entry is None:
             return []

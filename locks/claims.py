@@ -1,4 +1,4 @@
-"""Who holds what at one lock server, and who stands in line for it: the data of a `LockTable`, without its rules.
+"""Who holds what at one lock server, and who waits in the queue for it: the data of a `LockTable`, without its rules.
 
 A grant or a waiter may cover several resources; it is kept once, and named in the entry of each. The indexes
 make a step independent of how many locks there are: the grants of one node are kept in order of their end (the
@@ -78,7 +78,7 @@ class Claims:
         self._grants[grant.owner.node].move_to_end(grant.key)
 
     def drop(self, grant: Grant) -> bool:
-        """End a grant. True if somebody stands in line for what it held; the caller promotes them."""
+        """End a grant. True if somebody waits in the queue for what it held; the caller promotes them."""
         self._end(grant)
         waited_for = False
         entries = self.entries
@@ -107,7 +107,7 @@ class Claims:
             self._graph.unmark(grant)
 
     def wanted(self, grant: Grant) -> bool:
-        """Whether somebody stands in line for something of this grant."""
+        """Whether somebody waits in the queue for something of this grant."""
         for resource in grant.key[1]:
             entry = self.entries.get(resource)
             if entry is not None and entry.line and grant in entry.holders:

@@ -130,8 +130,8 @@ class LockService:
     ) -> HeldLock:
         """Take all of `resources`, or raise LockBusy, LockTimeout, or LockLost (this process was replaced).
 
-        `deadline_s` is absolute, in the clock's monotonic seconds. `wait` false: never stand in line.
-        `taken`: others were just found to hold it, so stand in line at once.
+        `deadline_s` is absolute, in the clock's monotonic seconds. `wait` false: never wait in the queue.
+        `taken`: others were just found to hold it, so wait in the queue at once.
         `lock_class`: what errors and the observer name; by default the class of the first resource.
         """
         wanted = resource_set(resources)

@@ -10,13 +10,13 @@ AttemptKey: TypeAlias = tuple[Owner, tuple[str, ...]]  # who, and for which reso
 
 
 class Queued(NamedTuple):
-    """The caller stands in line; a `Late` with the same ticket will follow."""
+    """The caller waits in the queue; a `Late` with the same ticket will follow."""
 
     ticket: int
 
 
 class Late(NamedTuple):
-    """What became of a caller that stood in line."""
+    """What became of a caller that waited in the queue."""
 
     ticket: int
     owner: Owner
@@ -25,7 +25,7 @@ class Late(NamedTuple):
 
 
 class Grant:
-    """All that one request was granted. `waited_for`: somebody in line waits for this owner."""
+    """All that one request was granted. `waited_for`: somebody in the queue waits for this owner."""
 
     __slots__ = ("expires_s", "granted_s", "key", "mode", "owner", "waited_for")
 

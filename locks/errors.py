@@ -6,10 +6,18 @@ metrics.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import Protocol
 
-if TYPE_CHECKING:
-    from locks.messages import Owner
+
+class Owner(Protocol):
+    """Of locks.messages."""
+
+    @property
+    def node(self) -> str: ...
+    @property
+    def incarnation(self) -> int: ...
+    @property
+    def attempt(self) -> int: ...
 
 
 class LockError(Exception):

@@ -50,7 +50,7 @@ class Acquire(msgspec.Struct, array_like=True, frozen=True, tag=1):
     """All of `resources` (see `resource_set`) or none.
 
     `deadline_s`: for how many more seconds the caller waits for an answer; nothing is granted after that.
-    `wait`: stand in line if taken, else be refused at once.
+    `wait`: wait in the queue if taken, else be refused at once.
     """
 
     resources: tuple[str, ...]
@@ -99,7 +99,7 @@ class Granted(msgspec.Struct, array_like=True, frozen=True, tag=16):
 
 
 class Refused(msgspec.Struct, array_like=True, frozen=True, tag=17):
-    """`holder` is one of the holders and `age_s` how long it has held; None if others only stand in line."""
+    """`holder` is one of the holders and `age_s` how long it has held; None if others only wait in the queue."""
 
     reason: RefusalReason
     holder: Owner | None = None
@@ -118,7 +118,7 @@ class Refreshed(msgspec.Struct, array_like=True, frozen=True, tag=19):
 
 
 class LockEntry(msgspec.Struct, array_like=True, frozen=True):
-    """One holder of one resource at one server. `waiters` counts those in line for the resource."""
+    """One holder of one resource at one server. `waiters` counts those in the queue for the resource."""
 
     resource: str
     mode: LockMode

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LockPolicy:
-    """`attempt_s` bounds a round; who stands in line asks again in time, and keeps its place for up to `total_s`,
+    """`attempt_s` bounds a round; who waits in the queue asks again in time, and keeps its place for up to `total_s`,
     which bounds all that is done for a lock.
 
     `retry_delays_s`: what is waited before each retry of an attempt that found the lock taken or ran out of
@@ -35,5 +35,5 @@ class LockPolicy:
         assert self.lease_s >= 3 * self.refresh_s > 0
         assert 0 < self.late_s <= self.attempt_s <= self.total_s < self.lease_s
         assert 0 <= self.jitter < 1
-        # Who stands in line asks again when half of the round is over.
+        # Who waits in the queue asks again when half of the round is over.
         assert 0.5 < self.gate_share <= self.answer_share <= 1

@@ -6,8 +6,8 @@ A *direct* round asks all servers at once and none of them lets it wait. It is w
 has granted and lost as soon as a quorum cannot be had any more. Two direct rounds that meet may both
 lose, never wait for each other: each gives back what it got.
 
-A *queued* round is for a lock that was found taken. If requesters stood in line at all servers at once,
-two of them could each get half of the servers and wait for the other's half. So they stand in line at
+A *queued* round is for a lock that was found taken. If requesters waited in the queue at all servers at once,
+two of them could each get half of the servers and wait for the other's half. So they wait in the queue at
 one server first, the gate: the first in an order all requesters share. Only who has passed the gate asks
 the others, also willing to wait, and meets there at most direct rounds, which leave by themselves, and
 holders, which release. A gate that fails is replaced by the next server in order. Two requesters that
@@ -168,7 +168,7 @@ class Round:
 
     @property
     def gate(self) -> str | None:
-        """The server that this round stands in line at before it asks the others."""
+        """The server that this round waits in the queue at before it asks the others."""
         at_gate = self._queued and self.state is RoundState.PENDING and not self.granted
         return self.servers[self._asked - 1] if at_gate and self._asked else None
 

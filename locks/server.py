@@ -27,16 +27,16 @@ Answer = Callable[[Reply], None]
 
 
 class LockServer:
-    """Dispatches requests to `table` and keeps the callbacks of those who stand in line."""
+    """Dispatches requests to `table` and keeps the callbacks of those who wait in the queue."""
 
     def __init__(self, table: LockTable) -> None:
         self.table = table
         self._answers: dict[int, Answer] = {}  # by ticket
 
     def handle(self, message: Request, answer: Answer, now_s: float) -> None:
-        """Calls `answer` exactly once: at once, or, for who stands in line, in a later step.
+        """Calls `answer` exactly once: at once, or, for who waits in the queue, in a later step.
 
-        Who stands in line and asks again is told that others hold it still, and answered by what comes later.
+        Who waits in the queue and asks again is told that others hold it still, and answered by what comes later.
         """
         table = self.table
         if type(message) is Acquire:
@@ -76,7 +76,7 @@ class LockServer:
         self._deliver(self.table.suspected(node, is_suspected, now_s))
 
     def close(self) -> None:
-        """The server stops: everybody in line is refused."""
+        """The server stops: everybody in the queue is refused."""
         answers, self._answers = self._answers, {}
         for answer in answers.values():
             answer(Refused(RefusalReason.RECOVERING))

@@ -22,7 +22,7 @@ class LockServerDriver:
         self._timer_s = 0.0
 
     def handle(self, message: Request) -> Reply | asyncio.Future[Reply]:
-        """The answer, or a future of it for who stands in line; the future ends by the caller's deadline."""
+        """The answer, or a future of it for who waits in the queue; the future ends by the caller's deadline."""
         answers: list[Reply] = []
         future: asyncio.Future[Reply] | None = None
 

@@ -65,7 +65,7 @@ class ClientError(HoldfastError):
 
 
 class CodedError(ClientError):
-    """Any S3 error by its code, for faces and bodies."""
+    """Any S3 error by its code, for API layers and bodies."""
 
     def __init__(self, code: str, message: str = "", **data: str) -> None:
         super().__init__(message or code, **data)
@@ -177,6 +177,10 @@ class EntityTooLarge(ClientError):
 # ---- the machine ------------------------------------------------------------------------------------
 class ConfigError(HoldfastError):
     """A wrong configuration: the message says what to do."""
+
+
+class CannotListen(ConfigError):
+    """An address that cannot be had now; perhaps a former process still has it."""
 
 
 class DriveFailed(TargetFailed):

@@ -10,10 +10,11 @@ MIB = 1024 * KIB
 GIB = 1024 * MIB
 
 # ---- objects -------------------------------------------------------------------------------------
-MAX_OBJECT_BYTES = 5 * 1024 * GIB
+MAX_PUT_BYTES = 5 * 1024 * GIB  # of an object that comes, or is copied, in one piece
 MAX_PART_BYTES = 5 * GIB
 MIN_PART_BYTES = 5 * MIB  # every part but the last
 MAX_PARTS = 10_000
+MAX_OBJECT_BYTES = MAX_PARTS * MAX_PART_BYTES  # 48.8 TiB
 MAX_KEY_BYTES = 1024
 MAX_METADATA_BYTES = 2 * KIB  # user metadata, names and values, as S3 counts it
 MAX_LIST_KEYS = 1000
@@ -30,6 +31,8 @@ LIFECYCLE_TURN_S = 50.0
 LIFECYCLE_PAUSE_S = 3.0  # between two turns while there is something to do
 LIFECYCLE_LOOK_S = 300.0  # how often a node looks whether there is
 LIFECYCLE_AT_ONCE = 8  # deletions beside each other while no client is served
+EXPIRED_TOGETHER = 100  # objects that a rule lets go in one group of deletes
+EXPIRED_BESIDE = 10  # while clients are served, whom a longer burst would keep waiting
 LIFECYCLE_DEADLINE_S = 30.0  # of one deletion, or one page
 MAX_INVENTORIES = 1000  # configurations of a bucket
 INVENTORIES_LISTED = 100  # of them in one answer
@@ -65,10 +68,38 @@ RESYNC_PAUSE_S = 3.0
 RESYNC_AT_ONCE = 8
 RESYNC_POLL_S = 2.0  # how often a command asks how far a resync is
 RESYNC_PATIENCE_S = 60.0  # with one that makes no progress
-MAX_XML_BYTES = 2 * MIB  # DeleteObjects and CompleteMultipartUpload bodies are the largest
+COLD_BLOCK_BYTES = 4 * MIB  # of an object at another endpoint: one request, and one checksum
+COLD_MOST_BYTES = 5 * GIB  # larger objects stay: no endpoint takes more in one piece
+COLD_AT_ONCE = 2  # objects that leave beside each other while no client is served
+COLD_GRACE_S = 6 * 3600.0  # to bring an object there; what no record names by then is deleted there
+COLD_DEADLINE_S = 30.0  # of one document or one record
+COLD_LOOK_S = 300.0  # how often a node looks whether it is time to go through what lies there
+COLD_TURN_S = 40.0
+MIGRATION_RANGE_BYTES = 4 * MIB  # of an object that is migrated: one request, in memory
+MIGRATION_KEY_VERSIONS = 100_000  # of one key, which are looked at together
+MIGRATION_BATCH = 250  # versions that a node takes at once
+MIGRATION_AT_ONCE = 8  # keys beside each other while no client is served
+MIGRATION_FETCHES = 64  # versions on their way at once because clients asked for them
+MIGRATION_PASSED_BYTES = 16 * MIB  # larger ones are passed on to who asks while they come
+MIGRATION_AHEAD_PAGES = 10  # of the other listing that are counted between two shares
+MIGRATION_DEADLINE_S = 30.0  # of one page, or one document
+MIGRATION_WRITE_S = 60.0  # to commit a version, once its data is here
+MIGRATION_TURN_S = 40.0
+MIGRATION_PAUSE_S = 1.0  # between two turns while there is something to do
+MIGRATION_LOOK_S = 10.0  # how often a node looks whether there is, or whether it is paused
+MIGRATION_RETRY_S = 15.0  # after the source could not be asked
+MIGRATION_REST_S = 60.0  # between two rounds, or as long as the last one took
+MIGRATION_POLL_S = 2.0  # how often a command asks how far a round is
+MIGRATION_BEGIN_S = 300.0  # a start that made no bucket by then was cut short, and is forgotten
+MIGRATION_PATIENCE_S = 120.0  # with one that waits
+MIGRATION_NAMED = 1000  # versions that a report names
+MIGRATION_MARKS = 20  # shares that the rate is taken from
+MAX_XML_BYTES = 4 * MIB  # the longest names MAX_PARTS parts with an SHA512 each
 
 BUCKET_MEMORY_S = 10.0
 BUCKET_MEMORY_ENTRIES = 10_000
+BUCKET_NEWS_S = 4.0  # for every living node to hear of a change: a silent one is dead before
+BUCKET_NEWS_AGAIN_S = 0.1
 
 # ---- stripes -------------------------------------------------------------------------------------
 STRIPE_DATA_BYTES = 1 * MIB  # data bytes a stripe, objects below LARGE_OBJECT_BYTES
@@ -90,6 +121,9 @@ STRIPES_IN_FLIGHT = 3  # stripe buffers an upload or download holds at the most
 
 # ---- memory --------------------------------------------------------------------------------------
 PROCESS_BYTES = 144 * MIB  # a node and four drive processes, before clients ask for anything
+WORKER_BYTES = 48 * MIB  # of a further process that serves clients, before they ask for anything
+WORKER_SHARE_BYTES = 128 * MIB  # of the node's memory that each needs at least, with its clients,
+USUAL_MEMORY_BYTES = 512 * MIB  # and what each has where nobody says how many there are
 ARENA_BYTES = 256 * MIB  # shared stripe-buffer memory of a node; pages are touched only when used
 ARENA_SHARE = 0.375  # and no more of the node's memory than this
 REQUEST_BYTES = 64 * KIB  # what any request holds
@@ -114,15 +148,12 @@ KEEPALIVE_IDLE_S = 75.0
 CLIENT_READ_AHEAD_BYTES = 256 * KIB  # of an upload, received and not yet taken by its request
 DISCARDED_BODY_BYTES = 64 * KIB  # the rest of a refused upload that a kept connection may skip
 MAX_CONNECTIONS = 4096
-MAX_RUNNING_REQUESTS = 512  # of one operation; node.guard.policy.S3_LANES has those of a class
-MAX_WAITING_REQUESTS = 512
-CLOCK_SKEW_S = 15 * 60
 MIN_CLIENT_BYTES_PER_S = 32 * KIB  # a transfer's deadline grows with its size at this rate
 ADMISSION_WAIT_S = 2.0  # who would wait longer for its turn is told SlowDown at once
 TRANSFER_WAIT_S = 15.0  # the same for long uploads and downloads
 STUCK_AFTER_S = 0.05  # so long without a place that came free, and nobody waits for one
 NODE_BYTES_PER_S = 1 * GIB  # no node moves more for all of its clients
-SLOW_CLIENT_S = 10.0  # what a client may dawdle in all before it gives way to those in line
+SLOW_CLIENT_S = 10.0  # what a client may be slow in all before it gives way to those in the queue
 TRANSFER_BASE_S = 60.0  # what a transfer may take beyond its bytes
 SLOW_REQUEST_S = 3.0  # beyond it a request is logged though it went well
 SLOW_BYTES_PER_S = 4 * MIB  # and a transfer below this rate
@@ -139,7 +170,11 @@ FORMS_AT_ONCE, FORMS_WAITING = 16, 64  # each holds a piece of its file in memor
 MAX_TAGS = 10
 MAX_BUCKET_TAGS = 50
 MAX_BUCKETS_LISTED = 10_000
-DELETES_IN_FLIGHT = 16  # keys of one DeleteObjects request that are deleted at the same time
+DELETED_TOGETHER = 250  # keys whose deletes travel in the same messages
+DELETED_TOGETHER_BYTES = 4 * MIB  # of small objects that are kept as older versions by that
+SINGLES_AT_ONCE = 16  # keys of such a group that have to be written one by one
+GROUP_LOCK_S = 2.0  # how long a group waits for its locks before it is halved
+GROUPS_AT_ONCE = 2  # of a request: while one is on its way, the other is judged
 
 # ---- peers ---------------------------------------------------------------------------------------
 PEER_FRAME_BYTES = 1 * MIB + 4 * KIB  # of a message: shards of a mebibyte, and their checksums
@@ -154,8 +189,8 @@ QUIET_AFTER_S = 0.8  # a peer so long without a sign of life is asked last and w
 SUSPECT_AFTER_S = 1.5
 DEAD_AFTER_S = 2.5
 HEARTBEAT_MAX_LAG_S = 3.0  # a loop that lags more is as good as dead
-CLOSED_CALLS_KEPT = 4096
 
+GAUGES_PAUSE_S = 0.5  # how often a node says in heartbeats and metrics how its drives and sets are
 PEER_FACTS_S = 1.0  # how often peers are asked what the console shows of them, while somebody looks
 PEER_FACTS_QUIET_S = 5.0  # and when nobody has looked for so long and nothing is to be repaired
 
@@ -166,6 +201,7 @@ DRIVE_SICK_CHECK_S = 1.5  # how often a drive that does not answer is looked at
 LATE_DRIVE_S = (
     0.25  # what a drive may stay behind half of its neighbours before it counts as silent
 )
+LATE_WITH_MANY_S = 1.0  # the same, where it was asked many things in one message
 DRIVE_RESERVE_FRACTION = 0.01  # of each drive, that shards leave free
 DRIVE_RESERVE_BYTES = 1 * GIB  # and no less than this,
 DRIVE_RESERVE_MOST = 0.05  # unless it is more than this share of a small drive
@@ -183,7 +219,7 @@ COMPACTION_NICE = 10  # by so much the threads that do it stand back
 DRIVE_CATALOG_FILES = 128  # files the catalog keeps open
 DRIVE_FILE_THREADS = 4
 DRIVE_WRITE_BEHIND_BYTES = 4 * MIB  # of a shard file, that may gather before they go to the device
-DRIVE_BULK_VOLLEYS = 8  # stripes that a node's drives are given at once; others wait
+DRIVE_BULK_GROUPS = 8  # stripes that a node's drives are given at once; others wait
 DRIVE_OPEN_STAGES = 1024  # shard files being written at once
 DRIVE_DOUBT_S = (
     3.0  # files synced so long before a failed sync are read again: since the last good check
@@ -198,7 +234,11 @@ DRIVE_RECALL_S = (
     20.0  # so long a drive remembers what it took and let go; one opened since may have forgotten
 )
 DRIVE_LET_GO_KEPT = 32_768  # such versions
+DRIVE_COMMITTED_KEPT = 1024  # keys whose last commit a drive remembers until it is decided
 DRIVE_STAGED_KEEP_S = 24 * 3600.0  # a finished one that no record came for
+DRIVE_RETIRED_KEEP_S = (
+    7 * 86400.0
+)  # what lay on a drive before it was made a new one, once that is filled
 DRIVE_QUARANTINE_KEEP_S = 24 * 3600.0
 DRIVE_UNLINK_AFTER_S = (
     60.0  # a shard file outlives its last record by so much, for readers under way
@@ -207,12 +247,21 @@ READINGS_TOLD_S = 20.0  # so often drives hear what long readings need, thrice i
 DATA_TOLD_AT_ONCE = 1024  # ids of shard files in a message
 DRIVE_TIGHT_FRACTION = 0.05  # with less room than this above the reserve, it goes at once
 DRIVE_HOUSEKEEPING_S = 60.0
+DRIVE_BALLAST_BYTES = (
+    64 * MIB
+)  # beside the catalog, that it gets back when others have filled the drive
+DRIVE_OPENINGS_KEPT = 1000  # of each drive: what others remember of earlier ones says nothing
+OPENINGS_REMEMBERED = 4  # of each drive of others
+WATERMARK_TURN_S = 0.5  # how often nodes tell each other how far their drives have come
+WATERMARK_LOOK_S = 0.1  # likewise, while drives wait for that after a start
+WATERMARK_ASK_S = 1.0
+WATERMARK_PATIENCE_S = 10.0  # a living node that has nothing to say is not waited for any longer
 DRIVE_START_S = 10.0  # a process may take so long to answer for the first time
 DRIVE_RESPAWN_MIN_S = 0.2
 DRIVE_RESPAWN_MAX_S = 10.0
 
 # ---- the adaptive bound ----------------------------------------------------------------------------
-# Ceilings, where node.objects.speeds finds shorter ones from what the others take.
+# Ceilings, where node.quorum.latencies finds shorter ones from what the others take.
 STRAGGLER_BOUND_S = 0.25  # how long an acknowledgement waits for margin beyond the quorum
 SHARD_WRITER_LAG_S = 1.0  # a shard writer that stays so far behind the others is dropped
 SHARD_SYNC_GRACE_S = 1.0  # what slower drives get to sync once a quorum of shards is durable
@@ -248,7 +297,7 @@ REPAIR_DEADLINE_S = 60.0
 SETTLE_AFTER_S = 5.0  # an undecided write is its coordinator's business for so long
 SETTLE_INTERVAL_S = 4.0
 SETTLE_DEADLINE_S = 10.0  # of one key
-SETTLE_TURN_S = 10.0  # what each node in line gets before the next one tries
+SETTLE_TURN_S = 10.0  # what each node in the queue gets before the next one tries
 COLLECT_AFTER_S = 300.0  # a tombstone is younger than this: nobody looks at it
 COLLECT_STRAY_S = (
     3600.0  # one so old is anybody's, whosever turn it was: some drives have let it go, say
@@ -271,6 +320,9 @@ CENSUS_PATIENCE_S = 60.0  # a command gives up on a census that makes no progres
 FILL_AT_ONCE = 4  # keys brought to a replaced drive beside each other
 FILL_LACKING = 10_000  # keys that a replaced drive still lacks after a walk, tried again one by one
 FILL_TURN_S = 50.0
+RENEWAL_PATIENCE_S = (
+    30.0  # a drive that has forgotten waits so long for the others before its operator is told
+)
 FILL_PAUSE_S = 3.0
 
 # ---- moving to new homes ---------------------------------------------------------------------------
@@ -300,6 +352,8 @@ SCRUB_PAGE_PAUSE_S = 0.05  # after a page of rows, however few bytes it was
 SCRUB_MARK_S = 5.0  # how often the progress is kept
 SCRUB_TURN_S = 30.0
 SCRUB_INTERVAL_S = 10.0
+SCRUB_FOLLOW_S = 1.0  # how often `holdfast heal scrub` asks how far it is,
+SCRUB_PATIENCE_S = 120.0  # and for how long nothing more may be read before it gives up
 SMART_INTERVAL_S = 3600.0  # how often drives are asked what they expect of themselves
 
 # ---- what buckets hold ------------------------------------------------------------------------------
@@ -307,6 +361,7 @@ TALLIES_ASKED = 1000  # buckets in one question
 USAGE_ASK_S = 1.0  # how long drives may take to tell
 USAGE_REFRESH_S = 10.0  # how often the total is asked, and drives are looked at that have to count
 QUOTA_MEMORY_S = 2.0  # how long a node goes by what it heard of a bucket with a quota
+QUOTA_SETTLE_S = 0.1  # until drives know what was deleted: a node asks again before it refuses
 RECOUNT_EVERY_S = 14 * 86400.0  # every drive proves its tallies so often
 RECOUNT_PAGE_KEYS = 250
 RECOUNT_DEADLINE_S = 5.0
@@ -320,11 +375,31 @@ ACCESS_LOG_LOOK_S = 10.0
 ACCESS_LOG_WRITE_S = 10.0
 ACCESS_LOG_LAST_S = 2.0  # for what waits when the node stops
 
+# ---- master keys in a Vault ------------------------------------------------------------------------
+TRANSIT_KEY_S = 300.0  # for which a node wraps keys by one data key,
+TRANSIT_KEY_MOST_S = 86_400.0  # and up to which it does while the Vault is silent
+TRANSIT_KEYS = 10_000  # data keys that a node remembers: a month of five minutes
+TRANSIT_ANSWER_S = 3.0
+TRANSIT_REST_S = 5.0  # after a failure, before it is asked again
+TRANSIT_ANSWER_BYTES = 64 * KIB
+TRANSIT_AT_ONCE = 8
+
+# ---- the audit log ---------------------------------------------------------------------------------
+AUDIT_SYNC_S = 0.2  # lines are synced together after so long
+AUDIT_WAITING_BYTES = 8 * MIB  # in memory, while the disk takes none
+AUDIT_OUTBOX_BYTES = 256 * MIB  # on disk, while syslog or the webhook takes none
+AUDIT_BATCH_BYTES = 1 * MIB  # that are sent together
+AUDIT_SEND_S = 30.0
+AUDIT_REST_S = 0.5  # after a look; each failure doubles it,
+AUDIT_REST_MOST_S = 60.0  # up to this
+AUDIT_LAST_S = 2.0  # for what waits when the node stops
+
 # ---- commits -------------------------------------------------------------------------------------
 COMMIT_REPEATS_S = (0.1, 0.2, 0.4)  # pauses before a commit whose answer was lost is sent again
+COMMIT_ANSWERS_S = 5.0  # lost ones are asked for again no longer than this
 COMMIT_ATTEMPTS = 5  # new epochs for one request, each only after the one before was proved dead
-TOPS_KEPT = 8192  # keys that were written last, whose tops a node remembers
-TOPS_GUESS_SHARE = 0.75  # a guessed base must have been right so often lately to be tried
+EPOCHS_KEPT = 8192  # keys that were written last, whose highest epochs a node remembers
+EPOCHS_GUESS_SHARE = 0.75  # a guessed base must have been right so often lately to be tried
 FINISH_PATIENCE_S = 2.0  # how long late votes are waited for before "decided" names who missed it
 UNLOCK_PATIENCE_S = 0.05  # how long the unlock waits for late votes to travel with "decided"
 LOCK_ATTEMPT_S = 1.0
@@ -336,7 +411,6 @@ DECIDED_GATHER = 256
 # ---- locks ---------------------------------------------------------------------------------------
 LOCK_LEASE_S = 9.0
 LOCK_REFRESH_S = 3.0
-LOCK_RETRY_DELAYS_S = (0.1, 0.2, 0.4)
 LOCK_TICK_S = 0.1
 LOCK_TABLE_ENTRIES = 200_000
 LOCK_WAITERS_PER_KEY = 256
@@ -363,6 +437,7 @@ OPENID_KEYS_SPACING_S = 10.0  # between two readings for unknown keys
 OPENID_DOCUMENT_BYTES = 256 * KIB
 OPENID_ISSUERS = 1000  # whose keys are kept
 OPENID_SKEW_S = 60.0  # by how much an issuer's clock may be ahead
+OPENID_LOGIN_S = 600.0  # from the login page to the answer of the issuer
 OPENID_CLAIM_CHARS = 512
 OPENID_CLAIM_VALUES = 20  # groups, say, that a token may name
 OPENID_TAGS = 50  # of a session, that a token may give it
@@ -381,8 +456,13 @@ LOGIN_BURST = 10  # attempts of one address or for one access key
 LOGIN_REFILL_S = 6.0  # seconds until one more attempt is free
 LOGIN_SOURCES = 4096  # addresses and keys remembered
 ADMIN_BODY_BYTES = 64 * KIB
+ARCHIVE_BYTES = 8 * MIB  # identities and settings that another server gave out,
+ARCHIVE_UNPACKED_BYTES = 16 * MIB  # and what is in them together,
+ARCHIVE_FILES = 20_000  # in so many files
 ADMIN_PAGE = 1000  # users, policies or locks of one answer
-CONSOLE_PAGE = 200  # objects of one page
+CONSOLE_PAGE = 500  # objects of one page
+ZIP_FILES = 10_000  # of one archive that the console makes
+LINK_S = 7 * 86_400  # the longest life of a signed URL
 
 # ---- start-up ------------------------------------------------------------------------------------
 MAX_VOLUMES = 4096
@@ -397,15 +477,27 @@ FORMING_ASK_S = 3.0  # one question to one drive of one node
 FORMING_RETRY_S = 0.5
 POOLS_STEP_S = 0.5  # how often a node looks whether a change of pools can go on
 CERTIFICATE_LOOK_S = 30.0  # how often a node looks whether its certificate was renewed
+FILES_ANSWER_S = 5.0  # for small files that are read while the node serves
 REVISION_LOOK_S = 0.2  # how often a node looks whether a peer knows a newer shape of the cluster
-GREET_ASK_S = 1.0
-GREET_INTERVAL_S = 5.0  # how often a node compares itself with its peers
+HANDSHAKE_ASK_S = 1.0
+HANDSHAKE_INTERVAL_S = 5.0  # how often a node compares itself with its peers
 DRAIN_S = 7.0  # what in-flight requests get at SIGTERM
 LAST_WORDS_S = 0.5  # for unlocks that were just sent, when the node stops
 DRIVES_END_S = (
     2.5  # for the processes of the drives to write out what they have, when the node stops
 )
 CHILD_LOOK_S = 0.02
+WORKER_TICK_S = 0.1  # how often a node with workers tells them what it heard,
+WORKER_REPORT_S = 0.5  # and they what they did
+WORKER_SILENT_S = (
+    5.0  # a worker, or a node's own process, that says nothing for so long is given up
+)
+WORKER_AGAIN_S = 0.1  # before another worker takes the place of one that ended,
+WORKER_AGAIN_MOST_S = 10.0  # and while they keep ending
+WORKER_BEGIN_S = 10.0  # what a new worker may take until it can serve
+WORKER_TOOK = 256  # requests whose times a report has
+RELAY_S = 60.0  # for what the node's own process answers in a worker's place
+CREW_MESSAGES_BYTES = 64 * MIB  # between a node's own process and a worker, not taken yet
 STOP_S = 9.5  # after SIGTERM the process ends, whatever hangs: what is left is as safe as after a power-off
 NODE_LOOK_S = 0.5  # how often `holdfast node restart` asks how far a node is,
 NODE_RETURN_S = 600.0  # and how long it waits for each of its steps
@@ -419,6 +511,10 @@ LOG_VALUE_CHARACTERS = 4096  # a longer text in a log line is cut
 RECENT_LOG_LINES = 5000  # that a node remembers for who asks it,
 RECENT_LOG_BYTES = 2 * MIB  # and no more than this
 RECENT_REQUESTS = 2000
+HISTORY_FINE_S, HISTORY_MINUTES = 10, 30  # steps of a node's history, and how far these go back;
+HISTORY_COARSE_S, HISTORY_HOURS = 120, 12  # the same of the coarser ones
+HISTORY_ASK_S = 1.5  # what a chart waits for the other nodes' parts
+ALERT_LOOK_S = 15.0  # how often a node judges the rules of its alerts
 RECENT_BUCKET_CHARACTERS = 63  # of a wrong bucket name, which may be as long as a URL
 FOLLOW_INTERVAL_S = 1.0  # how often `holdfast logs --follow` asks for news,
 FOLLOW_MOST_S = 3600.0  # and for how long

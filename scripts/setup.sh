@@ -16,9 +16,14 @@ version="$("$python" -c 'import sys; print("%d.%d" % sys.version_info[:2])')"
   exit 1
 }
 
+# pip compiles what it installs, but not the sources of an editable project. Where Python may not keep bytecode by
+# itself (PYTHONDONTWRITEBYTECODE), every node and every command would compile them at its start.
+compile() { .venv/bin/python -m compileall -q chaos erasure iam locks node; }
+
 wanted="$(cat pyproject.toml constraints.txt | sha256sum | cut -d' ' -f1) python $version"
 if [ -x .venv/bin/holdfast ] && [ -f "$stamp" ] && [ "$(cat "$stamp")" = "$wanted" ] &&
   .venv/bin/python -c '' 2>/dev/null; then
+  compile
   exit 0
 fi
 
@@ -38,7 +43,10 @@ echo "setup: installing Holdfast and its tools into .venv (a minute or two, once
 # The pipe hides pip's own answer, so ask for what it should have left.
 .venv/bin/python -c 'import fastapi, grpc, zfec, pytest, node.cli' || {
   echo "setup: the installation is incomplete; see pip's messages above" >&2
+  command -v gcc >/dev/null ||
+    echo "setup: zfec has no wheel for ARM64 or Python 3.14 and needs a compiler: apt-get install gcc libc6-dev python3-dev" >&2
   exit 1
 }
+compile
 echo "$wanted" >"$stamp"
 echo "setup: done"

@@ -133,7 +133,7 @@ class Lab:
         for log in (self.book.dir / "logs").glob("*.log"):
             log.unlink()
         if not self.keep:  # the reaper outlives us only long enough to clean up
-            argv = [sys.executable, "-m", "chaos.lab", "_reaper", self.book.name]
+            argv = [sys.executable, "-P", "-m", "chaos.lab", "_reaper", self.book.name]
             self._reaper = subprocess.Popen(
                 argv, cwd=ROOT, stdin=subprocess.PIPE, start_new_session=True
             )

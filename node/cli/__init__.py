@@ -6,7 +6,8 @@ import sys
 
 from node.cli.app import app
 from node.cli.client import RequestFailed
-from node.config import WrongConfig
+from node.cli.screen import use_known_characters
+from node.config.settings import WrongConfig
 from node.errors import ConfigError
 
 EXIT_FAILED = 1
@@ -15,6 +16,7 @@ EXIT_CONFIG = 2
 
 def main() -> None:
     """Runs the command; a wrong configuration is told in plain sentences, with exit code 2."""
+    use_known_characters()
     try:
         app()
     except WrongConfig as error:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import sys
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
@@ -11,19 +10,22 @@ from typing import Annotated, Any
 from urllib.parse import quote
 
 import typer
-from rich.console import Console
-from rich.table import Table
 
+from iam.actions import doubts_of
 from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, ask_all, print_json, rows_of
 from node.cli.buckets import bucket_app
 from node.cli.heal import heal_app
+from node.cli.migrate import migrate_app
+from node.cli.moving_in import iam_app
 from node.cli.nodes import node_app
 from node.cli.pools import pool_app
 from node.cli.recent import logs, trace
 from node.cli.replication import replication_app
+from node.cli.screen import screen, table
 from node.cli.status import print_status
+from node.cli.support import support
+from node.config import text_files
 from node.errors import ConfigError
-from node.limits import MAX_CONFIG_BYTES
 
 Commands = Mapping[str, Callable[..., None]]
 
@@ -32,11 +34,14 @@ def register(app: typer.Typer) -> None:
     app.command()(status)
     app.command()(logs)
     app.command()(trace)
+    app.command()(support)
     app.add_typer(heal_app(), name="heal")
     app.add_typer(bucket_app(), name="bucket")
+    app.add_typer(iam_app(), name="iam")
     app.add_typer(pool_app(), name="pool")
     app.add_typer(node_app(), name="node")
     app.add_typer(replication_app(), name="replication")
+    app.add_typer(migrate_app(), name="migrate")
     for name, text, commands in (
         ("account", "Owners of buckets beside the first account.", _ACCOUNT),
         ("user", "Users of the cluster.", _USER),
@@ -60,7 +65,7 @@ def status(
     if as_json:
         print_json(answer)
     else:
-        print_status(answer, Console(soft_wrap=True, highlight=False))
+        print_status(answer, screen())
     raise typer.Exit(0 if answer.get("write_ready", True) else 1)
 
 
@@ -168,13 +173,15 @@ def _policy_put(
 ) -> None:
     """Create or replace a policy from a JSON file ("-": from standard input)."""
     try:
-        text = sys.stdin.read(MAX_CONFIG_BYTES) if str(document) == "-" else document.read_text()
-        content = json.loads(text)
+        piped = str(document) == "-"
+        content = json.loads(text_files.read_input() if piped else text_files.read(document))
     except (OSError, ValueError) as error:
         raise ConfigError(f"{document} is no policy document: {error}") from error
     body = {"name": name, "document": content}
     ask("POST", "/policies", body, endpoint=endpoint, console=console)
     typer.echo(f"stored policy {name}")
+    for doubt in doubts_of(json.dumps(content)):
+        typer.echo(f"warning: {doubt}", err=True)
 
 
 def _policy_remove(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
@@ -245,11 +252,11 @@ def _drive_accept(
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Take an empty directory into the cluster as a drive that is no mount of its own."""
+    """Take in an empty directory as a drive that is no mount of its own, or one that has forgotten as it is."""
     node, path = split_drive(drive)
     body = {"node": node, "path": path}
     ask("POST", "/drives/accept", body, endpoint=endpoint, console=console)
-    typer.echo(f"{node} took in {path}; repair fills it")
+    typer.echo(f"{node} took in {path}; repair brings what it lacks")
 
 
 def _drive_rebuild(
@@ -303,10 +310,10 @@ def _show(as_json: Any, columns: tuple[str, ...], rows: list[dict[str, Any]]) ->
     if as_json is not None:
         print_json(as_json)
         return
-    table = Table(*columns, box=None, pad_edge=False)
+    shown = table(*columns)
     for row in rows:
-        table.add_row(*(_cell(row.get(column, "")) for column in columns))
-    Console(soft_wrap=True, highlight=False).print(table)
+        shown.add_row(*(_cell(row.get(column, "")) for column in columns))
+    screen().print(shown)
 
 
 def _day(seconds: float | None) -> str:
@@ -317,6 +324,8 @@ def _day(seconds: float | None) -> str:
 
 
 def _cell(value: Any) -> str:
+    if value is None:
+        return "?"  # not known, or not for who asks
     if isinstance(value, list):
         return ", ".join(str(item) for item in value)
     if isinstance(value, bool):

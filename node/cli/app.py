@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
 import typer
 
 from node.cli import admin, chaos, dev, node_commands
@@ -9,11 +11,27 @@ from node.cli.examples import add_examples
 
 app = typer.Typer(
     name="holdfast",
-    help="S3-compatible, erasure-coded storage cluster.",
     no_args_is_help=True,
     add_completion=False,
     pretty_exceptions_enable=False,
 )
+
+
+@app.callback()
+def _options(
+    version: Annotated[
+        bool,
+        typer.Option(
+            "--version",
+            callback=node_commands.show_version,
+            is_eager=True,
+            help="Show the version and exit.",
+        ),
+    ] = False,
+) -> None:
+    """S3-compatible, erasure-coded storage cluster."""
+
+
 node_commands.register(app)
 dev.register(app)
 admin.register(app)

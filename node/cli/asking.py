@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from node.cli.client import AdminClient, RequestFailed, access_from
-from node.config_sources import environment
+from node.config.sources import environment
 from node.limits import ADMIN_PAGE
 
 Endpoint = Annotated[

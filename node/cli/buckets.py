@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Annotated, Any
 from urllib.parse import quote
 
 import typer
-from rich.console import Console
-from rich.table import Table
 from rich.text import Text
 
 from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, ask_all, print_json
+from node.cli.moving_in import DryRun, Partial, take_in
+from node.cli.screen import screen, table
 from node.cli.status import amount
+from node.config.sizes import parse_size
 from node.errors import ConfigError
-from node.sizes import parse_size
 
 
 def bucket_app() -> typer.Typer:
@@ -24,6 +25,7 @@ def bucket_app() -> typer.Typer:
     )
     app.command(name="list")(_list)
     app.command(name="quota")(_quota)
+    app.command(name="import")(_import)
     return app
 
 
@@ -35,10 +37,10 @@ def _list(
     if as_json:
         print_json({"buckets": rows})
         return
-    table = Table("bucket", "objects", "size", "older versions", "quota", box=None, pad_edge=False)
+    shown = table("bucket", "objects", "size", "older versions", "quota")
     for row in rows:
-        table.add_row(Text(row["name"]), *_holds(row), _limit(row))
-    Console(soft_wrap=True, highlight=False).print(table)
+        shown.add_row(Text(row["name"]), *_holds(row), _limit(row))
+    screen().print(shown)
 
 
 def _quota(
@@ -62,6 +64,30 @@ def _quota(
     holds, size_there, _ = _holds(answer)
     typer.echo(
         f"{bucket} may hold {_limit(answer) or 'any amount'}; it has {holds} objects, {size_there}"
+    )
+
+
+def _import(
+    archive: Annotated[
+        Path, typer.Argument(help="What `mc admin cluster bucket export` wrote: a zip file.")
+    ],
+    dry_run: DryRun = False,
+    partial: Partial = False,
+    endpoint: Endpoint = None,
+    console: ConsoleOption = None,
+) -> None:
+    """Make the buckets of a MinIO with its settings, or give these to the buckets that are here."""
+    typer.echo(
+        "Versions and object lock: MinIO writes them as on for every bucket. Only suspended versions and default "
+        "retentions are taken; set the others yourself."
+    )
+    take_in(
+        "/buckets/import",
+        archive,
+        dry_run=dry_run,
+        partial=partial,
+        endpoint=endpoint,
+        console=console,
     )
 
 

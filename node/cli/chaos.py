@@ -20,6 +20,7 @@ from chaos.running import Compose, RunningDev
 from chaos.scenario import Scenario, WrongScenario
 from chaos.trial import Result, Trial
 from chaos.world import LabWorld, LoopbackWorld, World
+from node.config import text_files
 from node.errors import ConfigError
 
 app = typer.Typer(help="Faults for a test cluster, and what holds it to its promises.")
@@ -100,8 +101,13 @@ def run(
         raise ConfigError(f"{reason}; --against dev needs nothing")
     from chaos.report import save  # templates: no other command needs them
 
-    world = RunningDev(directory) if directory is not None else _WORLDS[against]()
-    results = _play(world, chosen)
+    results: list[Result] = []
+    for workers in (False, True):  # what wants workers gets a cluster that has them
+        some = [each for each in chosen if each[1].wants_workers is workers]
+        if some:
+            settings = {"extra_env": {"HOLDFAST_WORKERS": "2"}} if workers else {}
+            world = _WORLDS[against](**settings) if directory is None else RunningDev(directory)
+            results += _play(world, some)
     save(results, out, world_type.claims)
     typer.echo(f"\nkept in {out}: report.html, table.md, results.json")
     if len(results) < len(chosen) or not all(result.passed for result in results):
@@ -113,7 +119,7 @@ def _read(names: list[str]) -> list[tuple[str, Scenario]]:
     made, problems = [], []
     for name in names:
         try:
-            made.append((Path(name).stem, scenarios.read(name)))
+            made.append((Path(name).stem, scenarios.read(name, text_files.decode)))
         except WrongScenario as error:
             problems.append(str(error))
     if problems:

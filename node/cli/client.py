@@ -8,15 +8,17 @@ import json
 import ssl
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import cache
 from typing import Any
 from urllib.parse import urlsplit
 
 from iam.signer import encode_pairs, sign_headers
-from node.config import WrongConfig, parse_values
-from node.config_sources import resolve
+from node.config.options import Secret
+from node.config.settings import WrongConfig, parse_values
+from node.config.sources import resolve
 from node.limits import MAX_ADMIN_ANSWER_BYTES
-from node.options import Secret
 from node.runtime.system import SystemClock
+from node.runtime.tls import as_file, read_pem
 
 TIMEOUT_S = 10.0
 
@@ -97,30 +99,58 @@ class AdminClient:
         query: Sequence[tuple[str, str]] = (),
         body: object = None,
     ) -> Any:
-        """The decoded JSON answer, None when it is empty; RequestFailed with what the node said."""
-        access = self._access
-        data = b"" if body is None else json.dumps(body).encode()
-        digest = hashlib.sha256(data).hexdigest()
-        headers = {"host": urlsplit(access.console).netloc}
-        if data:
-            headers["content-type"] = "application/json"
-        headers |= sign_headers(
-            method, path, query, headers, access.user, access.password.value, access.region,
-            SystemClock().now(), digest,
-        )  # fmt: skip
-        target = f"{path}?{encode_pairs(query)}" if query else path
-        context = ssl.create_default_context()
-        if access.ca:
-            context.load_verify_locations(access.ca)
-        status, answer = _send(access.console, method, target, headers, data, TIMEOUT_S, context)
+        """The decoded JSON answer, None when it is empty; RequestFailed with what the node said.
+
+        `body`: bytes go as they are, anything else as JSON.
+        """
+        console = self._access.console
+        data = (
+            b"" if body is None else body if isinstance(body, bytes) else json.dumps(body).encode()
+        )
+        kind = "octet-stream" if isinstance(body, bytes) else "json"
+        status, answer = send_signed(
+            self._access, console, method, path, query, data, f"application/{kind}"
+        )
         if status >= 300:
-            raise RequestFailed(_reason(access.console, status, answer), status)
+            raise RequestFailed(_reason(console, status, answer), status)
         if not answer:
             return None
         try:
             return json.loads(answer)
         except ValueError:
-            raise RequestFailed(f"{access.console} did not answer with JSON", status) from None
+            raise RequestFailed(f"{console} did not answer with JSON", status) from None
+
+
+def send_signed(
+    access: Access,
+    endpoint: str,
+    method: str,
+    path: str,
+    query: Sequence[tuple[str, str]] = (),
+    data: bytes = b"",
+    content_type: str = "application/xml",
+) -> tuple[int, bytes]:
+    """Status and body of the answer, whatever it is; RequestFailed where there is none."""
+    headers = {"host": urlsplit(endpoint).netloc}
+    if data:
+        headers["content-type"] = content_type
+    headers |= sign_headers(
+        method, path, query, headers, access.user, access.password.value, access.region,
+        SystemClock().now(), hashlib.sha256(data).hexdigest(),
+    )  # fmt: skip
+    target = f"{path}?{encode_pairs(query)}" if query else path
+    context = _trusted(access.ca) if urlsplit(endpoint).scheme == "https" else None
+    return _send(endpoint, method, target, headers, data, TIMEOUT_S, context)
+
+
+@cache
+def _trusted(ca: str) -> ssl.SSLContext:
+    """Made once: that takes longer than a request."""
+    context = ssl.create_default_context()
+    if ca:
+        with as_file(read_pem(ca)) as file:
+            context.load_verify_locations(file)
+    return context
 
 
 def _send(
@@ -130,7 +160,7 @@ def _send(
     headers: Mapping[str, str],
     body: bytes,
     timeout_s: float,
-    context: ssl.SSLContext,
+    context: ssl.SSLContext | None,
 ) -> tuple[int, bytes]:
     parts = urlsplit(endpoint)
     host, port = parts.hostname or "", parts.port

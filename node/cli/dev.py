@@ -18,39 +18,43 @@ from pathlib import Path
 from typing import IO, Annotated
 
 import typer
-from rich.console import Console
 from rich.table import Table
 
 from chaos.running import HELD, PERMIT
 from node.cli.client import get_status
 from node.cli.node_commands import even_sites
-from node.config import WrongConfig, load, parse_values
-from node.config_sources import environment, resolve
+from node.cli.screen import screen
+from node.config.reserve import Reserve
+from node.config.settings import WrongConfig, load, parse_values
+from node.config.sources import Value, environment, resolve
 from node.errors import ConfigError
 from node.limits import DEV_HELD_S, DEV_READY_S, DEV_STOP_S, MIB
-from node.reserve import Reserve
 from node.runtime.system import SystemClock
+from node.store.format import FormatError, decode_format
 
 _READY = "/health/ready/write"
 _POLL_S = 0.2
 _SAY_S = 5.0
 _LOG_LINES = 20
 _PORTS_A_NODE = 10
-NODE_COMMAND = (sys.executable, "-m", "node.cli", "serve")
+# -P: the folder that the user stands in is no place to import from; it may hold a rich.py of his own.
+NODE_COMMAND = (sys.executable, "-P", "-m", "node.cli", "serve")
 _PARENT_DEATH_SIGNAL = 1  # PR_SET_PDEATHSIG of prctl(2)
-# What a user's environment may say about the cluster; the rest is different for each node.
-_PASSED_ON = (
-    "REGION",
-    "LOG_LEVEL",
-    "MEMORY_LIMIT",
-    "DOMAIN",
-    "WEBSITE_DOMAIN",
-    "WEBHOOKS",
-    "REPLICATION_TARGETS",
-    "TRUSTED_PROXIES",
-    "CLUSTER_SECRET_PREVIOUS",
-    "DRIVE_RESERVE",
-)
+# What a user's settings may not say about the cluster, and what does in their place; all others are passed on.
+_IGNORED = {
+    "volumes": "see --nodes, --drives and --dir",
+    "node": "each has its own",
+    "s3_listen": "see --base-port",
+    "console_listen": "see --base-port",
+    "peer_listen": "see --base-port",
+    "parity": "see --parity",
+    "durability": "see --durability",
+    "tls_certificate": "the nodes speak plain HTTP on 127.0.0.1",
+    "tls_key": "the nodes speak plain HTTP on 127.0.0.1",
+    "tls_ca": "the nodes speak plain HTTP on 127.0.0.1",
+}
+# Chosen by `choose_credentials`, or about commands and not nodes.
+_OWN = ("root_user", "root_password", "cluster_secret", "endpoint")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -113,6 +117,9 @@ def dev(
         nodes=nodes, drives=drives, directory=directory, base_port=base_port, credentials=credentials,
         parity=parity, durability=durability, environ=environ, sites=sites,
     )  # fmt: skip
+    check_shape(directory, nodes, drives, base_port)
+    for line in ignored(environ):
+        _warn(line)
     taken = taken_ports(base_port, nodes)
     if taken:
         raise ConfigError(
@@ -120,7 +127,7 @@ def dev(
         )
     full = check_room(directory, load({}, members[0].environment).drive_reserve)
     if full:
-        print(f"holdfast dev: {full}", file=sys.stderr, flush=True)
+        _warn(full)
     for member in members:
         for number in range(1, drives + 1):
             (member.directory / f"disk{number}").mkdir(parents=True, exist_ok=True)
@@ -189,15 +196,19 @@ def plan_members(
         for number in range(1, drives + 1)
     )
     shared = {name: value for name, value in environ.items() if not name.startswith("HOLDFAST_")}
-    for name in _PASSED_ON:
-        if f"HOLDFAST_{name}" in environ:
-            shared[f"HOLDFAST_{name}"] = environ[f"HOLDFAST_{name}"]
+    shared |= {
+        value.option.variable: value.text
+        for name, value in _chosen(environ).items()
+        if value.text is not None and name not in _IGNORED and name not in _OWN
+    }
     shared |= {
         "HOLDFAST_VOLUMES": volumes,
         "HOLDFAST_ROOT_USER": credentials.user,
         "HOLDFAST_ROOT_PASSWORD": credentials.password,
         "HOLDFAST_CLUSTER_SECRET": credentials.cluster_secret,
     }
+    if nodes > 1 and "HOLDFAST_WORKERS" not in shared:  # they share a machine: one process each
+        shared.setdefault("HOLDFAST_MEMORY_LIMIT", "512MiB")
     if parity is not None:
         shared["HOLDFAST_PARITY"] = str(parity)
     if durability is not None:
@@ -221,6 +232,39 @@ def plan_members(
         )
     load({}, members[0].environment)
     return tuple(members)
+
+
+def _chosen(environ: Mapping[str, str]) -> dict[str, Value]:
+    """The settings that a user has made: variables, files that they name, the configuration file."""
+    return {name: v for name, v in resolve({}, environ).values.items() if v.origin != "default"}
+
+
+def ignored(environ: Mapping[str, str]) -> list[str]:
+    """What to say of a user's settings that a local cluster does not follow."""
+    return [
+        f"{value.option.variable} is ignored ({value.origin}): {_IGNORED[name]}"
+        for name, value in _chosen(environ).items()
+        if name in _IGNORED
+    ]
+
+
+def _warn(text: str) -> None:
+    print(f"holdfast dev: {text}", file=sys.stderr, flush=True)
+
+
+def check_shape(directory: Path, nodes: int, drives: int, base_port: int) -> None:
+    """ConfigError for a cluster that was made with other numbers: its drives know the nodes by their ports."""
+    try:
+        cluster = decode_format((directory / "node1" / "disk1" / "format.json").read_bytes())
+    except (OSError, FormatError):
+        return  # there is none yet, or the nodes say what is wrong with it
+    first = cluster.pools[0]
+    port = min(int(node.rpartition(":")[2]) for node in first.nodes) - 2
+    if (len(first.nodes), first.drives_per_node, port) != (nodes, drives, base_port):
+        raise ConfigError(
+            f"the cluster in {directory} was made with --nodes {len(first.nodes)} --drives {first.drives_per_node} "
+            f"--base-port {port}: use these, or another --dir for a new cluster"
+        )
 
 
 def _check_directory(directory: Path) -> None:
@@ -317,7 +361,7 @@ class LocalCluster:
         self._processes: dict[str, asyncio.subprocess.Process] = {}
         self._stop = asyncio.Event()
         self._clock = SystemClock()
-        self._console = Console(soft_wrap=True, highlight=False)
+        self._console = screen()
 
     @property
     def processes(self) -> tuple[asyncio.subprocess.Process, ...]:

@@ -15,11 +15,12 @@ from rich.progress import (
     TimeElapsedColumn,
     TimeRemainingColumn,
 )
-from rich.table import Table
 from rich.text import Text
 
 from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json
 from node.cli.client import RequestFailed
+from node.cli.screen import screen, table
+from node.cli.scrub import scrub
 from node.limits import CENSUS_FOLLOW_S, CENSUS_PATIENCE_S
 from node.runtime.system import SystemClock
 
@@ -28,7 +29,7 @@ EXIT_SHORT = 1
 
 def heal_app() -> typer.Typer:
     app = typer.Typer(
-        help="Repair: what it does, pause and resume, and the census of shards.",
+        help="Repair: what it does, pause and resume, the census of shards, and reading every drive.",
         pretty_exceptions_enable=False,
         invoke_without_command=True,
     )
@@ -37,6 +38,7 @@ def heal_app() -> typer.Typer:
     app.command("pause")(_pause)
     app.command("resume")(_resume)
     app.command("census")(_census)
+    app.command("scrub")(scrub)
     return app
 
 
@@ -91,7 +93,7 @@ def _census(
     if as_json:
         print_json(answer)
     else:
-        print_census(answer, Console(soft_wrap=True, highlight=False))
+        print_census(answer, screen())
     raise typer.Exit(0 if answer.get("whole") else EXIT_SHORT)
 
 
@@ -142,7 +144,7 @@ def _show(repair: dict[str, Any], as_json: bool) -> None:
     if as_json:
         print_json(repair)
         return
-    terminal = Console(soft_wrap=True, highlight=False)
+    terminal = screen()
     terminal.print(_queue_line(repair))
     for fill in repair.get("fills", []):
         terminal.print(
@@ -188,20 +190,28 @@ def print_census(census: dict[str, Any], terminal: Console) -> None:
         )
     if not census.get("finished_s"):
         return
-    table = Table("set", "shards", "objects", "", box=None, pad_edge=False)
+    shown = table("set", "shards", "objects", "")
     for each in census.get("sets", []):
         n, k = each["n"], each["k"]
         for shards in sorted({*map(int, each["by_shards"]), n}, reverse=True):
-            objects = each["by_shards"].get(str(shards), 0)
-            table.add_row(
-                str(each["index"]), f"{shards}/{n}", f"{objects:,}", _meaning(shards, n, k)
-            )
-    terminal.print(table)
+            unasked = each.get("unasked", {}).get(str(shards), 0)
+            objects = each["by_shards"].get(str(shards), 0) - unasked
+            place = (str(each["index"]), f"{shards}/{n}")
+            if unasked:
+                shown.add_row(*place, f"{unasked:,}", "whole, as far as drives could be asked")
+            if objects or not unasked:
+                shown.add_row(*place, f"{objects:,}", _meaning(shards, n, k))
+    terminal.print(shown)
     age_s = max(SystemClock().now() - census["finished_s"], 0.0)
     words = "every object is whole" if census.get("whole") else "not every object is whole"
+    if not census.get("objects"):
+        words = "there are no objects"
+    silent = sorted(drive for each in census.get("sets", []) for drive in each.get("silent", []))
     if not census.get("complete"):
-        words = "not every drive was read: its shards count as missing"
+        words = "not every drive could be asked, so what it lacks is not known"
     terminal.print(f"census of {age_s:,.0f} s ago: {words}")
+    for drive in silent:
+        terminal.print(f"  not asked: {drive}", markup=False)
 
 
 def _meaning(shards: int, n: int, k: int) -> Text:

@@ -1,34 +1,65 @@
-"""Commands about one node and its configuration: serve, config, plan, version, healthcheck."""
+"""Commands about one node and its configuration: serve, config, plan, version, healthcheck, export."""
 
 from __future__ import annotations
 
+import enum
 import gc
-import sys
 from importlib.metadata import version as distribution_version
+from pathlib import Path
 from typing import Annotated
 
 import typer
-from rich.console import Console
-from rich.table import Table
 
 from erasure.errors import ErasureError
 from erasure.geometry import Tolerance, tolerance
 from erasure.sites import SiteLoss, losses, pool_parity
+from node.cli import declaring
 from node.cli.client import get_status
-from node.config import WrongConfig, build, load
-from node.config_sources import environment, resolve
+from node.cli.screen import screen, table
+from node.config.options import parse_listen
+from node.config.settings import WrongConfig, build, load
+from node.config.sizes import parse_size
+from node.config.sources import environment, resolve
+from node.config.volumes import join_address, node_names, parse_volumes, site_names
 from node.errors import ConfigError
-from node.options import parse_listen
-from node.sizes import parse_size
-from node.volumes import join_address, node_names, parse_volumes, site_names
+
+_SHIPPED = Path(__file__).with_name("static")
+
+
+class Shipped(enum.StrEnum):
+    """Files that come with the program, by what they are."""
+
+    ALERTS = "alerts"
+    DASHBOARD = "dashboard"
+    CONSTRAINTS = "constraints"
+
+
+_FILES = {
+    Shipped.ALERTS: "alerts.yml",
+    Shipped.DASHBOARD: "dashboard.json",
+    Shipped.CONSTRAINTS: "constraints.txt",
+}
 
 
 def register(app: typer.Typer) -> None:
     app.command()(serve)
-    app.command(name="config")(show_config)
+    app.add_typer(_config_app(), name="config")
     app.command()(plan)
     app.command()(version)
     app.command()(healthcheck)
+    app.command()(export)
+
+
+def _config_app() -> typer.Typer:
+    app = typer.Typer(
+        invoke_without_command=True,
+        help="Show the settings of a node; or what the cluster has, from a file and into one.",
+        pretty_exceptions_enable=False,
+    )
+    app.callback()(show_config)
+    app.command()(declaring.apply)
+    app.command()(declaring.export)
+    return app
 
 
 def serve(
@@ -39,6 +70,7 @@ def serve(
     peer_listen: Annotated[str | None, typer.Option(help="Address for peers.")] = None,
     parity: Annotated[str | None, typer.Option(help="Parity shards of a stripe.")] = None,
     durability: Annotated[str | None, typer.Option(help="strict or relaxed.")] = None,
+    workers: Annotated[str | None, typer.Option(help="Processes that serve clients.")] = None,
     log_level: Annotated[str | None, typer.Option(help="debug, info, warning, error.")] = None,
     config: Annotated[str | None, typer.Option(help="Configuration file (TOML).")] = None,
 ) -> None:
@@ -51,30 +83,34 @@ def serve(
         "peer_listen": peer_listen,
         "parity": parity,
         "durability": durability,
+        "workers": workers,
         "log_level": log_level,
         "config": config,
     }
     settings = load(flags)
     gc.disable()  # nothing that a start makes is garbage; settle_memory looks again
-    from node.compose import serve as serve_node  # the whole node: other commands start without it
+    from node.app import process  # the whole node: others start without it
 
-    serve_node(settings)
+    process.serve(settings, process.nursery_of(settings))
 
 
 def show_config(
+    context: typer.Context,
     config: Annotated[str | None, typer.Option(help="Configuration file (TOML).")] = None,
 ) -> None:
     """Show the effective values with their origin, secrets hidden, and what is wrong with them."""
+    if context.invoked_subcommand:
+        return
     resolved = resolve({"config": config}, environment())
     problem: WrongConfig | None = None
     try:
         build(resolved)
     except WrongConfig as error:
         problem = error
-    table = Table("name", "value", "origin", box=None, pad_edge=False)
+    shown = table("name", "value", "origin")
     for value in resolved.values.values():
-        table.add_row(value.option.variable, value.shown, value.origin if value.text else "not set")
-    _wide().print(table)
+        shown.add_row(value.option.variable, value.shown, value.origin if value.text else "not set")
+    screen().print(shown)
     for warning in resolved.warnings:
         typer.echo(f"warning: {warning}", err=True)
     if problem is not None:
@@ -111,10 +147,10 @@ def plan(
     heads = ["stripe", "usable", "reads survive", "writes survive", ""]
     if places:
         heads.insert(-1, "without a site")
-    table = Table(*heads, box=None, pad_edge=False)
+    shown = table(*heads)
     for row in rows:
         m = row.geometry.m
-        table.add_row(
+        shown.add_row(
             f"{row.geometry.k}+{m}",
             f"{_size(row.usable_bytes(raw))} ({row.usable_fraction:.0%})",
             _survives(row.read_nodes_dark, row.read_spare_drives, row.read_drives_dark),
@@ -122,9 +158,9 @@ def plan(
             *([_worst(losses(row.geometry, drives, places))] if places else []),
             "default" if m == default.geometry.m else f"HOLDFAST_PARITY={m}",
         )
-    _wide().print(table)
-    shown = default if parity is None else rows[0]
-    for line in _without_sites(losses(shown.geometry, drives, places)):
+    screen().print(shown)
+    chosen_one = default if parity is None else rows[0]
+    for line in _without_sites(losses(chosen_one.geometry, drives, places)):
         typer.echo(line)
     if not all(loss.writable for loss in losses(default.geometry, drives, places)):
         typer.echo("Three sites of equal size could spare any one of them, for writes as well.")
@@ -133,6 +169,13 @@ def plan(
 def version() -> None:
     """Show the version."""
     typer.echo(f"holdfast {distribution_version('holdfast')}")
+
+
+def show_version(wanted: bool) -> None:
+    """For the option `--version`, which is what most programs have."""
+    if wanted:
+        version()
+        raise typer.Exit
 
 
 def healthcheck(
@@ -152,9 +195,17 @@ def healthcheck(
     raise typer.Exit(0 if status == 200 else 1)
 
 
-def _wide() -> Console:
-    """Into a pipe or a file, tables are not squeezed to 80 columns."""
-    return Console(highlight=False, width=None if sys.stdout.isatty() else 120)
+def export(
+    what: Annotated[
+        Shipped,
+        typer.Argument(
+            help="alerts: rules for Prometheus. dashboard: for Grafana. constraints: for pip, the versions "
+            "that were tested together."
+        ),
+    ],
+) -> None:
+    """Print a file that comes with the program."""
+    typer.echo((_SHIPPED / _FILES[what]).read_bytes(), nl=False)
 
 
 def even_sites(nodes: int, sites: int) -> tuple[str, ...]:

@@ -51,11 +51,14 @@ def _restart(
 def _stop(
     name: Annotated[str, typer.Argument(help="As in `holdfast status`.")],
     force: Force = False,
+    wait: Annotated[
+        bool, typer.Option("--wait", help="Until the cluster can spare it, as `restart` does.")
+    ] = False,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
     """Stop a node: its requests end first. What supervises it may start it again."""
-    Rolling(endpoint, console, force=force).stop(name)
+    Rolling(endpoint, console, force=force).stop(name, patient=wait)
 
 
 def _replace(
@@ -101,9 +104,11 @@ class Rolling:
                     f"with: holdfast node restart {' '.join(names[number:])}"
                 ) from error
 
-    def stop(self, name: str) -> None:
+    def stop(self, name: str, *, patient: bool = False) -> None:
         """Returns when it does not answer any more, or answers anew."""
-        before = self._order("stop", name, patient=False)
+        if patient:
+            self._until_repaired()
+        before = self._order("stop", name, patient=patient)
 
         def running() -> str:
             try:

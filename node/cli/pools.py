@@ -6,9 +6,12 @@ from typing import Annotated, Any
 
 import typer
 from rich.console import Console
-from rich.table import Table
 
+from erasure.errors import ErasureError
+from erasure.sites import pool_parity
+from erasure.survival import survival
 from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json
+from node.cli.screen import screen, table
 from node.cli.status import age, amount
 
 Number = Annotated[int, typer.Argument(help="As `holdfast pool list` shows it.")]
@@ -38,7 +41,7 @@ def _list(
     if as_json:
         print_json(answer)
     else:
-        print_pools(answer, Console(soft_wrap=True, highlight=False))
+        print_pools(answer, screen())
 
 
 def _add(
@@ -46,12 +49,44 @@ def _add(
         int | None,
         typer.Option(help="Parity shards of its stripes; else the default of its shape."),
     ] = None,
+    weaker: Annotated[
+        bool, typer.Option("--weaker", help="Even if the cluster survives less with it than now.")
+    ] = False,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
     """Take in the new pool of HOLDFAST_VOLUMES. Its share of the objects moves there while all is served."""
+    before = ask("GET", "/pools", endpoint=endpoint, console=console)
+    _compare(before.get("pools", []), parity, weaker=weaker)
     answer = ask("POST", "/pools", {"parity": parity}, endpoint=endpoint, console=console)
-    print_pools(answer, Console(soft_wrap=True, highlight=False))
+    print_pools(answer, screen())
+
+
+def _compare(pools: list[dict[str, Any]], parity: int | None, *, weaker: bool) -> None:
+    """Says what the cluster survives with the first listed pool; ends the command where that is less than now."""
+    holding = [_shape(pool) for pool in pools if pool["state"] not in ("listed", "empty")]
+    listed = next((pool for pool in pools if pool["state"] == "listed"), None)
+    if listed is None or not holding:
+        return  # the node says what is missing
+    try:
+        now, then = survival(holding), survival((*holding, _shape(listed, parity)))
+    except ErasureError as error:
+        raise typer.BadParameter(str(error)) from error
+    if not then.is_less_than(now):
+        typer.echo(f"The cluster survives: {then}.")
+        return
+    typer.echo(f"Now the cluster survives: {now}.\nWith the new pool: {then}.")
+    if not weaker:
+        typer.echo(
+            "Nothing was changed. Give the pool more nodes or more parity, or add it with --weaker.",
+            err=True,
+        )
+        raise typer.Exit(1)
+
+
+def _shape(pool: dict[str, Any], parity: int | None = None) -> tuple[int, int, int]:
+    nodes, drives = len(pool["nodes"]), pool["drives_per_node"]
+    return nodes, drives, parity or pool.get("parity") or pool_parity(nodes, drives)
 
 
 def _drain(
@@ -65,7 +100,7 @@ def _drain(
     """Move all objects of a pool to the others, so that it can be removed."""
     body = {"force": force}
     answer = ask("POST", f"/pools/{number}/drain", body, endpoint=endpoint, console=console)
-    print_pools(answer, Console(soft_wrap=True, highlight=False))
+    print_pools(answer, screen())
 
 
 def _remove(number: Number, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
@@ -78,21 +113,10 @@ def _remove(number: Number, endpoint: Endpoint = None, console: ConsoleOption = 
 
 def print_pools(answer: dict[str, Any], console: Console) -> None:
     """`answer` of GET /admin/v1/pools."""
-    table = Table(
-        "pool",
-        "state",
-        "share",
-        "free",
-        "of",
-        "drives",
-        "parity",
-        "nodes",
-        box=None,
-        pad_edge=False,
-    )
+    shown = table("pool", "state", "share", "free", "of", "drives", "parity", "nodes")
     for pool in answer.get("pools", []):
         nodes = pool.get("nodes", [])
-        table.add_row(
+        shown.add_row(
             str(pool.get("number") or "-"),
             str(pool.get("state", "?")),
             f"{100 * pool.get('share', 0):.0f} %",
@@ -102,7 +126,7 @@ def print_pools(answer: dict[str, Any], console: Console) -> None:
             str(pool.get("parity") or ""),
             " ".join(nodes),
         )
-    console.print(table)
+    console.print(shown)
     if any(pool.get("state") == "listed" for pool in answer.get("pools", [])):
         console.print(
             "a listed pool holds nothing yet: `holdfast pool add` takes it in", markup=False

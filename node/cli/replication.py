@@ -7,9 +7,9 @@ from typing import Any
 from urllib.parse import quote
 
 import typer
-from rich.console import Console
 
 from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json
+from node.cli.screen import screen
 from node.cli.status import age
 from node.limits import RESYNC_PATIENCE_S, RESYNC_POLL_S
 from node.runtime.system import SystemClock
@@ -45,11 +45,11 @@ def _resync(
     On a terminal it shows the progress. Interrupted, the resync goes on: `replication status` shows it.
     """
     answer = ask("POST", f"{_path(bucket)}/resync", endpoint=endpoint, console=console)
-    screen = Console(highlight=False)
-    if screen.is_terminal and not as_json:
+    terminal = screen()
+    if terminal.is_terminal and not as_json:
         clock = SystemClock()
         well_at = clock.monotonic()
-        with screen.status("") as line:
+        with terminal.status("", spinner="line") as line:
             while not answer["resync"]["finished_s"] or _waiting(answer):
                 line.update(_progress(answer))
                 asyncio.run(clock.sleep(RESYNC_POLL_S))
@@ -77,17 +77,17 @@ def _show(answer: dict[str, Any], as_json: bool) -> None:
     if as_json:
         print_json(answer)
         return
-    screen = Console(soft_wrap=True, highlight=False)
+    terminal = screen()
     for row in answer["destinations"]:
         oldest = f", the oldest for {age(row['oldest_s'])}" if row["waiting"] else ""
-        screen.print(f"{row['name']}: {row['waiting']:,} versions wait{oldest}", markup=False)
+        terminal.print(f"{row['name']}: {row['waiting']:,} versions wait{oldest}", markup=False)
     if answer.get("problem"):
-        screen.print(f"waits: {answer['problem']}", markup=False)
+        terminal.print(f"waits: {answer['problem']}", markup=False)
     resync = answer["resync"]
     if resync["begun_s"]:
         what = "resync" if resync["everything"] else "daily look for what is pending"
         state = "finished" if resync["finished_s"] else "under way"
-        screen.print(
+        terminal.print(
             f"{what} {state}: {resync['seen']:,} versions looked at, {resync['lined_up']:,} lined up",
             markup=False,
         )

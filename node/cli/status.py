@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 from rich.console import Console
-from rich.table import Column, Table
 from rich.text import Text
+
+from node.cli.screen import table
 
 _GOOD = frozenset({"up", "online", "closed"})
 _BAD = frozenset({"dead", "open", "offline", "condemned", "hung", "foreign", "wrong", "corrupt"})
@@ -37,6 +39,12 @@ def _print_lifecycle(lifecycle: dict[str, Any], console: Console) -> None:
         return
     console.print(
         f"lifecycle: {lifecycle.get('expired', 0)} expired, {lifecycle.get('protected', 0)} protected"
+        + (
+            f", {cold:,} objects at other endpoints"
+            if (cold := lifecycle.get("cold_objects", 0))
+            else ""
+        )
+        + (f" ({amount(lifecycle.get('cold_bytes', 0))})" if cold else "")
         + (f", now in {bucket}" if bucket else "")
         + (f", waits: {problem}" if problem else ""),
         markup=False,
@@ -60,12 +68,12 @@ def _print_head(answer: dict[str, Any], console: Console) -> None:
 def _print_nodes(nodes: list[dict[str, Any]], console: Console) -> None:
     heads = ["node", "state", "since", "round trip", "breakers", "drives"]
     with_sites = any(node.get("site") for node in nodes)
-    table = Table(*heads, *(["site"] if with_sites else []), box=None, pad_edge=False)
+    shown = table(*heads, *(["site"] if with_sites else []))
     for node in nodes:
         drives = node.get("drives", [])
         online = sum(drive.get("state") == "online" for drive in drives)
         round_trip = node.get("rtt_ms")
-        table.add_row(
+        shown.add_row(
             Text(str(node.get("name", "?")) + (" (this)" if node.get("self") else "")),
             _state(
                 "slow" if node.get("slow") and node["state"] == "up" else node.get("state", "?")
@@ -76,15 +84,14 @@ def _print_nodes(nodes: list[dict[str, Any]], console: Console) -> None:
             f"{online}/{len(drives)}",
             *([str(node.get("site", ""))] if with_sites else []),
         )
-    console.print(table)
+    console.print(shown)
 
 
 def _print_drives(nodes: list[dict[str, Any]], console: Console) -> None:
-    names = Column("drive", overflow="fold")  # its end tells it from its neighbours
-    table = Table(names, "set", "state", "free", "of", "last scrub", box=None, pad_edge=False)
+    shown = table("drive", "set", "state", "free", "of", "last scrub")
     for node in nodes:
         for drive in node.get("drives", []):
-            table.add_row(
+            shown.add_row(
                 Text(f"{node.get('name', '?')}{drive.get('path', '')}"),
                 "" if drive.get("set") is None else str(drive["set"]),
                 _state(drive.get("state", "?")),
@@ -92,8 +99,24 @@ def _print_drives(nodes: list[dict[str, Any]], console: Console) -> None:
                 amount(drive.get("total_bytes")),
                 _scrub(drive),
             )
-    if table.row_count:
-        console.print(table)
+    if shown.row_count:
+        console.print(shown)
+    for node in nodes:
+        for drive in node.get("drives", []):
+            name = f"{node.get('name', '?')}:{drive.get('path', '')}"
+            if drive.get("state") == "unformatted":
+                console.print(_remedy(name))
+            elif drive.get("problem"):
+                named = re.sub(r"(`holdfast drive \w+)`", rf"\1 {name}`", str(drive["problem"]))
+                console.print(f"  ! {name}: {named}", markup=False)
+
+
+def _remedy(drive: str) -> str:
+    """For an empty directory where a drive should be."""
+    return (
+        f"  ! {drive} is empty: mount the drive, or take it in as a new one with "
+        f"`holdfast drive accept {drive}`"
+    )
 
 
 def _scrub(drive: dict[str, Any]) -> str:
@@ -106,12 +129,10 @@ def _scrub(drive: dict[str, Any]) -> str:
 
 
 def _print_sets(sets: list[dict[str, Any]], console: Console) -> None:
-    table = Table(
-        "set", "online", "stripe", "reads spare", "writes spare", "margin", box=None, pad_edge=False
-    )
+    shown = table("set", "online", "stripe", "reads spare", "writes spare", "margin")
     for row in sets:
         k, n = row.get("k", 0), row.get("n", 0)
-        table.add_row(
+        shown.add_row(
             str(row.get("index", "")),
             f"{row.get('online', '?')}/{n}",
             f"{k}+{n - k}",
@@ -119,8 +140,8 @@ def _print_sets(sets: list[dict[str, Any]], console: Console) -> None:
             str(row.get("write_tolerance", "")),
             str(row.get("margin", "")),
         )
-    if table.row_count:
-        console.print(table)
+    if shown.row_count:
+        console.print(shown)
 
 
 def _state(state: str) -> Text:

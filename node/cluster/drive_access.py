@@ -14,6 +14,7 @@ import msgspec
 
 from node.cluster.forming import Forming
 from node.cluster.topology import Fingerprint, compare, fingerprint
+from node.cluster.vouching import Tell, Vouching
 from node.errors import ClientError, DriveFailed, TargetFailed
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
@@ -50,16 +51,16 @@ class AskWrite(msgspec.Struct, array_like=True, frozen=True, tag=2):
     data: bytes
 
 
-class Greet(msgspec.Struct, array_like=True, frozen=True, tag=3):
-    """-> Greet of the other side, without a fingerprint while it knows no cluster."""
+class Hello(msgspec.Struct, array_like=True, frozen=True, tag=3):
+    """-> Hello of the other side, without a fingerprint while it knows no cluster."""
 
     fingerprint: Fingerprint | None
     format: bytes = b""
 
 
 _encoder = msgspec.msgpack.Encoder()
-_question = msgspec.msgpack.Decoder(AskRead | AskWrite | Greet)
-_greeting = msgspec.msgpack.Decoder(Greet)
+_question = msgspec.msgpack.Decoder(AskRead | AskWrite | Hello | Tell)
+_hello = msgspec.msgpack.Decoder(Hello)
 
 
 class NodeDrives:
@@ -97,26 +98,27 @@ class NodeDrives:
         return reply
 
 
-class Acquaintance:
+class Handshake:
     """What this node and each peer found when they compared themselves; and the FORMING handler."""
 
     def __init__(self, me: str, gate: Gate, forming: Forming) -> None:
         self._me = me
         self._gate = gate
         self._forming = forming
+        self.vouching: Vouching | None = None  # once this node knows its cluster
         self._differences: dict[str, tuple[str, ...]] = {}
-        self._met: dict[str, tuple[Format, Greet]] = {}  # what was compared last: mine, a peer's
+        self._met: dict[str, tuple[Format, Hello]] = {}  # what was compared last: mine, a peer's
 
     def differences(self) -> dict[str, tuple[str, ...]]:
         """Peers that must not work with this node, and why. While there are any, it is not ready."""
         return {peer: found for peer, found in self._differences.items() if found}
 
-    async def greet(self, peer: str, peers: Calls, *, deadline: float) -> tuple[str, ...]:
+    async def shake_hands(self, peer: str, peers: Calls, *, deadline: float) -> tuple[str, ...]:
         """At each connect: compares with a peer, learns its replaced drives; -> the differences."""
-        mine = _encoder.encode(self._greeting())
+        mine = _encoder.encode(self._hello())
         data = await peers.call(peer, Method.FORMING, mine, deadline=deadline)
         try:
-            self._meet(peer, _greeting.decode(data))
+            self._meet(peer, _hello.decode(data))
         except msgspec.MsgspecError as error:
             raise TargetFailed(f"{peer} answered nonsense: {error}") from error
         return self._differences.get(peer, ())
@@ -127,9 +129,13 @@ class Acquaintance:
             question = _question.decode(payload)
         except msgspec.MsgspecError as error:
             raise ClientError(f"no question of forming: {error}") from error
-        if isinstance(question, Greet):
+        if isinstance(question, Tell):
+            nothing_yet = Tell((), ready=False)
+            vouching = self.vouching
+            return _encoder.encode(vouching.answer(peer, question) if vouching else nothing_yet)
+        if isinstance(question, Hello):
             self._meet(peer, question)
-            return _encoder.encode(self._greeting())
+            return _encoder.encode(self._hello())
         verb: verbs.FormatRead | verbs.FormatWrite = verbs.FormatRead()
         if isinstance(question, AskWrite):
             refusal = self._refuse(question)
@@ -145,27 +151,27 @@ class Acquaintance:
         except DriveFailed as error:
             return verbs.encode(verbs.Failed(error.fault, error.detail))
 
-    def _greeting(self) -> Greet:
+    def _hello(self) -> Hello:
         cluster = self._forming.cluster
         if cluster is None:
-            return Greet(None)
-        return Greet(fingerprint(cluster, self._me), encode_format(cluster))
+            return Hello(None)
+        return Hello(fingerprint(cluster, self._me), encode_format(cluster))
 
-    def _meet(self, peer: str, greeting: Greet) -> None:
+    def _meet(self, peer: str, hello: Hello) -> None:
         cluster = self._forming.cluster
-        if greeting.fingerprint is None:
+        if hello.fingerprint is None:
             return
         if cluster is not None:
             mine_before, theirs_before = self._met.get(peer, (None, None))
-            if mine_before is cluster and theirs_before == greeting:
+            if mine_before is cluster and theirs_before == hello:
                 return  # as ever
-            self._met[peer] = (cluster, greeting)
-        mine = greeting.fingerprint if cluster is None else fingerprint(cluster, self._me)
-        found = compare(mine, greeting.fingerprint)
+            self._met[peer] = (cluster, hello)
+        mine = hello.fingerprint if cluster is None else fingerprint(cluster, self._me)
+        found = compare(mine, hello.fingerprint)
         self._differences[peer] = tuple(found)
         if not found:
             try:
-                self._forming.learn(decode_format(greeting.format))
+                self._forming.learn(decode_format(hello.format))
             except FormatError as error:
                 self._differences[peer] = (f"{peer}: {error}",)
 

@@ -14,9 +14,9 @@ So after a crash half-way nobody takes the cluster for formed: the first node go
 were written already. After a crash in the second round one formed drive is proof that every drive has
 its format, so each node turns its own to formed.
 
-An empty drive in a formed cluster gets a new id, but only if it is a mount of its own or was accepted
-by name: a drive that is not mounted looks like an empty directory of the system disk. All other drives
-are left out, with a reason, and looked at again now and then.
+An empty drive in a formed cluster gets a new id, but only if it is a mount of its own, or was accepted
+by name, or was emptied for that: a drive that is not mounted looks like an empty directory of the system
+disk. All other drives are left out, with a reason, and looked at again now and then.
 
 Further pools join later, and nodes are replaced, by node.cluster.pools. What changed reaches every node by
 `learn`, and counts as known to it when its drives have it (`stored_revision`).
@@ -37,7 +37,7 @@ from msgspec.structs import replace as replace_fields
 
 from node.cluster.formats import DriveAccess, Formats
 from node.cluster.topology import parity_for
-from node.config import Settings
+from node.config.settings import Settings
 from node.errors import ClientError, Unavailable
 from node.limits import FORMING_ASK_S, FORMING_REPORT_S, FORMING_RETRY_S
 from node.runtime.ports import Clock, Rng
@@ -51,6 +51,7 @@ from node.store.format import (
     new_pool,
 )
 
+_REMINDED_S = 12 * FORMING_REPORT_S  # of what has not changed
 # Who waits to be taken in is told when it is time, so he looks himself this many times less often.
 _PATIENCE = 10
 
@@ -74,20 +75,20 @@ class Forming:
         access: DriveAccess,
         clock: Clock,
         rng: Rng,
-        own_mount: Callable[[str], Awaitable[bool]],
+        may_be_taken: Callable[[str], Awaitable[bool]],
         log: Log,
     ) -> None:
-        """`own_mount(path)`: whether the path is a mount of its own (node.runtime.mounts)."""
+        """`may_be_taken(path)`: whether an empty drive there needs no acceptance (node.runtime.mounts)."""
         self._settings = settings
         self._formats = Formats(access, clock)
         self._clock = clock
         self._rng = rng
-        self._own_mount = own_mount
+        self._may_be_taken = may_be_taken
         self._log = log
         self._mine = [place for place in places(settings) if place.node == settings.node]
         self._others = [place for place in places(settings) if place.node != settings.node]
         self._accepted: set[int] = set()
-        self._said: tuple[tuple[str, ...], float] = ((), 0.0)
+        self._said: tuple[set[str], float] = (set(), 0.0)
         self._listeners: list[OnChange] = []
         self._told: object = None
         self._turn = asyncio.Lock()  # one look at the drives at a time
@@ -96,6 +97,8 @@ class Forming:
         self.half_formed: Format | None = None  # what a forming drive of mine says
         self.local: tuple[Finding, ...] = ()
         self.waiting_for: tuple[str, ...] = ()
+        # Empty drives that were not taken in: unlike those of a cluster that is forming, they need an operator.
+        self.left_empty: frozenset[int] = frozenset()
 
     @property
     def drive_count(self) -> int:
@@ -300,7 +303,7 @@ class Forming:
             self._adopt(cluster)
 
     async def end_of_move(self, revision: int) -> None:
-        """Nothing is left in the former homes of keys, so they are forgotten.
+        """Nothing is left in the previous placements of keys, so they are forgotten.
 
         To be called by whoever has proved it for this revision of the placement (Topology.revision). May be
         repeated, on any node: the result is the same. ClientError when the placement has another revision.
@@ -338,6 +341,7 @@ class Forming:
             if finding.kind is Kind.EMPTY and await self._may_take(finding):
                 cluster = await self._take_in(finding, cluster)
         await self._store(cluster)
+        self.left_empty = frozenset(f.drive for f in self.local if f.kind is Kind.EMPTY)
         self.waiting_for = tuple(_left_out(f) for f in self.local if f.kind is not Kind.OURS)
         self._adopt(cluster)
 
@@ -366,7 +370,7 @@ class Forming:
             return True
         try:
             async with asyncio.timeout(FORMING_ASK_S):
-                return await self._own_mount(finding.path)
+                return await self._may_be_taken(finding.path)
         except TimeoutError:
             return False
 
@@ -397,12 +401,13 @@ class Forming:
                 listener(cluster, self.local)
 
     def _report(self, event: str) -> None:
-        """At once when it changes, and every few seconds as long as it lasts."""
+        """When it changes, and once a minute as long as it lasts."""
         now = self._clock.monotonic()
         said, at = self._said
-        if self.waiting_for != said or now - at >= FORMING_REPORT_S:
-            self._said = (self.waiting_for, now)
-            self._log.warning(event, awaited=_shortened(self.waiting_for))
+        awaited = _by_node(self.waiting_for)
+        if awaited.keys() != said or now - at >= _REMINDED_S:
+            self._said = (set(awaited), now)
+            self._log.warning(event, awaited=_shortened(tuple(awaited.values())))
 
 
 def _left_out(finding: Finding) -> str:
@@ -416,6 +421,20 @@ def _left_out(finding: Finding) -> str:
 
 def _outdated(stored: Format, cluster: Format) -> bool:
     return stored.state is not State.FORMED or stored.matrix != cluster.matrix
+
+
+def _by_node(reasons: tuple[str, ...]) -> dict[str, str]:
+    """One line for what drives of a node have in common, by what stays the same from look to look: a drive that does
+    not answer may do so for another cause each time."""
+    alike: dict[str, list[str]] = {}
+    for reason in reasons:
+        place, _, what = reason.partition(": ")
+        same = f"{place.partition('/')[0]}: {what.partition(' (')[0]}"
+        alike.setdefault(same, []).append(reason)
+    return {
+        same: lines[0] + (f" (and {len(lines) - 1} more of this node)" if lines[1:] else "")
+        for same, lines in alike.items()
+    }
 
 
 def _shortened(reasons: tuple[str, ...], most: int = 8) -> list[str]:

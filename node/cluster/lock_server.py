@@ -72,6 +72,7 @@ class LockServer:
             self._driver.suspected(peer.name, peer.status is not Status.UP)
         if not self._others:
             self.table.all_fresh()
+            self._membership.publish(LOCKS_RECOVERING, 0)  # to the nodes of a pool that comes later
             return
         self._membership.publish(LOCKS_RECOVERING, 1)
         loop = asyncio.get_running_loop()
@@ -88,12 +89,12 @@ class LockServer:
         self._driver.close()
 
     async def ask(self, message: Request) -> Reply:
-        """The server's answer; for who stands in line it comes by the deadline in the message."""
+        """The server's answer; for who waits in the queue it comes by the deadline in the message."""
         answer = self._driver.handle(message)
         return await answer if isinstance(answer, asyncio.Future) else answer
 
     def answer(self, data: bytes) -> Reply | asyncio.Future[Reply]:
-        """To an encoded request: at once, or a future where somebody stands in line."""
+        """To an encoded request: at once, or a future where somebody waits in the queue."""
         return self._driver.handle(decode_request(data))
 
     @staticmethod

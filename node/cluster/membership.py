@@ -26,8 +26,9 @@ from google.protobuf.message import DecodeError
 
 from node.cluster.detector import Detector, DetectorRules, Status
 from node.guard.breaker import BreakerState
-from node.guard.guard import Guard, Target
+from node.guard.guard import Guard
 from node.guard.observer import Observer
+from node.guard.targets import Target
 from node.limits import QUIET_AFTER_S
 from node.rpc.auth import Roster, wrong_secret
 from node.rpc.errors import BAD_MESSAGE, STALE_INCARNATION, UNKNOWN_NODE, WRONG_TARGET, PeerRefused
@@ -138,6 +139,7 @@ class Membership:
         self._roster = roster
         self._rules = rules or DetectorRules()
         self._peers = {name: _Peer(name, Detector(self._rules, now), now) for name in peers}
+        self._alive: tuple[str, ...] = ()  # every request asks for them several times
         self._callbacks: list[OnChange] = []
         self._versions: dict[str, int] = {}
         self._tick_at = now  # read by the pulse's thread
@@ -213,11 +215,7 @@ class Membership:
 
     def alive(self) -> tuple[str, ...]:
         """The others that are UP or SUSPECT, in listed order."""
-        return tuple(
-            name
-            for name, peer in self._peers.items()
-            if peer.detector.status in (Status.UP, Status.SUSPECT)
-        )
+        return self._alive
 
     def is_dead(self, peer: str) -> bool:
         known = self._peers.get(peer)
@@ -397,6 +395,11 @@ class Membership:
     # ---- what follows ------------------------------------------------------------------------------------------
     def _changed(self, peer: _Peer, old: Status, new: Status) -> None:
         peer.changed_at = self._clock.monotonic()
+        self._alive = tuple(
+            name
+            for name, each in self._peers.items()
+            if each.detector.status in (Status.UP, Status.SUSPECT)
+        )
         if new is Status.DEAD:
             self._links.lost(peer.name)
         elif old in (Status.DEAD, Status.UNKNOWN):

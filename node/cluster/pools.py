@@ -2,11 +2,11 @@
 
 Theory of operation. Every command makes the next revision of the cluster's format (node.store.format) and
 stores it on this node; from there it spreads by itself: heartbeats tell of revisions, and who is behind
-asks (node.compose). Commands exclude each other by a lock, and look at every node first.
+asks (node.app.compose). Commands exclude each other by a lock, and look at every node first.
 
 A pool joins in two steps. The first names its nodes, so that they start; the second gives it its share of
 the keys, and is made by whichever node sees first that all of them serve (`turn`; all would make the same one).
-From then on objects move (node.objects.rebalance), until that job ends the change (Forming.end_of_move).
+From then on objects move (node.features.rebalance), until that job ends the change (Forming.end_of_move).
 
 The drives of a pool that joins are written before all that, as `forming`. If power fails before the revision
 that names them is stored, the cluster is the old one, and `pool add` goes on with the ids that were written.
@@ -28,9 +28,9 @@ from node.cluster.forming import Forming, Log
 from node.cluster.lock_server import LOCKS_RECOVERING
 from node.cluster.membership import PeerState, Status
 from node.cluster.topology import parity_for
-from node.config import ListedPool, Settings
+from node.config.levels import OLDEST, POOLS
+from node.config.settings import ListedPool, Settings
 from node.errors import ClientError, HoldfastError, Unavailable
-from node.levels import OLDEST, POOLS
 from node.limits import FORMING_ASK_S, POOLS_STEP_S
 from node.runtime.ports import Clock, Rng
 from node.store.boot import replacements
@@ -73,21 +73,21 @@ class Pools:
         forming: Forming,
         access: DriveAccess,
         members: Members,
-        greet: Callable[[str, float], Awaitable[tuple[str, ...]]],
+        shake_hands: Callable[[str, float], Awaitable[tuple[str, ...]]],
         alone: Callable[[float], AbstractAsyncContextManager[Callable[[], None]]],
         own: Callable[[str], int],
         clock: Clock,
         rng: Rng,
         log: Log,
     ) -> None:
-        """`greet(node, deadline)` compares this node with another and exchanges what they know, -> differences;
+        """`shake_hands(node, deadline)` compares this node with another and exchanges what they know, -> differences;
         `alone(deadline)`: the cluster's lock for such commands, gives a check that it is still held; `own(name)`:
         what this node says in its heartbeats."""
         self._settings = settings
         self._forming = forming
         self._access = access
         self._members = members
-        self._greet = greet
+        self._shake_hands = shake_hands
         self._alone = alone
         self._own = own
         self._clock = clock
@@ -237,7 +237,7 @@ class Pools:
         asked = [node for node in nodes if node != self._settings.node]
         answers = await asyncio.gather(
             *(
-                self._greet(node, min(deadline, self._clock.monotonic() + FORMING_ASK_S))
+                self._shake_hands(node, min(deadline, self._clock.monotonic() + FORMING_ASK_S))
                 for node in asked
             ),
             return_exceptions=True,

@@ -13,10 +13,10 @@ import msgspec
 from erasure.geometry import Geometry, layout
 from erasure.placement import pool_of, set_of
 from erasure.sites import pool_parity
-from node.config import ListedPool, Settings
+from node.config.settings import ListedPool, Settings
+from node.config.volumes import site_names
 from node.store.boot import places
 from node.store.format import Format, Pool
-from node.volumes import site_names
 
 # Raised with every change that nodes of different versions would misunderstand.
 PROTOCOL_VERSION = 1
@@ -73,7 +73,7 @@ class Topology:
         """The set that a key belongs to."""
         return self._home(bucket, key, self.weights)
 
-    def former_home(self, bucket: str, key: str) -> ErasureSet | None:
+    def previous_placement(self, bucket: str, key: str) -> ErasureSet | None:
         """The other set where a key may still lie, if there is one."""
         if self.former_weights is None:
             return None

@@ -1,24 +1,26 @@
 """The admin API under /admin/v1: typed JSON for the console and the command line alike.
 
-Authorised by an S3 signature or by a console session with its CSRF token; each route needs the `admin:`
-action it names. The root may everything.
+Authorised by an S3 signature or by a console session with its CSRF token; each route needs the action that it
+names: AWS's where AWS has one, else one of `admin:`. The root may everything.
 """
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 from fastapi import APIRouter, Depends, Request
 
-from iam.errors import NoSuchUser
-from iam.model import AccessKey, Directory, KeyStatus, canonical_id
 from iam.model import MasterKey as StoredMasterKey
-from iam.model import User as StoredUser
+from iam.model import canonical_id
 from node import limits
 from node.console import models
 from node.console.access import Access
 from node.console.buckets import add_bucket_routes
+from node.console.groups import add_group_routes, add_role_routes
+from node.console.identities import add_identity_routes, page
+from node.console.migrations import add_migration_routes
+from node.console.policy_tools import add_policy_tools
+from node.console.runbooks import runbook
 from node.console.services import Services, deadline_of
 from node.errors import CodedError
 
@@ -35,12 +37,14 @@ def admin_router(services: Services, access: Access) -> APIRouter:
     _add_recent(router, services, access)
     _add_repair(router, services, access)
     _add_replication(router, services, access)
+    add_migration_routes(router, services, access)
     _add_locks_and_drives(router, services, access)
     _add_pools(router, services, access)
     _add_nodes(router, services, access)
-    _add_users(router, services, access)
-    _add_keys(router, services, access)
-    _add_policies(router, services, access)
+    add_identity_routes(router, services, access)
+    add_group_routes(router, access)
+    add_role_routes(router, access)
+    add_policy_tools(router, services, access)
     _add_master_keys(router, services, access)
     _add_accounts(router, services, access)
     add_bucket_routes(router, services, access)
@@ -73,8 +77,25 @@ def _add_cluster(router: APIRouter, services: Services, access: Access) -> None:
         return models.Config(values=services.view.config())
 
 
+def active_alerts(services: Services) -> models.Alerts:
+    """What nodes say is wrong, with what to do."""
+    found = services.view.alerts()
+    alerts = tuple(each.model_copy(update={"runbook": runbook(each.name)}) for each in found.alerts)
+    return found.model_copy(update={"alerts": alerts})
+
+
 def _add_recent(router: APIRouter, services: Services, access: Access) -> None:
     view = services.view
+
+    @router.get("/alerts", dependencies=[Depends(access.admin("GetCluster"))])
+    async def alerts() -> models.Alerts:
+        """What is wrong now by the rules of alerts.yml, as far as nodes can judge them of themselves."""
+        return active_alerts(services)
+
+    @router.get("/history", dependencies=[Depends(access.admin("GetCluster"))])
+    async def history(request: Request, node: str = "", hours: bool = False) -> models.History:
+        """Requests, errors, latencies and bytes of the last half hour, with `hours` of the last twelve."""
+        return await view.history(node, coarse=hours, deadline=deadline_of(request))
 
     @router.get("/logs", dependencies=[Depends(access.admin("GetLogs"))])
     async def logs(
@@ -128,6 +149,16 @@ def _add_repair(router: APIRouter, services: Services, access: Access) -> None:
     async def progress() -> models.Census:
         """How far the background census of this node is, and the last one."""
         return view.own_census()
+
+    @router.post("/heal/scrub", dependencies=[Depends(access.admin("StartScrub"))])
+    async def start_scrub(request: Request) -> models.Scrub:
+        """Read every byte on every drive now, in the background; what is wrong is repaired."""
+        return await view.start_scrub(deadline=deadline_of(request))
+
+    @router.get("/heal/scrub", dependencies=[Depends(access.admin("GetScrub"))])
+    async def scrub() -> models.Scrub:
+        """How far each drive is, and what was found on it."""
+        return view.scrub()
 
 
 def _add_replication(router: APIRouter, services: Services, access: Access) -> None:
@@ -224,6 +255,11 @@ def _add_nodes(router: APIRouter, services: Services, access: Access) -> None:
         """Whether a node takes writes, and since which start of it, asked of itself."""
         return await view.standing(node, deadline=deadline_of(request))
 
+    @router.get("/nodes/diagnosis", dependencies=[Depends(access.admin("GetDiagnosis"))])
+    async def diagnosis(request: Request, node: str) -> models.Diagnosis:
+        """What a node knows of itself, for a bug report: without secrets."""
+        return await view.diagnosis(node, deadline=deadline_of(request))
+
     @router.post(
         "/nodes/restart", status_code=202, dependencies=[Depends(access.admin("RestartNode"))]
     )
@@ -246,175 +282,20 @@ def _add_nodes(router: APIRouter, services: Services, access: Access) -> None:
         return await view.replace_node(wanted.old, wanted.new, deadline=deadline_of(request))
 
 
-# ---- identities -----------------------------------------------------------------------------------
-def user_of(user: StoredUser) -> models.User:
-    return models.User(
-        name=user.name,
-        enabled=user.enabled,
-        policies=user.policies,
-        keys=tuple(key.id for key in user.access_keys),
-        created_s=user.created_s,
-    )
-
-
-def policies_of(directory: Directory) -> tuple[models.Policy, ...]:
-    return tuple(
-        models.Policy(
-            name=policy.name, document=json.loads(policy.document), built_in=policy.built_in
-        )
-        for policy in sorted(directory.policy_index.values(), key=lambda each: each.name)
-    )
-
-
-def _page(names: list[Any], after: str) -> list[Any]:
-    """ADMIN_PAGE rows behind the name `after`, by name."""
-    rows = sorted((row for row in names if row.name > after), key=lambda row: row.name)
-    return rows[: limits.ADMIN_PAGE]
-
-
-def _add_users(router: APIRouter, services: Services, access: Access) -> None:
-    identity = services.identity
-
-    @router.get("/users", dependencies=[Depends(access.admin("ListUsers"))])
-    async def users(request: Request, after: str = "") -> models.Users:
-        """Users in order of their names; `after` continues behind the last one of a full page."""
-        directory = await identity.directory(deadline=deadline_of(request))
-        return models.Users(users=tuple(map(user_of, _page(list(directory.users), after))))
-
-    @router.post("/users", status_code=201, dependencies=[Depends(access.admin("CreateUser"))])
-    async def create(request: Request, new: models.NewUser) -> models.User:
-        """A user without access keys and without policies."""
-        return user_of(await identity.changes.create_user(new.name, deadline=deadline_of(request)))
-
-    @router.patch("/users/{name}", dependencies=[Depends(access.admin("UpdateUser"))])
-    async def update(request: Request, name: str, change: models.UserChange) -> models.User:
-        """Switch a user off or on."""
-        return user_of(
-            await identity.changes.set_user_enabled(
-                name, change.enabled, deadline=deadline_of(request)
-            )
-        )
-
-    @router.delete(
-        "/users/{name}", status_code=204, dependencies=[Depends(access.admin("DeleteUser"))]
-    )
-    async def delete(request: Request, name: str) -> None:
-        """The user and all its access keys."""
-        await identity.changes.delete_user(name, deadline=deadline_of(request))
-
-    @router.put(
-        "/users/{name}/policies/{policy}",
-        status_code=204,
-        dependencies=[Depends(access.admin("AttachPolicy"))],
-    )
-    async def attach(request: Request, name: str, policy: str) -> None:
-        await identity.changes.attach(policy, name, deadline=deadline_of(request))
-
-    @router.delete(
-        "/users/{name}/policies/{policy}",
-        status_code=204,
-        dependencies=[Depends(access.admin("DetachPolicy"))],
-    )
-    async def detach(request: Request, name: str, policy: str) -> None:
-        await identity.changes.detach(policy, name, deadline=deadline_of(request))
-
-
-def _add_keys(router: APIRouter, services: Services, access: Access) -> None:
-    identity = services.identity
-
-    @router.get("/users/{name}/keys", dependencies=[Depends(access.admin("ListKeys"))])
-    async def keys(request: Request, name: str) -> models.Keys:
-        """The access keys of a user, and when each was last used."""
-        directory = await identity.directory(deadline=deadline_of(request))
-        user = directory.user_index.get(name)
-        if user is None:
-            raise NoSuchUser(name)
-        uses = await identity.uses.known(deadline=deadline_of(request))
-        return models.Keys(
-            keys=tuple(
-                models.KeyFacts(
-                    access_key=key.id,
-                    enabled=key.status is KeyStatus.ACTIVE,
-                    created_s=key.created_s,
-                    used_s=uses[key.id].at_s if key.id in uses else None,
-                )
-                for key in user.access_keys
-            )
-        )
-
-    @router.post(
-        "/users/{name}/keys", status_code=201, dependencies=[Depends(access.admin("CreateKey"))]
-    )
-    async def create(request: Request, name: str, new: models.NewKey | None = None) -> models.Key:
-        """An access key. Its secret is in this answer and in no other."""
-        wanted = new or models.NewKey()
-        key: AccessKey = await identity.changes.create_access_key(
-            name,
-            access_key=wanted.access_key,
-            secret=wanted.secret_key,
-            deadline=deadline_of(request),
-        )
-        return models.Key(access_key=key.id, secret_key=key.secret)
-
-    @router.patch(
-        "/users/{name}/keys/{access_key}",
-        status_code=204,
-        dependencies=[Depends(access.admin("UpdateKey"))],
-    )
-    async def update(
-        request: Request, name: str, access_key: str, change: models.UserChange
-    ) -> None:
-        """Switch an access key off or on."""
-        status = KeyStatus.ACTIVE if change.enabled else KeyStatus.INACTIVE
-        await identity.changes.set_access_key_status(
-            name, access_key, status, deadline=deadline_of(request)
-        )
-
-    @router.delete(
-        "/users/{name}/keys/{access_key}",
-        status_code=204,
-        dependencies=[Depends(access.admin("DeleteKey"))],
-    )
-    async def delete(request: Request, name: str, access_key: str) -> None:
-        await identity.changes.delete_access_key(name, access_key, deadline=deadline_of(request))
-
-
-def _add_policies(router: APIRouter, services: Services, access: Access) -> None:
-    identity = services.identity
-
-    @router.get("/policies", dependencies=[Depends(access.admin("ListPolicies"))])
-    async def policies(request: Request, after: str = "") -> models.Policies:
-        directory = await identity.directory(deadline=deadline_of(request))
-        return models.Policies(policies=tuple(_page(list(policies_of(directory)), after)))
-
-    @router.post("/policies", status_code=201, dependencies=[Depends(access.admin("PutPolicy"))])
-    async def put(request: Request, policy: models.Policy) -> models.Policy:
-        """Create or replace a policy. What the evaluator does not know is refused here."""
-        document = policy.document
-        text = document if isinstance(document, str) else json.dumps(document)
-        await identity.changes.put_policy(policy.name, text, deadline=deadline_of(request))
-        return models.Policy(name=policy.name, document=json.loads(text))
-
-    @router.delete(
-        "/policies/{name}", status_code=204, dependencies=[Depends(access.admin("DeletePolicy"))]
-    )
-    async def delete(request: Request, name: str) -> None:
-        await identity.changes.delete_policy(name, deadline=deadline_of(request))
-
-
+# ---- master keys and accounts ---------------------------------------------------------------------
 def _add_master_keys(router: APIRouter, services: Services, access: Access) -> None:
     identity = services.identity
 
     def shown(key: StoredMasterKey) -> models.MasterKey:
         return models.MasterKey(name=key.name, versions=len(key.versions))
 
-    @router.get("/master-keys", dependencies=[Depends(access.admin("ListMasterKeys"))])
+    @router.get("/master-keys", dependencies=[Depends(access.admin("kms:ListKeys"))])
     async def master_keys(request: Request) -> models.MasterKeys:
         directory = await identity.directory(deadline=deadline_of(request))
         return models.MasterKeys(master_keys=tuple(map(shown, directory.master_keys)))
 
     @router.post(
-        "/master-keys", status_code=201, dependencies=[Depends(access.admin("CreateMasterKey"))]
+        "/master-keys", status_code=201, dependencies=[Depends(access.admin("kms:CreateKey"))]
     )
     async def create(request: Request, new: models.MasterKey) -> models.MasterKey:
         """A key for buckets and objects that name it. One that is there already stays as it is."""
@@ -422,7 +303,9 @@ def _add_master_keys(router: APIRouter, services: Services, access: Access) -> N
             await identity.changes.create_master_key(new.name, deadline=deadline_of(request))
         )
 
-    @router.post("/master-keys/rotate", dependencies=[Depends(access.admin("RotateMasterKey"))])
+    @router.post(
+        "/master-keys/rotate", dependencies=[Depends(access.admin("kms:RotateKeyOnDemand"))]
+    )
     async def rotate(request: Request, wanted: models.MasterKey) -> models.MasterKey:
         """New objects are wrapped by a new version; what the older ones wrapped opens as before."""
         return shown(
@@ -433,7 +316,7 @@ def _add_master_keys(router: APIRouter, services: Services, access: Access) -> N
 def _add_accounts(router: APIRouter, services: Services, access: Access) -> None:
     identity = services.identity
 
-    @router.get("/accounts", dependencies=[Depends(access.admin("ListAccounts"))])
+    @router.get("/accounts", dependencies=[Depends(access.admin("organizations:ListAccounts"))])
     async def accounts(request: Request, after: str = "") -> models.Accounts:
         """Owners beside the first account, in order of their names."""
         directory = await identity.directory(deadline=deadline_of(request))
@@ -446,12 +329,14 @@ def _add_accounts(router: APIRouter, services: Services, access: Access) -> None
                     access_keys=tuple(key.id for key in each.access_keys),
                     created_s=each.created_s,
                 )
-                for each in _page(list(directory.accounts), after)
+                for each in page(directory.accounts, after)
             )
         )
 
     @router.post(
-        "/accounts", status_code=201, dependencies=[Depends(access.admin("CreateAccount"))]
+        "/accounts",
+        status_code=201,
+        dependencies=[Depends(access.admin("organizations:CreateAccount"))],
     )
     async def create(request: Request, new: models.NewAccount) -> models.AccountKey:
         """An owner with an access key that may all in its account. The secret is in this answer and in no other."""
@@ -466,7 +351,9 @@ def _add_accounts(router: APIRouter, services: Services, access: Access) -> None
         )
 
     @router.delete(
-        "/accounts/{name}", status_code=204, dependencies=[Depends(access.admin("DeleteAccount"))]
+        "/accounts/{name}",
+        status_code=204,
+        dependencies=[Depends(access.admin("organizations:CloseAccount"))],
     )
     async def delete(request: Request, name: str) -> None:
         """Its keys go. Its buckets stay, for root, or for the account when it is made again."""

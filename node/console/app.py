@@ -6,25 +6,35 @@ from importlib.metadata import version
 from typing import Any
 
 import structlog
-from fastapi import FastAPI, Request
+from fastapi import APIRouter, FastAPI, Request
 from fastapi.exceptions import RequestValidationError
-from fastapi.responses import JSONResponse, RedirectResponse, Response
+from fastapi.responses import JSONResponse, Response
 from starlette.exceptions import HTTPException
 
 from iam.errors import IamError
-from node.console import api, data
+from node.console import api, bucket_pages, cluster_pages, identity_pages
 from node.console.access import Access
+from node.console.data import data_router
 from node.console.edge import Edge
+from node.console.endings import Endings
 from node.console.errors import Fault, NotLoggedIn, translate
-from node.console.pages import Pages, is_page, page_router
-from node.console.ports import ClusterView, Metrics, Receive, Scope, Send, Settings
-from node.console.services import Services
+from node.console.links import add_links
+from node.console.operations import add_operations
+from node.console.pages import PageModule, Pages, is_page, page_router, to_login
+from node.console.ports import ClusterView, Judge, Metrics, Migrations, Store
+from node.console.services import Identity, Services, Settings
+from node.console.storage import Storage
 from node.errors import HoldfastError
 from node.guard.guard import Guard
-from node.identity.service import Identity
-from node.objects.api import ObjectStore
+from node.http.asgi import Receive, Scope, Send
+from node.identity.ports import Documents
 from node.runtime.ports import Clock, Rng
 
+PAGES: tuple[PageModule, ...] = (
+    bucket_pages,
+    identity_pages,
+    cluster_pages,
+)  # as the menu has them
 _CODES = {401: "NotLoggedIn", 404: "NoSuchPage", 405: "MethodNotAllowed"}
 _MESSAGES = {404: "There is no such page.", 405: "This page does not take that method."}
 
@@ -33,6 +43,7 @@ class ConsoleApp(FastAPI):
     """FastAPI behind the edge."""
 
     edge: Edge
+    access: Access
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http":
@@ -45,9 +56,13 @@ class ConsoleApp(FastAPI):
 
 
 def create_console(
-    store: ObjectStore,
+    store: Store,
     identity: Identity,
+    data: Storage,
+    judge: Judge,
+    documents: Documents,
     view: ClusterView,
+    migrations: Migrations,
     metrics: Metrics,
     clock: Clock,
     rng: Rng,
@@ -60,14 +75,18 @@ def create_console(
     services = Services(
         store=store,
         identity=identity,
+        data=data,
+        judge=judge,
+        endings=Endings(documents, clock),
         view=view,
+        migrations=migrations,
         clock=clock,
         rng=rng,
         settings=settings,
         log=log if log is not None else structlog.get_logger("holdfast.console"),
     )
     access = Access(services)
-    pages = Pages(services, access)
+    pages = Pages(services, access, [link for module in PAGES for link in module.NAVIGATION])
     app = ConsoleApp(
         title="Holdfast administration",
         version=version("holdfast"),
@@ -75,25 +94,33 @@ def create_console(
         docs_url=None,  # their pages load scripts from other hosts
         redoc_url=None,
     )
-    app.edge = Edge(app.inside, guard, clock, metrics, services.log)
+    app.access = access
+    app.edge = Edge(app.inside, guard, clock, rng, metrics, services.log)
     _add_faults(app, pages)
     app.include_router(api.admin_router(services, access))
-    app.include_router(data.data_router(services, access))
-    app.include_router(page_router(pages))
+    app.include_router(data_router(services, access))
+    app.include_router(_storage_router(services, access))
+    app.include_router(page_router(pages, PAGES))
     return app
+
+
+def _storage_router(services: Services, access: Access) -> APIRouter:
+    router = APIRouter(prefix="/api")
+    add_operations(router, services, access)
+    add_links(router, services, access)
+    return router
 
 
 def _add_faults(app: FastAPI, pages: Pages) -> None:
     def answer(request: Request, fault: Fault) -> Response:
         if is_page(request.url.path):
-            return pages.fault(fault)
+            return pages.fault(request, fault)
         headers = {"retry-after": str(fault.retry_after_s)} if fault.retry_after_s else None
-        content = {"code": fault.code, "message": fault.message}
-        return JSONResponse(content, status_code=fault.status, headers=headers)
+        return JSONResponse(fault.told, status_code=fault.status, headers=headers)
 
     async def foreseen(request: Request, error: Exception) -> Response:
         if isinstance(error, NotLoggedIn) and is_page(request.url.path):
-            return RedirectResponse("/login", status_code=303)
+            return to_login(request)
         fault = translate(error)
         if fault is None:
             raise error

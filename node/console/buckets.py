@@ -6,14 +6,15 @@ from collections.abc import Sequence
 
 from fastapi import APIRouter, Depends, Request
 
+from iam.model import owner_shown
 from node import limits
+from node.buckets.quota import quota_of, set_quota
 from node.console import models
-from node.console.access import Access
+from node.console.access import Access, Visitor
 from node.console.services import Services, deadline_of
 from node.errors import HoldfastError
-from node.objects.api import BucketInfo, BucketUsage, Quota
-from node.objects.names import check_bucket_name
-from node.objects.quota import quota_of, set_quota
+from node.model.buckets import BucketInfo, BucketUsage, Quota
+from node.model.names import check_bucket_name
 
 
 async def described(
@@ -29,12 +30,22 @@ async def described(
     return tuple(_described(each, usage.get(each.name)) for each in found)
 
 
+async def seen(request: Request, services: Services, visitor: Visitor) -> models.Buckets:
+    """The buckets that the visitor may know of; what each holds, where he may list that."""
+    deadline = deadline_of(request)
+    found = await services.data.buckets(request.scope, visitor.caller, deadline=deadline)
+    looked_into = await described(services, [info for info, looks in found if looks], deadline)
+    known = {bucket.name: bucket for bucket in looked_into}
+    names = (models.Bucket(name=b.name, created_s=b.created_s, owner="") for b, _ in found)
+    return models.Buckets(buckets=tuple(known.get(each.name, each) for each in names))
+
+
 def _described(info: BucketInfo, usage: BucketUsage | None) -> models.Bucket:
     quota = quota_of(info.settings)
     return models.Bucket(
         name=info.name,
         created_s=info.created_s,
-        owner=info.owner,
+        owner=owner_shown(info.owner),
         objects=None if usage is None else usage.objects,
         size_bytes=None if usage is None else usage.size_bytes,
         older_versions=None if usage is None else usage.older_versions,
@@ -66,3 +77,23 @@ def add_bucket_routes(router: APIRouter, services: Services, access: Access) -> 
             bucket, lambda settings: set_quota(settings, quota), deadline=deadline
         )
         return (await described(services, [changed], deadline))[0]
+
+    @router.post("/buckets/import", dependencies=[Depends(access.admin("ListBuckets"))])
+    async def take_in(
+        request: Request, dry_run: bool = False, partial: bool = False
+    ) -> models.Import:
+        """Make buckets with the settings of an archive of MinIO (the body), or give these to those that are here.
+
+        `partial`: also where something has no counterpart here.
+        """
+        visitor = await access.visitor(request)
+        found = await services.data.import_settings(
+            request.scope,
+            visitor.caller,
+            await request.body(),
+            quotas=access.may(request, visitor, "admin:SetBucketQuota"),
+            partial=partial,
+            dry_run=dry_run,
+            deadline=deadline_of(request),
+        )
+        return models.Import(done=found.done, lost=found.lost)

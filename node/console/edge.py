@@ -13,22 +13,33 @@ import msgspec
 
 from node import limits
 from node.console.errors import Fault, translate
-from node.console.ports import Message, Metrics, Receive, Scope, Send
+from node.console.ports import Metrics
 from node.console.services import DEADLINE
 from node.errors import CodedError, Shed
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
-from node.runtime.ports import Clock
+from node.http.asgi import ABORT, Message, Receive, Scope, Send
+from node.observe import audit
+from node.observe.log import request_id as request_ids
+from node.runtime.ports import Clock, Rng
 
-ABORT = "holdfast.abort"  # ASGI extension of our server: breaks the connection off
+REQUEST_ID = "holdfast.request"  # in the ASGI scope
 
 _SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
-_POLICY = (
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
-    "form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
-)
+
+
+def policy_for(s3_url: str = "") -> str:
+    """What a page may load and ask: itself, and S3 where it is."""
+    s3 = f" {s3_url}" if s3_url else ""
+    return (
+        f"default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; img-src 'self'; "
+        f"media-src 'self'; connect-src 'self'{s3}; frame-src 'self'{s3}; form-action 'self'; "
+        "base-uri 'none'; frame-ancestors 'none'"
+    )
+
+
 _HEADERS: tuple[tuple[bytes, bytes], ...] = (
-    (b"content-security-policy", _POLICY.encode()),
+    (b"content-security-policy", policy_for().encode()),
     (b"x-content-type-options", b"nosniff"),
     (b"x-frame-options", b"DENY"),
     (b"referrer-policy", b"no-referrer"),
@@ -40,10 +51,21 @@ _HEADERS: tuple[tuple[bytes, bytes], ...] = (
 )
 
 
+_ARCHIVES = (
+    "/admin/v1/identities/import",
+    "/admin/v1/buckets/import",
+)  # requests whose bodies are no small documents
+# Operations of S3 that may take as long as an object takes to be copied.
+_LONG = ("/operations/CopyObject", "/operations/CompleteMultipartUpload")
+
+
 def row_of(method: str, path: str) -> str:
     """The policy row of a request."""
-    if path.startswith("/api/buckets/") and path.endswith("/object") and method != "DELETE":
-        return "transfer"
+    if path.startswith("/api/buckets/"):
+        if path.endswith("/object") and method != "DELETE":
+            return "transfer"
+        if path.endswith(("/zip", *_LONG)):
+            return "transfer"
     if path == "/admin/v1/heal/census" and method in _SAFE_METHODS:
         return "census"
     return "DEFAULT" if method in _SAFE_METHODS else "change"
@@ -52,10 +74,11 @@ def row_of(method: str, path: str) -> str:
 class _Reply:
     """Watches what is sent: whether it began, and the headers that all replies have."""
 
-    __slots__ = ("_send", "status")
+    __slots__ = ("_request_id", "_send", "status")
 
-    def __init__(self, send: Send) -> None:
+    def __init__(self, send: Send, request_id: str) -> None:
         self._send = send
+        self._request_id = request_id.encode()
         self.status = 0
 
     async def send(self, message: Message) -> None:
@@ -64,6 +87,7 @@ class _Reply:
             headers = list(message.get("headers", ()))
             given = {name.lower() for name, _ in headers}
             headers += [pair for pair in _HEADERS if pair[0] not in given]
+            headers.append((b"x-request-id", self._request_id))
             message = {**message, "headers": headers}
         await self._send(message)
 
@@ -71,21 +95,27 @@ class _Reply:
 class Edge:
     """Wraps the console's application."""
 
-    def __init__(self, app: Any, guard: Guard, clock: Clock, metrics: Metrics, log: Any) -> None:
+    def __init__(
+        self, app: Any, guard: Guard, clock: Clock, rng: Rng, metrics: Metrics, log: Any
+    ) -> None:
         self._app = app
         self._guard = guard
         self._clock = clock
+        self._rng = rng
         self._metrics = metrics
         self._log = log
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         row = row_of(scope["method"], scope["path"])
         began = self._clock.monotonic()
-        reply = _Reply(send)
+        request_id = scope[REQUEST_ID] = self._rng.bytes(8).hex().upper()
+        request_ids.set(request_id)  # each request is a task, so its context is its own
+        reply = _Reply(send, request_id)
 
         async def attempt(until: float) -> None:
             scope[DEADLINE] = until
-            take = receive if row == "transfer" else _limited(scope, receive)
+            upload = row == "transfer" and scope["method"] == "PUT"
+            take = receive if upload else _limited(scope, receive)
             await self._app(scope, take, reply.send)
 
         try:
@@ -99,6 +129,8 @@ class Edge:
         except Exception as error:  # a chokepoint: nothing leaves here but an answer
             await self._refuse(scope, reply, error)
         finally:
+            if not scope["path"].startswith("/static/"):
+                audit.ended(request_id, reply.status)
             if reply.status >= 500:
                 self._log.warning(
                     "console request",
@@ -122,7 +154,7 @@ class Edge:
         headers = [(b"content-type", b"application/json")]
         if fault.retry_after_s:
             headers.append((b"retry-after", str(fault.retry_after_s).encode()))
-        body = msgspec.json.encode({"code": fault.code, "message": fault.message})
+        body = msgspec.json.encode(fault.told)
         headers.append((b"content-length", str(len(body)).encode()))
         await reply.send(
             {"type": "http.response.start", "status": fault.status, "headers": headers}
@@ -137,24 +169,27 @@ class Edge:
 
 
 def _limited(scope: Scope, receive: Receive) -> Receive:
-    """`receive` of a request whose body is a small document."""
+    """`receive` of a request whose body is a document."""
+    path, most = scope["path"], limits.ADMIN_BODY_BYTES
+    if path in _ARCHIVES:
+        most = limits.ARCHIVE_BYTES
+    elif "/operations/" in path:
+        most = limits.MAX_XML_BYTES
     announced = next((v for n, v in scope["headers"] if n == b"content-length"), b"0")
-    if not announced.isdigit() or int(announced) > limits.ADMIN_BODY_BYTES:
-        raise _too_large()
+    if not announced.isdigit() or int(announced) > most:
+        raise _too_large(most)
     taken = 0
 
     async def take() -> Message:
         nonlocal taken
         message = await receive()
         taken += len(message.get("body", b""))
-        if taken > limits.ADMIN_BODY_BYTES:
-            raise _too_large()
+        if taken > most:
+            raise _too_large(most)
         return message
 
     return take
 
 
-def _too_large() -> CodedError:
-    return CodedError(
-        "RequestTooLarge", f"the body is longer than {limits.ADMIN_BODY_BYTES // limits.KIB} KiB"
-    )
+def _too_large(most: int) -> CodedError:
+    return CodedError("RequestTooLarge", f"the body is longer than {most // limits.KIB} KiB")

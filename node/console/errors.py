@@ -19,17 +19,26 @@ _STATUS = {
     "QuotaExceeded": 403,
     "NoSuchBucket": 404,
     "NoSuchKey": 404,
+    "NoSuchVersion": 404,
+    "NoSuchUpload": 404,
     "NoSuchLock": 404,
+    "NoSuchMigration": 404,
     "NoSuchPage": 404,
     "MethodNotAllowed": 405,
     "BucketAlreadyOwnedByYou": 409,
     "BucketAlreadyExists": 409,
     "BucketNotEmpty": 409,
+    "ImportRefused": 409,
     "NodeNeeded": 409,
+    "NotAllCarried": 409,
+    "NotProven": 409,
+    "OperationAborted": 409,
     "MissingContentLength": 411,
     "PreconditionFailed": 412,
     "RequestTooLarge": 413,
 }
+# S3 has a code of its own for each setting that is not there.
+_ABSENT_SETTINGS = ("NotFoundError", "Configuration", "NoSuchBucketPolicy", "NoSuchTagSet")
 _CONFLICTS = (
     iam.UserExists,
     iam.GroupExists,
@@ -69,12 +78,38 @@ class TooManyAttempts(errors.HoldfastError):
         super().__init__(f"Too many failed attempts: wait {self.retry_after_s} s")
 
 
+_LATER = "Try again in a moment, or open the console of another node."
+# What to do about it.
+_ADVICE = {
+    "AccessDenied": "Whoever administers your users can allow it.",
+    "BucketAlreadyExists": "Choose another name: it is unique in the whole cluster.",
+    "BucketAlreadyOwnedByYou": "It is in the list of buckets.",
+    "BucketNotEmpty": "Delete what is in it first. Older versions, delete markers and unfinished uploads count, too.",
+    "NoSuchBucket": "It may have been deleted, or is written in another way.",
+    "NoSuchKey": "It may have been deleted: its versions show that.",
+    "QuotaExceeded": "Delete something, or have the bucket's quota raised.",
+    "StorageFull": "Delete something, or add drives.",
+    "InternalError": "The node's log has more under the request's id.",
+    "ServiceUnavailable": _LATER,
+    "SlowDown": _LATER,
+}
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fault:
     status: int
     code: str
     message: str
     retry_after_s: int = 0
+
+    @property
+    def advice(self) -> str:
+        return _ADVICE.get(self.code, "")
+
+    @property
+    def told(self) -> dict[str, str]:
+        """As JSON."""
+        return {"code": self.code, "message": self.message, "advice": self.advice}
 
 
 def translate(error: BaseException) -> Fault | None:
@@ -99,7 +134,7 @@ def translate(error: BaseException) -> Fault | None:
             retry_after_s=max(1, error.retry_after_s),
         )
     if isinstance(error, errors.ClientError):
-        return Fault(status=_STATUS.get(error.code, 400), code=error.code, message=_said(error))
+        return Fault(status=_status(error.code), code=error.code, message=_said(error))
     if isinstance(error, iam.AuthError):
         return Fault(status=_STATUS.get(error.code, 400), code=error.code, message=error.message)
     if isinstance(error, iam.DirectoryError):
@@ -110,6 +145,10 @@ def translate(error: BaseException) -> Fault | None:
     if isinstance(error, iam.MalformedPolicy):
         return Fault(status=400, code="MalformedPolicy", message=str(error))
     return None
+
+
+def _status(code: str) -> int:
+    return _STATUS.get(code, 404 if code.endswith(_ABSENT_SETTINGS) else 400)
 
 
 def _said(error: errors.HoldfastError) -> str:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from node.runtime.ports import Cpu
 
 if TYPE_CHECKING:
-    from node.console.ports import Receive, Scope, Send  # with all the models
+    from node.http.asgi import Receive, Scope, Send  # with all the models
 
 
 class LateConsole:

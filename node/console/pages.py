@@ -1,30 +1,64 @@
-"""The console's pages, rendered here; a little script refreshes and sends what forms say."""
+"""The frame of the console's pages: templates, the menu, errors, and the files that pages load.
+
+A page is a module like node.console.cluster_pages; static/console.js says how one is added.
+"""
 
 from __future__ import annotations
 
+import hashlib
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol, TypeVar
 from urllib.parse import quote, urlencode
 
 import jinja2
 from fastapi import APIRouter, Request
 from fastapi.responses import HTMLResponse, RedirectResponse, Response
 
-from node.console import models, verdict
+from iam.actions import doubts_of
+from node.console import verdict
 from node.console.access import Access, Visitor
-from node.console.api import cluster_facts, policies_of, user_of
-from node.console.buckets import described
-from node.console.data import ALL_BUCKETS, list_page
+from node.console.edge import REQUEST_ID, policy_for
 from node.console.errors import Fault
-from node.console.services import Services, deadline_of
+from node.console.services import Services
 from node.errors import CodedError
 
 _HERE = Path(__file__).parent
-_TYPES = {".css": "text/css; charset=utf-8", ".js": "text/javascript; charset=utf-8"}
-_TYPES[".svg"] = "image/svg+xml"
+_TYPES = {
+    ".css": "text/css; charset=utf-8",
+    ".js": "text/javascript; charset=utf-8",
+    ".svg": "image/svg+xml",
+    ".woff2": "font/woff2",
+}
+
+
+Endpoint = TypeVar("Endpoint", bound=Callable[..., Any])
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Link:
+    """One of the menu's. Who may do `action` sees it; "": everybody. `icon`: of static/icons.svg."""
+
+    group: str
+    title: str
+    path: str
+    icon: str
+    action: str = ""
+
+
+class PageRouter(APIRouter):
+    def page(self, path: str) -> Callable[[Endpoint], Endpoint]:
+        """A decorator: what it is given answers with the page of this address."""
+        return self.api_route(path, methods=["GET", "HEAD"], response_model=None)
+
+
+class PageModule(Protocol):
+    @property
+    def NAVIGATION(self) -> Sequence[Link]: ...
+    def add_pages(self, router: PageRouter, pages: Pages) -> None: ...
 
 
 def clock_time(seconds: float) -> str:
@@ -36,13 +70,23 @@ def query(path: str, **values: str) -> str:
 
 
 class Pages:
-    """Templates, loaded once."""
+    """Templates, read before anybody asks for them: later their disk may not answer (node.console.loading).
 
-    def __init__(self, services: Services, access: Access) -> None:
-        self._services = services
-        self._access = access
+    `ways_in`: beside access keys, (title, path) of pages that end in Access.begin.
+    """
+
+    def __init__(self, services: Services, access: Access, navigation: Sequence[Link]) -> None:
+        self.services = services
+        self.access = access
+        self.ways_in: list[tuple[str, str]] = []
+        self._navigation = navigation
         self._templates = jinja2.Environment(
-            loader=jinja2.FileSystemLoader(_HERE / "templates"),
+            loader=jinja2.DictLoader(
+                {
+                    path.name: path.read_text("utf-8")
+                    for path in (_HERE / "templates").glob("*.html")
+                }
+            ),
             autoescape=True,
             undefined=jinja2.StrictUndefined,
             auto_reload=False,
@@ -53,142 +97,92 @@ class Pages:
             "duration": verdict.duration,
             "size": verdict.size,
             "time": clock_time,
+            "iso": lambda seconds: clock_time(seconds).replace(" ", "T") + "Z",
             "part": lambda text: quote(text, safe=""),
+            "doubts": lambda document: doubts_of(json.dumps(document)),
             "pretty": lambda document: json.dumps(document, indent=2),
         }
         self._templates.globals |= {"query": query, "node": services.settings.node}
 
-    def render(self, name: str, visitor: Visitor | None, **values: Any) -> HTMLResponse:
-        access = self._access
+    def render(
+        self, request: Request, name: str, visitor: Visitor | None, **values: Any
+    ) -> HTMLResponse:
         shown = {
             "visitor": visitor,
             "csrf": visitor.csrf if visitor else "",
-            "sees_cluster": visitor is not None and access.may(visitor, "admin:GetCluster"),
-            "sees_locks": visitor is not None and access.may(visitor, "admin:ListLocks"),
-            "sees_users": visitor is not None and access.may(visitor, "admin:ListUsers"),
+            "menu": self._menu(request, visitor) if visitor else (),
         }
-        return HTMLResponse(self._templates.get_template(name).render(**shown, **values))
+        html = self._templates.get_template(name).render(**shown, **values)
+        policy = policy_for(self.access.s3_url(request))
+        return HTMLResponse(html, headers={"content-security-policy": policy})
 
-    def fault(self, fault: Fault) -> HTMLResponse:
+    def _menu(self, request: Request, visitor: Visitor) -> list[tuple[str, list[Link]]]:
+        """What the visitor may use, in its groups."""
+        groups: dict[str, list[Link]] = {}
+        for link in self._navigation:
+            if not link.action or self.access.may(request, visitor, link.action):
+                groups.setdefault(link.group, []).append(link)
+        return list(groups.items())
+
+    def fault(self, request: Request, fault: Fault) -> HTMLResponse:
         """An error as a page, for a browser that asked for one."""
-        response = self.render("fault.html", None, fault=fault)
+        request_id = request.scope.get(REQUEST_ID, "")
+        response = self.render(request, "fault.html", None, fault=fault, request_id=request_id)
         response.status_code = fault.status
         if fault.retry_after_s:
             response.headers["retry-after"] = str(fault.retry_after_s)
         return response
 
-    # ---- the cluster --------------------------------------------------------------------------------
+    # ---- the way in -----------------------------------------------------------------------------------
     async def home(self, request: Request) -> Response:
-        visitor = await self._access.visitor(request)
-        sees = self._access.may(visitor, "admin:GetCluster")
+        visitor = await self.access.visitor(request)
+        sees = self.access.may(request, visitor, "admin:GetCluster")
         return RedirectResponse("/cluster" if sees else "/buckets", status_code=303)
 
-    async def login(self, request: Request) -> Response:
-        return self.render("login.html", None)
-
-    async def cluster(self, request: Request) -> Response:
-        return self._cluster("cluster.html", await self._access.visitor(request))
-
-    async def cluster_part(self, request: Request) -> Response:
-        """What the cluster page exchanges every two seconds."""
-        return self._cluster("_cluster.html", await self._access.visitor(request))
-
-    def _cluster(self, template: str, visitor: Visitor) -> Response:
-        self._access.allow(visitor, "admin:GetCluster", "*")
-        facts = cluster_facts(self._services)
+    async def login(self, request: Request, next: str = "/") -> Response:
+        """`next`: the page of ours that somebody wanted to see."""
         return self.render(
-            template,
-            visitor,
-            facts=facts,
-            verdict=verdict.judge(facts),
-            stale_s=verdict.STALE_S,
-            may_restart=self._access.may(visitor, "admin:RestartNode"),
-            widest=max((len(each.drives) for each in facts.nodes), default=0),
-            as_of=clock_time(self._services.clock.now()),
+            request, "login.html", None, next=next if is_ours(next) else "/", ways_in=self.ways_in
         )
 
-    # ---- buckets and objects --------------------------------------------------------------------------
-    async def buckets(self, request: Request) -> Response:
-        visitor = await self._access.visitor(request)
-        self._access.allow(visitor, "s3:ListAllMyBuckets", ALL_BUCKETS)
-        deadline = deadline_of(request)
-        found = await self._services.store.list_buckets(deadline=deadline)
-        rows = await described(self._services, found, deadline)
-        return self.render("buckets.html", visitor, buckets=rows)
 
-    async def objects(
-        self, request: Request, bucket: str, prefix: str = "", after: str = ""
-    ) -> Response:
-        visitor = await self._access.visitor(request)
-        page = await list_page(
-            self._services,
-            self._access,
-            visitor,
-            bucket,
-            prefix,
-            after,
-            "/",
-            deadline_of(request),
-        )
-        return self.render(
-            "objects.html",
-            visitor,
-            bucket=bucket,
-            prefix=prefix,
-            after=after,
-            crumbs=_crumbs(prefix),
-            page=page,
-        )
-
-    # ---- locks ----------------------------------------------------------------------------------------
-    async def locks(self, request: Request) -> Response:
-        visitor = await self._access.visitor(request)
-        self._access.allow(visitor, "admin:ListLocks", "*")
-        locks = self._services.view.locks()
-        may_release = self._access.may(visitor, "admin:ReleaseLock")
-        return self.render("locks.html", visitor, locks=locks, may_release=may_release)
-
-    # ---- users ----------------------------------------------------------------------------------------
-    async def users(self, request: Request) -> Response:
-        visitor = await self._access.visitor(request)
-        self._access.allow(visitor, "admin:ListUsers", "*")
-        directory = await self._services.identity.directory(deadline=deadline_of(request))
-        users: list[models.User] = sorted(map(user_of, directory.users), key=lambda each: each.name)
-        return self.render("users.html", visitor, users=users, policies=policies_of(directory))
+def is_ours(address: str) -> bool:
+    """Whether it is a path of this console, and leads nowhere else."""
+    return address.startswith("/") and not address.startswith(("//", "/\\"))
 
 
-def _crumbs(prefix: str) -> list[tuple[str, str]]:
-    """(name, prefix up to it) of each level."""
-    levels = [level + "/" for level in prefix.split("/")[:-1]]
-    return [(level, "".join(levels[: at + 1])) for at, level in enumerate(levels)]
+def to_login(request: Request) -> Response:
+    """And from there back to what was asked for."""
+    wanted = request.url.path + (f"?{request.url.query}" if request.url.query else "")
+    target = "/login" if wanted == "/" else query("/login", next=wanted)
+    return RedirectResponse(target, status_code=303)
 
 
-def page_router(pages: Pages) -> APIRouter:
-    router = APIRouter(include_in_schema=False, default_response_class=HTMLResponse)
-    routes: dict[str, Callable[..., Any]] = {
-        "/": pages.home,
-        "/login": pages.login,
-        "/cluster": pages.cluster,
-        "/cluster/part": pages.cluster_part,
-        "/buckets": pages.buckets,
-        "/buckets/{bucket}": pages.objects,
-        "/locks": pages.locks,
-        "/users": pages.users,
-    }
-    for path, endpoint in routes.items():
-        router.add_api_route(path, endpoint, methods=["GET", "HEAD"], response_model=None)
+def page_router(pages: Pages, modules: Sequence[PageModule]) -> PageRouter:
+    router = PageRouter(include_in_schema=False, default_response_class=HTMLResponse)
+    router.page("/")(pages.home)
+    router.page("/login")(pages.login)
+    for module in modules:
+        module.add_pages(router, pages)
+    static = _HERE / "static"
     files = {
-        path.name: (path.read_bytes(), _TYPES[path.suffix])
-        for path in (_HERE / "static").iterdir()
+        path.relative_to(static).as_posix(): (path.read_bytes(), _TYPES[path.suffix])
+        for path in static.rglob("*")
         if path.suffix in _TYPES
     }
+    marks = {
+        name: f'"{hashlib.sha256(data).hexdigest()[:16]}"' for name, (data, _) in files.items()
+    }
 
-    @router.get("/static/{name}", response_model=None)
-    async def static(name: str) -> Response:
+    @router.get("/static/{name:path}", response_model=None)
+    async def static_file(request: Request, name: str) -> Response:
         if name not in files:
             raise CodedError("NoSuchPage", "there is no such file")
+        headers = {"cache-control": "no-cache", "etag": marks[name]}
+        if request.headers.get("if-none-match") == marks[name]:
+            return Response(status_code=304, headers=headers)
         data, kind = files[name]
-        return Response(data, media_type=kind, headers={"cache-control": "no-cache"})
+        return Response(data, media_type=kind, headers=headers)
 
     return router
 

@@ -3,24 +3,50 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Protocol
 
 from fastapi import Request
 
-from node.console.ports import ClusterView, Settings
+from node.console import ports
+from node.console.endings import Endings
+from node.console.ports import ClusterView, Judge, Migrations, Store
 from node.console.session import LoginBrake
-from node.identity.service import Identity
-from node.objects.api import ObjectStore
+from node.console.storage import Storage
+from node.identity.callers import Credential
 from node.runtime.ports import Clock, Rng
 
 DEADLINE = "holdfast.deadline"  # in the ASGI scope, set at the edge
 
 
+class Sessions(Protocol):
+    """node.identity.sessions.Sessions"""
+
+    async def credential(self, access_key: str, token: str, *, deadline: float) -> Credential: ...
+
+
+class Identity(ports.Identity, Protocol):
+    @property
+    def sessions(self) -> Sessions: ...
+
+
+class Settings(ports.Settings, Protocol):
+    @property
+    def s3_url(self) -> str | None: ...
+    @property
+    def s3_listen(self) -> tuple[str, int]: ...
+    @property
+    def region(self) -> str: ...
+
+
 @dataclass(frozen=True, kw_only=True)
 class Services:
-    store: ObjectStore
+    store: Store
     identity: Identity
+    data: Storage
+    judge: Judge
+    endings: Endings
     view: ClusterView
+    migrations: Migrations
     clock: Clock
     rng: Rng
     settings: Settings

@@ -4,6 +4,8 @@ A session is a cookie: who (the access key), until when, eight random bytes, and
 is derived of the cluster's secret and of the caller's own secret key; so every node accepts what
 another one signed, and a session ends when its key is deleted, switched off or replaced, or when the
 root password changes. The CSRF token of a session is a second MAC over the same bytes.
+
+Temporary credentials have their sealed token in the cookie: no node keeps that either.
 """
 
 from __future__ import annotations
@@ -20,10 +22,10 @@ import msgspec
 
 from node import limits
 
-COOKIE = "holdfast_session"
+_COOKIE = "holdfast_session"
 PURPOSE = "console"
 _FORMAT = 1
-_MAX_TOKEN_CHARS = 512
+_MAX_TOKEN_CHARS = 3800  # browsers keep cookies of 4 KiB
 _MAC_BYTES = 32
 NONCE_BYTES = 8
 
@@ -33,6 +35,7 @@ class _Claim(msgspec.Struct, frozen=True, array_like=True):
     access_key: str
     expires_s: int
     nonce: bytes
+    session_token: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,14 +46,32 @@ class Claimed:
     expires_s: float
     payload: bytes
     mac: bytes
+    session_token: str = ""
+
+    @property
+    def mark(self) -> bytes:
+        """By which the session is known once it was ended."""
+        return self.mac[:16]
+
+
+def cookie_name(scheme: str) -> str:
+    """Under TLS one that browsers take from this very host alone: no neighbour in its domain can set it."""
+    return f"__Host-{_COOKIE}" if scheme == "https" else _COOKIE
 
 
 def issue(
-    keys: Sequence[bytes], access_key: str, secret: str, *, now_s: float, nonce: bytes
+    keys: Sequence[bytes],
+    access_key: str,
+    secret: str,
+    *,
+    now_s: float,
+    nonce: bytes,
+    session_token: str = "",
 ) -> tuple[str, str, float]:
     """A new session: (cookie value, CSRF token, when it ends in seconds since 1970)."""
     expires_s = int(now_s + limits.SESSION_S)
-    payload = msgspec.msgpack.encode(_Claim(_FORMAT, access_key, expires_s, nonce))
+    claim = _Claim(_FORMAT, access_key, expires_s, nonce, session_token)
+    payload = msgspec.msgpack.encode(claim)
     mac = _mac(keys[0], secret, b"session", payload)
     token = base64.urlsafe_b64encode(payload + mac).decode("ascii").rstrip("=")
     return token, csrf_token(keys[0], secret, payload), float(expires_s)
@@ -68,7 +89,7 @@ def read(token: str) -> Claimed | None:
         return None
     if claim.format != _FORMAT:
         return None
-    return Claimed(claim.access_key, float(claim.expires_s), payload, mac)
+    return Claimed(claim.access_key, float(claim.expires_s), payload, mac, claim.session_token)
 
 
 def prove(claimed: Claimed, keys: Sequence[bytes], secret: str, *, now_s: float) -> str | None:

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator
+import re
+from mimetypes import guess_type
 from urllib.parse import quote
 
 from fastapi import Request
 from fastapi.responses import Response
 
 from node import limits
-from node.console.ports import Receive, Scope, Send
 from node.errors import CodedError, DeadlineExceeded, HoldfastError
-from node.objects.api import Reading
-from node.objects.bodies import PlainBody
+from node.http.asgi import Receive, Scope, Send
+from node.model.objects import Reading
 
 
 class BrokenDownload(HoldfastError):
@@ -31,55 +31,58 @@ def announced_size(request: Request) -> int:
     if not (text.isascii() and text.isdigit()) or len(text) > 18:
         raise CodedError("MissingContentLength", "an upload needs a Content-Length header")
     size = int(text)
-    if size > limits.MAX_OBJECT_BYTES:
-        raise CodedError("RequestTooLarge", "an object has at most 5 TiB")
+    if size > limits.MAX_PUT_BYTES:
+        raise CodedError("RequestTooLarge", "an object that comes in one piece has at most 5 TiB")
     return size
 
 
-def body_of(request: Request) -> PlainBody:
-    return PlainBody(announced_size(request), _chunks(request.receive))
+def disposition(name: str) -> str:
+    """As a file of this name, whatever is in it."""
+    ascii_name = "".join(c if (c.isascii() and c.isalnum()) or c in "._- " else "_" for c in name)
+    return f"attachment; filename=\"{ascii_name}\"; filename*=UTF-8''{quote(name, safe='')}"
 
 
-async def _chunks(receive: Receive) -> AsyncGenerator[bytes, None]:
-    more = True
-    while more:
-        try:
-            async with asyncio.timeout(limits.BODY_PROGRESS_TIMEOUT_S):
-                message = await receive()
-        except TimeoutError:
-            raise _stalled() from None
-        kind = message["type"]
-        if kind == "http.disconnect":
-            raise CodedError("IncompleteBody", "the client went away")
-        if kind != "http.request":  # our server says so when the client sends nothing
-            raise _stalled()
-        more = message.get("more_body", False)
-        yield message.get("body", b"")
+# What a page may show of an object. The browser runs nothing of it: it is in a sandbox without an origin.
+_SHOWN = re.compile(
+    r"(image/(png|jpeg|gif|webp|avif|bmp|svg\+xml|x-icon)|(audio|video)/[a-z0-9.+-]+|text/plain)",
+    re.IGNORECASE,
+)
+_SANDBOX = b"sandbox; default-src 'none'; style-src 'unsafe-inline'; media-src 'self'"
 
 
-def _stalled() -> CodedError:
-    return CodedError("RequestTimeout", "the upload made no progress in time")
+def shown_type(stored: str, name: str) -> str:
+    """The type as which an object is shown: its own, or that of its name; text where it is neither picture nor film."""
+    for found in (stored.partition(";")[0].strip(), guess_type(name)[0] or ""):
+        if _SHOWN.fullmatch(found) and found != "text/plain":
+            return found
+    return "text/plain; charset=utf-8"
 
 
 class Download(Response):
-    """Sends an open object as a file. Nothing is sent before its first bytes are there."""
+    """Sends an open object: as a file, or `shown` in a page. Nothing is sent before its first bytes are there."""
 
-    def __init__(self, reading: Reading, name: str) -> None:
+    def __init__(self, reading: Reading, name: str, *, shown: bool = False) -> None:
         super().__init__()
         self._reading = reading
         self._length = reading.end - reading.start
-        ascii_name = "".join(
-            c if (c.isascii() and c.isalnum()) or c in "._- " else "_" for c in name
-        )
-        disposition = (
-            f"attachment; filename=\"{ascii_name}\"; filename*=UTF-8''{quote(name, safe='')}"
-        )
+        size = reading.record.size
+        self._status = 200 if self._length == size else 206
         self._head = [
-            # Never shown by the browser, whatever the object says it is.
-            (b"content-type", b"application/octet-stream"),
             (b"content-length", str(self._length).encode()),
-            (b"content-disposition", disposition.encode("ascii")),
+            (b"accept-ranges", b"bytes"),
         ]
+        if self._status == 206:
+            place = f"bytes {reading.start}-{reading.end - 1}/{size}"
+            self._head.append((b"content-range", place.encode()))
+        if shown:
+            kind = shown_type(reading.record.headers.get("content-type", ""), name)
+            self._head += [(b"content-type", kind.encode()), (b"content-security-policy", _SANDBOX)]
+        else:
+            self._head += [
+                # Never shown by the browser, whatever the object says it is.
+                (b"content-type", b"application/octet-stream"),
+                (b"content-disposition", disposition(name).encode("ascii")),
+            ]
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         try:
@@ -93,7 +96,7 @@ class Download(Response):
             await self._reading.close()
 
     async def _send(self, send: Send) -> None:
-        start = {"type": "http.response.start", "status": 200, "headers": self._head}
+        start = {"type": "http.response.start", "status": self._status, "headers": self._head}
         left, started = self._length, False
         async for chunk in self._reading.chunks():
             if not started:

@@ -44,7 +44,7 @@ class Bulkhead:
         return True
 
     async def enter(self, weight: int = 1) -> None:
-        """Take a place, waiting in line; Shed when the line is full. The caller bounds the wait."""
+        """Take a place, waiting in the queue; Shed when the line is full. The caller bounds the wait."""
         assert weight <= self._max_running, f"{self.name}: {weight} can never enter"
         if self.try_enter(weight):
             return
@@ -64,7 +64,7 @@ class Bulkhead:
             raise
 
     def leave(self, weight: int = 1) -> None:
-        """Give the place to the next in line."""
+        """Give the place to the next in the queue."""
         self.running -= weight
         assert self.running >= 0
         self._admit()

@@ -1,6 +1,6 @@
-"""Calls that the guard watches while they are under way: one alone, or a volley to several targets at once.
+"""Calls that the guard watches while they are under way: one alone, or a call group to several targets at once.
 
-A volley is for the drives of a node: one operation asked of each of them, one future with all their answers,
+A call group is for the drives of a node: one operation asked of each of them, one future with all their answers,
 one bound. Each drive is admitted and judged by itself; what one drive does never hides what its
 neighbours said: once half of those that can have answered, the others get `late_s` more, then the
 answers are handed over as they are. Those that come later are still judged, by their own bound.
@@ -11,17 +11,36 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import Any, Generic, Protocol, TypeVar
 
 from node.errors import DeadlineExceeded, HoldfastError
-from node.guard.bounds import Bound
-
-if TYPE_CHECKING:
-    from node.guard.guard import Guard, Row, Target
+from node.guard.bounds import Bound, Bounds
+from node.guard.observer import Observer
+from node.guard.targets import Target, UnderWay
+from node.runtime.ports import Clock
 
 T = TypeVar("T")
 Answered = Callable[[Any], None]  # with the answer, or with the HoldfastError that it failed with
 Send = Callable[[Answered], None]
+
+
+class Guard(Protocol):
+    """Of node.guard.guard."""
+
+    clock: Clock
+    observer: Observer
+    bounds: Bounds
+
+    def answered(self, target: Target, ticket: int, now: float, seconds: float) -> None: ...
+    def classify(
+        self,
+        target: Target | None,
+        ticket: int,
+        error: BaseException,
+        seconds: float,
+        *,
+        expired_blames: bool = True,
+    ) -> str: ...
 
 
 class Call:
@@ -43,7 +62,7 @@ class Call:
     guard: Guard
     path: str
     name: str
-    row: Row
+    row: UnderWay
     target: Target | None
     ticket: int
     began: float
@@ -68,7 +87,8 @@ class Call:
             self.bound.cancel()
         self.row.running -= 1
         guard = self.guard
-        seconds = guard.clock.monotonic() - self.began
+        now = guard.clock.monotonic()
+        seconds = now - self.began
         target = self.target
         if target is not None:
             target.waiting.pop(self, None)
@@ -81,7 +101,7 @@ class Call:
             if error is None:
                 outcome = "ok"
                 if target is not None:
-                    guard.succeeded(target, self.ticket, seconds)
+                    guard.answered(target, self.ticket, now, seconds)
             else:
                 outcome = guard.classify(
                     target, self.ticket, error, seconds, expired_blames=self.blames
@@ -96,19 +116,8 @@ class _Pending:
 PENDING = _Pending()
 
 
-class _Sent:
-    """One call of a volley that is under way."""
-
-    __slots__ = ("answered", "target", "ticket")
-
-    def __init__(self, target: Target, ticket: int, answered: Answered) -> None:
-        self.target = target
-        self.ticket = ticket
-        self.answered = answered
-
-
-class Volley(Generic[T]):
-    """Made by Guard.volley. `future` ends with made(answers): an answer, a HoldfastError or PENDING each."""
+class CallGroup(Generic[T]):
+    """Made by Guard.call_group. `future` ends with made(answers): an answer, a HoldfastError or PENDING each."""
 
     __slots__ = (
         "_able",
@@ -134,7 +143,7 @@ class Volley(Generic[T]):
         guard: Guard,
         path: str,
         name: str,
-        row: Row,
+        row: UnderWay,
         count: int,
         made: Callable[[Sequence[Any]], T],
         *,
@@ -154,7 +163,7 @@ class Volley(Generic[T]):
         self._blames = blames
         self._late_s = late_s
         self._answers: list[Any] = [PENDING] * count
-        self._sent: list[_Sent | None] = [None] * count
+        self._sent: list[tuple[Target, int, Answered] | None] = [None] * count  # with its ticket
         self._left = count
         self._able = count  # that did not fail: a refusal does not tell how long an answer takes
         self._bound: Bound | None = None
@@ -163,7 +172,7 @@ class Volley(Generic[T]):
     def launch(self, index: int, target: Target, ticket: int, send: Send) -> None:
         """Sends one call off. Its answer may come at once."""
         answered: Answered = partial(self._judge, index)
-        self._sent[index] = _Sent(target, ticket, answered)
+        self._sent[index] = target, ticket, answered
         self._row.running += 1
         target.waiting[answered] = answered
         send(answered)
@@ -186,16 +195,16 @@ class Volley(Generic[T]):
             return  # its bound was reached, or its target declared dead
         self._sent[index] = None
         self._row.running -= 1
-        guard, target = self._guard, sent.target
-        target.waiting.pop(sent.answered, None)
-        seconds = guard.clock.monotonic() - self._began
+        guard = self._guard
+        target, ticket, answered = sent
+        target.waiting.pop(answered, None)
+        now = guard.clock.monotonic()
+        seconds = now - self._began
         if isinstance(answer, BaseException):
-            outcome = guard.classify(
-                target, sent.ticket, answer, seconds, expired_blames=self._blames
-            )
+            outcome = guard.classify(target, ticket, answer, seconds, expired_blames=self._blames)
         else:
             outcome = "ok"
-            guard.succeeded(target, sent.ticket, seconds)
+            guard.answered(target, ticket, now, seconds)
         guard.observer.guard_outcome(self._path, self._name, outcome, seconds)
         self._take(index, answer)
 

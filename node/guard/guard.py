@@ -4,10 +4,11 @@ Order, always: deadline (nothing left: fail at once) - bulkhead (full: Shed) - b
 (open: TargetDown, nothing sent) - the attempt under its bound - classify - retry where the policy, the
 retry budget and the deadline allow it - one outcome, one latency observation.
 
-Three entrances share these parts. `start` is one attempt of a call that is already a future (peer
+Four entrances share these parts. `start` is one attempt of a call that is already a future (peer
 calls, drive verbs): no task, no coroutine, the future itself is returned and the guard watches it.
-`volley` is one attempt at each of several targets with one future for all (node.guard.calls).
-`run` is the whole order around a coroutine (requests, jobs).
+`call_group` is one attempt at each of several targets with one future for all (node.guard.calls).
+`within` is a client's S3 request, which was admitted by its class: a deadline and a measurement.
+`run` is the whole order around a coroutine (jobs, reads of configuration, the console).
 
 Classification: TargetFailed and an expired attempt are the target's sickness. An error that the
 target itself answered with (`answered` is set on it) shows that the target is well. A ClientError is
@@ -18,7 +19,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, TypeVar
 
 from node.errors import (
@@ -32,13 +33,14 @@ from node.errors import (
     Unavailable,
 )
 from node.guard.bounds import Bounds
-from node.guard.breaker import REFUSED, Breaker, BreakerRules, BreakerState
-from node.guard.bulkhead import Bulkhead
-from node.guard.calls import Call, Send, Volley
+from node.guard.breaker import PASS, REFUSED, Breaker, BreakerRules, BreakerState
+from node.guard.calls import Call, CallGroup, Send
 from node.guard.deadline import bound_s, narrower
 from node.guard.observer import NullObserver, Observer
+from node.guard.policy import Call as CallPolicy
 from node.guard.policy import Policy
-from node.guard.retry import RetryBudget, backoff_s
+from node.guard.retry import backoff_s
+from node.guard.targets import Requests, Row, Target, UnderWay
 from node.runtime.ports import Clock, Rng
 
 T = TypeVar("T")
@@ -65,35 +67,6 @@ def is_answer(error: BaseException) -> bool:
     return isinstance(error, ClientError) or bool(getattr(error, "answered", False))
 
 
-class Target:
-    """Something that can be sick on its own: a peer's lane or a drive. Made by Guard.target."""
-
-    __slots__ = ("breaker", "kind", "klass", "name", "waiting")
-
-    def __init__(self, kind: str, name: str, klass: str, breaker: Breaker) -> None:
-        self.kind = kind
-        self.name = name
-        self.klass = klass
-        self.breaker = breaker
-        # What fails at once when the target is declared dead: each entry ends one call.
-        self.waiting: dict[object, Callable[[HoldfastError], None]] = {}
-
-    def __repr__(self) -> str:
-        return f"<Target {self.kind} {self.name} {self.klass} {self.breaker.state.name}>"
-
-
-class Row:
-    """What a policy row needs at run time."""
-
-    __slots__ = ("begun", "budget", "bulkhead", "running")
-
-    def __init__(self, path: str, name: str, policy: Policy) -> None:
-        self.running = 0  # calls of `start`, which never wait
-        self.begun = 0  # calls of `run` so far
-        self.bulkhead = Bulkhead(f"{path} {name}", policy.max_running, policy.max_waiting)
-        self.budget = RetryBudget()
-
-
 class Guard:
     """`enabled=False` is for benchmarks only: it measures what the protections cost."""
 
@@ -110,9 +83,10 @@ class Guard:
         self._rng = rng
         self._enabled = enabled
         self._targets: dict[tuple[str, str, str], Target] = {}
-        self._rows: dict[tuple[str, str], Row] = {}
+        self._rows: dict[tuple[str, str], Row] = {}  # of `run`
+        self._calls: dict[tuple[str, str], UnderWay] = {}  # of `start` and `call_group`
         self._may_open: Callable[[Target], bool] | None = None
-        self._listeners: dict[str, Callable[[float], None]] = {}
+        self.requests = Requests()
         self.bounds = Bounds(clock)
 
     # ---- targets ------------------------------------------------------------------------------------
@@ -135,15 +109,6 @@ class Guard:
     def targets(self, kind: str | None = None) -> tuple[Target, ...]:
         """All targets so far, for the console."""
         return tuple(t for t in self._targets.values() if kind is None or t.kind == kind)
-
-    def activity(self, path: str) -> tuple[int, int]:
-        """Of a path's calls of `run`: how many are under way, and how many there were so far."""
-        rows = [row for (of, _), row in self._rows.items() if of == path]
-        return sum(row.bulkhead.running for row in rows), sum(row.begun for row in rows)
-
-    def on_ended(self, path: str, listener: Callable[[float], None]) -> None:
-        """`listener` hears how many seconds each call of `run` on this path took, if it went well."""
-        self._listeners[path] = listener
 
     def ask_before_opening(self, may_open: Callable[[Target], bool]) -> None:
         """`may_open` may keep a breaker closed that errors would open (never one of a dead target)."""
@@ -173,7 +138,7 @@ class Guard:
         self,
         path: str,
         name: str,
-        policy: Policy,
+        policy: CallPolicy,
         target: Target | None,
         begin: Callable[[], asyncio.Future[T]],
         *,
@@ -191,19 +156,14 @@ class Guard:
         bound = bound_s(now, policy.attempt_s, deadline)
         if bound <= 0:
             return self._refuse(loop, path, name, DeadlineExceeded(f"{path} {name}: no time left"))
-        row = self._rows.get((path, name)) or self._row(path, name, policy)
-        if row.running >= policy.max_running + policy.max_waiting:
+        row = self._calls.get((path, name)) or self._calls.setdefault((path, name), UnderWay())
+        if row.running >= policy.most:
             return self._refuse(loop, path, name, Shed(f"{path} {name}: {row.running} under way"))
-        ticket = 0
-        if target is not None:
-            before = target.breaker.state
-            ticket = target.breaker.admit(now)
-            if target.breaker.state is not before:
-                self._moved(target, before)
-            if ticket == REFUSED:
-                down = TargetDown(
-                    f"{target.kind} {target.name} ({target.klass}) is known to be down"
-                )
+        ticket = PASS
+        if target is not None and target.breaker.state is not BreakerState.CLOSED:
+            try:
+                ticket = self._admit(target, now)
+            except TargetDown as down:
                 return self._refuse(loop, path, name, down)
         try:
             future = begin()
@@ -233,11 +193,11 @@ class Guard:
             future.add_done_callback(call.finished)
         return future
 
-    def volley(
+    def call_group(
         self,
         path: str,
         name: str,
-        policy: Policy,
+        policy: CallPolicy,
         sends: Sequence[tuple[Target, Send] | HoldfastError],
         made: Callable[[Sequence[Any]], T],
         *,
@@ -251,8 +211,8 @@ class Guard:
         """
         now = self.clock.monotonic()
         bound = bound_s(now, policy.attempt_s, deadline) if self._enabled else policy.attempt_s
-        row = self._rows.get((path, name)) or self._row(path, name, policy)
-        volley = Volley(
+        row = self._calls.get((path, name)) or self._calls.setdefault((path, name), UnderWay())
+        call_group = CallGroup(
             self,
             path,
             name,
@@ -264,10 +224,10 @@ class Guard:
             blames=bound >= BLAME_SHARE * policy.attempt_s,
             late_s=late_s,
         )
-        most = policy.max_running + policy.max_waiting
+        most = policy.most
         for index, item in enumerate(sends):
             if isinstance(item, HoldfastError):
-                volley.refuse(index, _outcome(item), item)
+                call_group.refuse(index, _outcome(item), item)
                 continue
             target, send = item
             try:
@@ -275,13 +235,14 @@ class Guard:
                     raise DeadlineExceeded(f"{path} {name}: no time left")
                 if row.running >= most:
                     raise Shed(f"{path} {name}: {row.running} under way")
-                ticket = self._admit(target, now) if self._enabled else 0
+                well = target.breaker.state is BreakerState.CLOSED or not self._enabled
+                ticket = PASS if well else self._admit(target, now)
             except HoldfastError as error:
-                volley.refuse(index, _outcome(error), error)
+                call_group.refuse(index, _outcome(error), error)
             else:
-                volley.launch(index, target, ticket, send)
-        volley.watch()
-        return volley.future
+                call_group.launch(index, target, ticket, send)
+        call_group.watch()
+        return call_group.future
 
     def _refuse(
         self, loop: asyncio.AbstractEventLoop, path: str, name: str, error: HoldfastError
@@ -290,6 +251,46 @@ class Guard:
         refused: asyncio.Future[T] = loop.create_future()
         refused.set_exception(error)
         return refused
+
+    # ---- a request -----------------------------------------------------------------------------------
+    async def within(
+        self, path: str, name: str, work: Coroutine[Any, Any, T], *, deadline: float
+    ) -> T:
+        """`work` of a client's request, once, until its deadline."""
+        if not self._enabled:
+            return await work
+        began = self.clock.monotonic()
+        if deadline <= began:
+            work.close()
+            raise DeadlineExceeded(f"{path} {name}: no time left")
+        requests, outcome = self.requests, "error"
+        requests.begun += 1
+        requests.running += 1
+        bound = asyncio.timeout(deadline - began)
+        try:
+            async with bound:
+                result = await work
+            outcome = "ok"
+            return result
+        except asyncio.CancelledError:
+            outcome = "cancelled"
+            raise
+        except TimeoutError as error:
+            if not bound.expired():  # of a wait further in
+                raise
+            outcome = "timeout"
+            raise DeadlineExceeded(
+                f"{path} {name}: not done in {deadline - began:.3g} s"
+            ) from error
+        except HoldfastError as error:
+            outcome = _outcome(error)
+            raise
+        finally:
+            requests.running -= 1
+            seconds = self.clock.monotonic() - began
+            self.observer.guard_outcome(path, name, outcome, seconds)
+            if outcome == "ok":
+                requests.took(seconds)
 
     # ---- the whole order -----------------------------------------------------------------------------
     async def run(
@@ -309,7 +310,6 @@ class Guard:
         clock = self.clock
         deadline = narrower(deadline, clock.monotonic(), policy.total_s)
         row = self._rows.get((path, name)) or self._row(path, name, policy)
-        row.begun += 1
         began = clock.monotonic()
         outcome = "error"
         try:
@@ -329,10 +329,7 @@ class Guard:
             outcome = _outcome(error)
             raise
         finally:
-            seconds = clock.monotonic() - began
-            self.observer.guard_outcome(path, name, outcome, seconds)
-            if outcome == "ok" and (listener := self._listeners.get(path)) is not None:
-                listener(seconds)
+            self.observer.guard_outcome(path, name, outcome, clock.monotonic() - began)
 
     async def _enter(self, row: Row, path: str, name: str, deadline: float) -> None:
         if row.bulkhead.try_enter():
@@ -451,11 +448,15 @@ class Guard:
 
     def succeeded(self, target: Target, ticket: int, seconds: float) -> None:
         """The target answered."""
+        self.answered(target, ticket, self.clock.monotonic(), seconds)
+
+    def answered(self, target: Target, ticket: int, now: float, seconds: float) -> None:
+        """The same, by who knows the time."""
         breaker = target.breaker
         before = breaker.state
-        breaker.succeeded(ticket, self.clock.monotonic(), seconds)
+        breaker.succeeded(ticket, now, seconds)
         if breaker.state is not before:
-            self._moved(target, before)
+            self._publish(target)
 
     def classify(
         self,

@@ -1,4 +1,4 @@
-"""The policy tables: one row per peer method, drive operation, S3 operation and job, every field spelled.
+"""The policy tables: one row per peer method, drive operation, S3 operation and job, with what is obeyed of each.
 
 Retries do not count the first attempt. `assert_tables` runs at start and checks the relations that
 make the rows fit together; a method without a row is an error there, not a surprise later.
@@ -18,8 +18,19 @@ HOUR_S = 3600.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Call:
+    """A question to a peer or a drive, asked once: who asks decides whether to ask again.
+
+    `attempt_s` bounds it; `most` are under way at once, the next is refused.
+    """
+
+    attempt_s: float
+    most: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Policy:
-    """`attempt_s` bounds one attempt (of a stream: the time without progress), `total_s` all of them."""
+    """Work that Guard.run may repeat. `attempt_s` bounds one attempt, `total_s` all of them."""
 
     attempt_s: float
     total_s: float
@@ -64,94 +75,95 @@ class Lane:
 _QUEUE = limits.PEER_QUEUE_FRAMES
 
 # ---- us to a peer: by name of node.rpc.methods.Method, and the two kinds of byte stream ---------------
-#                    attempt  total  retries  backoff           running  waiting  idempotent
-PEER_METHODS: dict[str, Policy] = {
-    "HELLO": _row(      2.0,    2.0,    0,    (),                  64,      64,   True),
-    "HEARTBEAT": _row(  1.0,    1.0,    0,    (),                  64,       0,   True),
-    "PREPARE": _row(    3.0,    5.0,    0,    (),              _QUEUE,       0,   False),
-    "COMMIT": _row(     3.0,    5.0,    0,    (),              _QUEUE,       0,   True),
-    "FINISH": _row(     3.0,    5.0,    0,    (),              _QUEUE,       0,   True),
-    "VERBS": _row(      3.0,    5.0,    0,    (),              _QUEUE,       0,   False),
-    "LOCK": _row(       1.0,    5.0,    3,    (0.1, 0.2, 0.4), _QUEUE,       0,   True),
-    "IDENTITY": _row(   3.0,   10.0,    2,    (0.1, 0.2),         256,     256,   True),
-    "INFO": _row(       2.0,    2.0,    0,    (),                 256,     256,   True),
-    "FORMING": _row(    3.0,   10.0,    2,    (0.1, 0.2),          64,      64,   True),
-    "ADMIN": _row(      2.0,    5.0,    0,    (),                  64,      64,   False),
-    "BUCKET": _row(     2.0,    2.0,    0,    (),                 256,     256,   True),
-    # Byte streams: attempt_s bounds a wait without progress, the total is by size.
-    "upload": _row(     3.0, 12 * HOUR_S, 0,  (),                1024,    1024,   False),
-    "download": _row(   3.0, 12 * HOUR_S, 0,  (),                2048,    2048,   False),
-}  # fmt: skip
+PEER_METHODS: dict[str, Call] = {
+    "HELLO": Call(attempt_s=2.0, most=128),
+    "HEARTBEAT": Call(attempt_s=1.0, most=64),
+    "PREPARE": Call(attempt_s=3.0, most=_QUEUE),
+    "COMMIT": Call(attempt_s=3.0, most=_QUEUE),
+    "FINISH": Call(attempt_s=3.0, most=_QUEUE),
+    "VERBS": Call(attempt_s=3.0, most=_QUEUE),
+    "LOCK": Call(attempt_s=1.0, most=_QUEUE),
+    "IDENTITY": Call(attempt_s=3.0, most=512),
+    "INFO": Call(attempt_s=2.0, most=512),
+    "FORMING": Call(attempt_s=3.0, most=128),
+    "ADMIN": Call(attempt_s=2.0, most=128),
+    "BUCKET": Call(attempt_s=2.0, most=512),
+    # Byte streams: what is bounded is a wait without progress.
+    "upload": Call(attempt_s=3.0, most=2048),
+    "download": Call(attempt_s=3.0, most=4096),
+}
 
 # ---- us to a drive: by verb ---------------------------------------------------------------------------
 _DQ = limits.DRIVE_QUEUE_CALLS
-DRIVE_OPERATIONS: dict[str, Policy] = {
-    "Read": _row(         2.0,  2.0,  0,  (),  _DQ,  0,  True),
-    "Fence": _row(        3.0,  3.0,  0,  (),  _DQ,  0,  True),
-    "Commit": _row(       3.0,  3.0,  0,  (),  _DQ,  0,  True),
-    "Decided": _row(      3.0,  3.0,  0,  (),  _DQ,  0,  True),
-    "Discard": _row(      3.0,  3.0,  0,  (),  _DQ,  0,  True),
-    "Repair": _row(       3.0,  3.0,  0,  (),  _DQ,  0,  True),
-    "Collect": _row(      3.0,  3.0,  0,  (),  _DQ,  0,  True),
-    "Tombstones": _row(   3.0,  3.0,  0,  (),  1024, 0,  True),
-    "Standing": _row(     3.0,  3.0,  0,  (),  1024, 0,  True),
-    "Scrub": _row(        5.0,  5.0,  0,  (),  64,   0,  True),
-    "ScrubMark": _row(    3.0,  3.0,  0,  (),  64,   0,  True),
-    "Tallies": _row(      3.0,  3.0,  0,  (),  1024, 0,  True),
-    "Recount": _row(      5.0,  5.0,  0,  (),  16,   0,  True),
-    "ShardScan": _row(   10.0, 10.0,  0,  (),  64,   0,  True),
-    "BucketFence": _row(  3.0,  3.0,  0,  (),  _DQ,  0,  True),
-    "Adopt": _row(        3.0,  3.0,  0,  (),  64,   0,  True),
-    "Promise": _row(      3.0,  3.0,  0,  (),  _DQ,  0,  True),
-    "Scan": _row(         3.0,  3.0,  0,  (),  1024, 0,  True),
-    "Entries": _row(      3.0,  3.0,  0,  (),  1024, 0,  True),
-    "Pending": _row(      3.0,  3.0,  0,  (),  1024, 0,  True),
-    "Repaired": _row(     3.0,  3.0,  0,  (),  _DQ,  0,  True),
-    "Enqueue": _row(      3.0,  3.0,  0,  (),  _DQ,  0,  True),
-    "StageOpen": _row(    3.0,  3.0,  0,  (),  _DQ,  0,  True),
-    "StageWrite": _row(   3.0,  3.0,  0,  (),  _DQ,  0,  True),
-    "StageSync": _row(    5.0,  5.0,  0,  (),  _DQ,  0,  True),
-    "StageDrop": _row(    3.0,  3.0,  0,  (),  _DQ,  0,  True),
-    "ShardKeep": _row(    3.0,  3.0,  0,  (),  _DQ,  0,  True),
-    "ShardRead": _row(    2.0,  2.0,  0,  (),  _DQ,  0,  True),
-    "ShardCheck": _row(  10.0, 10.0,  0,  (),  64,   0,  True),
-    "Check": _row(        3.0,  3.0,  0,  (),  16,   0,  True),
-    "FormatRead": _row(   3.0,  3.0,  0,  (),  16,   0,  True),
-    "FormatWrite": _row(  5.0,  5.0,  0,  (),  16,   0,  True),
-    "Filled": _row(       3.0,  3.0,  0,  (),  16,   0,  True),
-    "IdentityRead": _row( 3.0,  3.0,  0,  (),  16,   0,  True),
-    "Retire": _row(       5.0,  5.0,  0,  (),  16,   0,  False),
-    "IdentityWrite": _row(5.0,  5.0,  0,  (),  16,   0,  True),
-}  # fmt: skip
+DRIVE_OPERATIONS: dict[str, Call] = {
+    "Read": Call(attempt_s=2.0, most=_DQ),
+    "Fence": Call(attempt_s=3.0, most=_DQ),
+    "Commit": Call(attempt_s=3.0, most=_DQ),
+    "Decided": Call(attempt_s=3.0, most=_DQ),
+    "Discard": Call(attempt_s=3.0, most=_DQ),
+    "Repair": Call(attempt_s=3.0, most=_DQ),
+    "Collect": Call(attempt_s=3.0, most=_DQ),
+    "Tombstones": Call(attempt_s=3.0, most=1024),
+    "Standing": Call(attempt_s=3.0, most=1024),
+    "Scrub": Call(attempt_s=5.0, most=64),
+    "ScrubMark": Call(attempt_s=3.0, most=64),
+    "Tallies": Call(attempt_s=3.0, most=1024),
+    "Recount": Call(attempt_s=5.0, most=16),
+    "ShardScan": Call(attempt_s=10.0, most=64),
+    "BucketFence": Call(attempt_s=3.0, most=_DQ),
+    "Adopt": Call(attempt_s=3.0, most=64),
+    "Promise": Call(attempt_s=3.0, most=_DQ),
+    "Scan": Call(attempt_s=3.0, most=1024),
+    "Entries": Call(attempt_s=3.0, most=1024),
+    "Pending": Call(attempt_s=3.0, most=1024),
+    "Repaired": Call(attempt_s=3.0, most=_DQ),
+    "Enqueue": Call(attempt_s=3.0, most=_DQ),
+    "StageOpen": Call(attempt_s=3.0, most=_DQ),
+    "StageWrite": Call(attempt_s=3.0, most=_DQ),
+    "StageSync": Call(attempt_s=5.0, most=_DQ),
+    "StageDrop": Call(attempt_s=3.0, most=_DQ),
+    "ShardKeep": Call(attempt_s=3.0, most=_DQ),
+    "ShardRead": Call(attempt_s=2.0, most=_DQ),
+    "ShardCheck": Call(attempt_s=10.0, most=64),
+    "Check": Call(attempt_s=3.0, most=16),
+    "FormatRead": Call(attempt_s=3.0, most=16),
+    "FormatWrite": Call(attempt_s=5.0, most=16),
+    "Filled": Call(attempt_s=3.0, most=16),
+    "IdentityRead": Call(attempt_s=3.0, most=16),
+    "Remember": Call(attempt_s=3.0, most=16),
+    "Believe": Call(attempt_s=5.0, most=16),
+    "Retire": Call(attempt_s=5.0, most=16),
+    "IdentityWrite": Call(attempt_s=5.0, most=16),
+    "Several": Call(attempt_s=3.0, most=_DQ),
+}
 
-# ---- client to us: by S3 operation. Bodies are bounded by progress, so those totals only end the absurd.
-_R, _W = limits.MAX_RUNNING_REQUESTS, limits.MAX_WAITING_REQUESTS
-_DAY_S = 24 * HOUR_S
-S3_OPERATIONS: dict[str, Policy] = {
-    "ListBuckets": _row(             15.0, 15.0, 0, (), _R, _W, True),
-    "CreateBucket": _row(            20.0, 20.0, 0, (), _R, _W, False),
-    "HeadBucket": _row(              15.0, 15.0, 0, (), _R, _W, True),
-    "DeleteBucket": _row(            30.0, 30.0, 0, (), _R, _W, False),
-    "GetBucketLocation": _row(       15.0, 15.0, 0, (), _R, _W, True),
-    "PutObject": _row(             _DAY_S, _DAY_S, 0, (), _R, _W, False),
-    "PostObject": _row(            _DAY_S, _DAY_S, 0, (), _R, _W, False),
-    "GetObject": _row(             _DAY_S, _DAY_S, 0, (), _R, _W, True),
-    "HeadObject": _row(              15.0, 15.0, 0, (), _R, _W, True),
-    "DeleteObject": _row(            15.0, 15.0, 0, (), _R, _W, False),
-    "DeleteObjects": _row(           60.0, 60.0, 0, (), _R, _W, False),
-    "CopyObject": _row(            _DAY_S, _DAY_S, 0, (), _R, _W, False),
-    "ListObjects": _row(             20.0, 20.0, 0, (), _R, _W, True),
-    "ListObjectsV2": _row(           20.0, 20.0, 0, (), _R, _W, True),
-    "GetObjectAttributes": _row(     15.0, 15.0, 0, (), _R, _W, True),
-    "CreateMultipartUpload": _row(   15.0, 15.0, 0, (), _R, _W, False),
-    "UploadPart": _row(            _DAY_S, _DAY_S, 0, (), _R, _W, False),
-    "UploadPartCopy": _row(        _DAY_S, _DAY_S, 0, (), _R, _W, False),
-    "CompleteMultipartUpload": _row( 60.0, 60.0, 0, (), _R, _W, False),
-    "AbortMultipartUpload": _row(    30.0, 30.0, 0, (), _R, _W, False),
-    "ListMultipartUploads": _row(    20.0, 20.0, 0, (), _R, _W, True),
-    "ListParts": _row(               20.0, 20.0, 0, (), _R, _W, True),
-    "DEFAULT": _row(                 15.0, 15.0, 0, (), _R, _W, False),
-}  # fmt: skip
+# ---- client to us: seconds by S3 operation. Bodies are bounded by progress, so those only end the absurd.
+DAY_S = 24 * HOUR_S
+S3_OPERATIONS: dict[str, float] = {
+    "ListBuckets": 15.0,
+    "CreateBucket": 20.0,
+    "HeadBucket": 15.0,
+    "DeleteBucket": 30.0,
+    "GetBucketLocation": 15.0,
+    "PutObject": DAY_S,
+    "PostObject": DAY_S,
+    "GetObject": DAY_S,
+    "HeadObject": 15.0,
+    "DeleteObject": 15.0,
+    "DeleteObjects": 60.0,
+    "CopyObject": DAY_S,
+    "ListObjects": 20.0,
+    "ListObjectsV2": 20.0,
+    "GetObjectAttributes": 15.0,
+    "CreateMultipartUpload": 15.0,
+    "UploadPart": DAY_S,
+    "UploadPartCopy": DAY_S,
+    "CompleteMultipartUpload": 60.0,
+    "AbortMultipartUpload": 30.0,
+    "ListMultipartUploads": 20.0,
+    "ListParts": 20.0,
+    "DEFAULT": 15.0,
+}
 
 # ---- places at the S3 port, by class of work (node.s3.admission.Traffic) ------------------------------------
 S3_LANES: dict[str, Lane] = {
@@ -168,21 +180,25 @@ S3_LANES: dict[str, Lane] = {
 JOBS: dict[str, Policy] = {
     "heal": _row(            120.0, 120.0, 0, (),          4, 0, True),
     "upload_sweep": _row(     60.0, 60.0, 0, (),          1, 0, True),
-    "lifecycle": _row(       600.0, 600.0, 0, (),         1, 0, True),
+    "lifecycle": _row(     DAY_S, DAY_S, 0, (),           1, 0, True),
+    "cold": _row(          DAY_S, DAY_S, 0, (),           1, 0, True),
     "inventory": _row(       600.0, 600.0, 0, (),         1, 0, True),
     "events": _row(           60.0, 60.0, 0, (),          1, 0, True),
     "replication": _row(      60.0, 60.0, 0, (),          1, 0, True),
     "resync": _row(          600.0, 600.0, 0, (),         1, 0, True),
-    "replicate": _row(       _DAY_S, _DAY_S, 0, (),       8, 0, True),
+    "replicate": _row(       DAY_S, DAY_S, 0, (),       8, 0, True),
+    "migrate": _row(         DAY_S, DAY_S, 0, (),       1, 0, True),
+    "read_source": _row(      30.0, 200.0, 5, (0.5, 1.0, 2.0, 4.0, 8.0), 64, 256, True),
+    "ask_source": _row(       15.0, 15.0, 0, (),         64, 256, True),
     "fill": _row(             120.0, 120.0, 0, (),        1, 0, True),
-    "move": _row(            _DAY_S, _DAY_S, 0, (),       1, 0, True),
+    "vouch": _row(            10.0, 10.0, 0, (),          1, 0, True),
+    "move": _row(            DAY_S, DAY_S, 0, (),       1, 0, True),
     "pause": _row(            10.0, 10.0, 0, (),          1, 0, True),
     "census": _row(          120.0, 120.0, 0, (),        1, 0, True),
     "settle": _row(           60.0, 60.0, 0, (),          1, 0, True),
     "collect": _row(          60.0, 60.0, 0, (),          1, 0, True),
     "readings": _row(         10.0, 10.0, 0, (),          1, 0, True),
     "scrub": _row(            60.0, 60.0, 0, (),          1, 0, True),
-    "drive_check": _row(       3.0,  3.0, 0, (),         64, 0, True),
     "identity_refresh": _row(  3.0, 10.0, 2, (0.1, 0.2),  4, 0, True),
     "key_uses": _row(         10.0, 10.0, 0, (),          1, 0, True),
     "access_log": _row(       60.0, 60.0, 0, (),          1, 0, True),
@@ -192,18 +208,16 @@ JOBS: dict[str, Policy] = {
     "pools": _row(             5.0,  5.0, 0, (),          1, 0, True),
     "peer_facts": _row(        2.0,  2.0, 0, (),          1, 0, True),
     "gauges": _row(            1.0,  1.0, 0, (),          1, 0, True),
-    "lock_tick": _row(         3.0,  3.0, 0, (),          1, 0, True),
 }  # fmt: skip
 
 # ---- the console and the command line to us, and what they ask of others on the way ------------------------
 ADMIN: dict[str, Policy] = {
-    "console_peer": _row(  2.0,  2.0, 0, (),         64,  64, True),
     "config_read": _row(   3.0, 10.0, 2, (0.1, 0.2), 64, 256, True),
     "change": _row(       10.0, 10.0, 0, (),         16,  64, False),
     "census": _row(       60.0, 60.0, 0, (),          2,   4, True),
     "query": _row(        15.0, 15.0, 0, (),        256, 256, False),
     "issuer_keys": _row(   4.0,  4.0, 0, (),          8,  64, True),
-    "transfer": _row(   _DAY_S, _DAY_S, 0, (),       16,  16, False),
+    "transfer": _row(   DAY_S, DAY_S, 0, (),       16,  16, False),
     "DEFAULT": _row(       5.0,  5.0, 0, (),         64,  64, False),
 }  # fmt: skip
 
@@ -222,33 +236,22 @@ def assert_tables(peer_methods: Iterable[str]) -> None:
     """
     _assert_keys("PEER_METHODS", PEER_METHODS, frozenset(peer_methods) | STREAMS)
     _assert_keys("DRIVE_OPERATIONS", DRIVE_OPERATIONS, drive_operation_names())
-    tables = {
-        "PEER_METHODS": PEER_METHODS,
-        "DRIVE_OPERATIONS": DRIVE_OPERATIONS,
-        "S3_OPERATIONS": S3_OPERATIONS,
-        "JOBS": JOBS,
-        "ADMIN": ADMIN,
-    }
-    for table, rows in tables.items():
+    for table, rows in {"JOBS": JOBS, "ADMIN": ADMIN}.items():
         for name, row in rows.items():
             _assert_row(f"{table}[{name}]", row)
     assert sum(lane.share for lane in S3_LANES.values()) <= 1 + 1e-9, "S3_LANES: shares beyond all"
-    shortest_s = min(row.total_s for row in S3_OPERATIONS.values())
-    longest_body_s = max(row.total_s for row in S3_OPERATIONS.values())
-    for name, row in PEER_METHODS.items():
-        ceiling_s = longest_body_s if name in STREAMS else shortest_s
-        assert row.total_s < ceiling_s, f"PEER_METHODS[{name}]: outlives the request it serves"
-    for name, row in DRIVE_OPERATIONS.items():
-        assert row.total_s < shortest_s, f"DRIVE_OPERATIONS[{name}]: outlives the request it serves"
-    assert limits.LOCK_LEASE_S >= 3 * limits.LOCK_REFRESH_S, (
-        "a lease must survive two lost refreshes"
-    )
-    assert PEER_METHODS["LOCK"].backoff_s == limits.LOCK_RETRY_DELAYS_S
-    assert JOBS["drive_check"].attempt_s == limits.DRIVE_STATE_CHECK_S
+    shortest_s = min(S3_OPERATIONS.values())
+    for table, calls in {
+        "PEER_METHODS": PEER_METHODS,
+        "DRIVE_OPERATIONS": DRIVE_OPERATIONS,
+    }.items():
+        for name, call in calls.items():
+            assert call.attempt_s > 0 and call.most > 0, f"{table}[{name}]: bounds"
+            assert call.attempt_s < shortest_s, f"{table}[{name}]: outlives the request it serves"
     assert limits.SUSPECT_AFTER_S < limits.DEAD_AFTER_S < limits.HEARTBEAT_MAX_LAG_S
 
 
-def _assert_keys(table: str, rows: Mapping[str, Policy], wanted: frozenset[str]) -> None:
+def _assert_keys(table: str, rows: Mapping[str, Call], wanted: frozenset[str]) -> None:
     missing, unknown = wanted - rows.keys(), rows.keys() - wanted
     assert not missing and not unknown, (
         f"{table}: missing {sorted(missing)}, unknown {sorted(unknown)}"

@@ -47,6 +47,7 @@ class Credential:
 
     caller: Caller
     secret: str = field(repr=False)
+    expires_s: float = 0.0  # 0: never
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

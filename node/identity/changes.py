@@ -1,4 +1,4 @@
-"""The changes of the directory that this node's faces ask for: users, keys, policies, master keys, accounts."""
+"""The changes of the directory that this node's API layers ask for: users, keys, policies, master keys, accounts."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class Changes:
     """Each returns once a quorum of nodes has applied it; errors as of iam.directory and Replica.change."""
 
     def __init__(self, root_key: str, replica: Replica, clock: Clock, rng: Rng) -> None:
-        self._root_key = root_key
+        self.root_key = root_key
         self._replica = replica
         self._clock = clock
         self._rng = rng
@@ -56,7 +56,7 @@ class Changes:
 
     def new_key(self, access_key: str = "", secret: str = "") -> AccessKey:
         """An access key that nobody has yet."""
-        if access_key == self._root_key:
+        if access_key == self.root_key:
             raise AccessKeyExists(access_key)
         return AccessKey(
             id=access_key or access_key_id(self._rng.bytes(ACCESS_KEY_ID_RANDOM_BYTES)),

@@ -1,4 +1,4 @@
-"""The cluster's master keys: they wrap the keys of encrypted objects (node.objects.encryption.KeyRing).
+"""The cluster's master keys: they wrap the keys of encrypted objects (node.buckets.encryption.KeyRing).
 
 They are part of the directory of identities, so they are sealed with the cluster's secrets, held by every node in
 memory, and copied to its drives. A rotated key keeps its older versions: what they wrapped opens as before.
@@ -36,7 +36,7 @@ class Directories(Protocol):
 
 
 class MasterKeys:
-    """node.objects.encryption.KeyRing."""
+    """node.buckets.encryption.KeyRing."""
 
     def __init__(self, identity: Callable[[], Directories], clock: Clock, rng: Rng) -> None:
         self._identity = identity

@@ -147,21 +147,19 @@ class Issuers:
         keys.by_id, keys.read_at = published, self._clock.monotonic()
 
     async def _published(self, issuer: str) -> dict[str, jwt.PyJWK]:
-        configuration = await self._json(f"{issuer}/.well-known/openid-configuration")
-        place = configuration.get("jwks_uri")
-        if str(configuration.get("issuer")).rstrip("/") != issuer or not isinstance(place, str):
-            raise HoldfastError(f"{issuer} publishes the configuration of another issuer")
-        if not place.startswith(
-            ("https://", "http://" if issuer.startswith("http://") else "https://")
-        ):
-            raise HoldfastError(
-                f"{issuer} publishes its keys at {place[:200]}, which is not secure"
-            )
+        place = address_in(await self.configuration(issuer), issuer, "jwks_uri")
         try:
             found = jwt.PyJWKSet.from_dict(await self._json(place)).keys
         except (jwt.PyJWTError, ValueError, TypeError, KeyError, AttributeError) as error:
             raise HoldfastError(f"{place} has no keys that can be used: {error}") from None
         return {str(key.key_id or ""): key for key in found}
+
+    async def configuration(self, issuer: str) -> dict[str, Any]:
+        """What the issuer publishes of itself. HoldfastError where it does not, or is another one."""
+        found = await self._json(f"{issuer}/.well-known/openid-configuration")
+        if str(found.get("issuer")).rstrip("/") != issuer:
+            raise HoldfastError(f"{issuer} publishes the configuration of another issuer")
+        return found
 
     async def _json(self, url: str) -> dict[str, Any]:
         data = await self._fetch(url, max_bytes=limits.OPENID_DOCUMENT_BYTES)
@@ -172,6 +170,18 @@ class Issuers:
         if not isinstance(found, dict):
             raise HoldfastError(f"{url} did not answer with a JSON object")
         return found
+
+
+def address_in(configuration: Mapping[str, Any], issuer: str, name: str) -> str:
+    """One of the addresses that an issuer publishes; as secure as its own."""
+    place = configuration.get(name)
+    if not isinstance(place, str):
+        raise HoldfastError(f"{issuer} publishes no {name}")
+    if not place.startswith(
+        ("https://", "http://" if issuer.startswith("http://") else "https://")
+    ):
+        raise HoldfastError(f"{issuer} publishes {place[:200]} as its {name}, which is not secure")
+    return place
 
 
 def _find(keys: _Keys, key_id: str) -> jwt.PyJWK | None:

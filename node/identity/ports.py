@@ -1,4 +1,4 @@
-"""What the directory of identities needs of its surroundings; node.compose hands the real ones in."""
+"""What the directory of identities needs of its surroundings; node.app.compose hands the real ones in."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Protocol
 
 
 class Document(Protocol):
-    """node.objects.documents.Document."""
+    """node.buckets.documents.Document."""
 
     @property
     def data(self) -> bytes: ...
@@ -15,7 +15,7 @@ class Document(Protocol):
 
 
 class Documents(Protocol):
-    """node.objects.documents.Documents: small system objects, read and replaced by quorum."""
+    """node.buckets.documents.Documents: small system objects, read and replaced by quorum."""
 
     async def read(self, name: str, *, deadline: float) -> Document | None:
         """None: there is none. Unavailable when that cannot be known now."""

@@ -30,17 +30,19 @@ from typing import Any
 import msgspec
 import structlog
 
+from iam.actions import new_doubts
 from iam.errors import IamError, LimitExceeded, NodesTooOld
+from iam.ids import owners_apart
 from iam.model import Directory
 from iam.stored import format_of
 from node import limits
+from node.buckets.documents import DocumentConflict
+from node.config.levels import IDENTITIES, KEYS
 from node.errors import DeadlineExceeded, HoldfastError, OutcomeUnknown, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN, JOBS
 from node.identity.ports import Copies, Document, Documents, Metrics, Spread
 from node.identity.vault import DOCUMENT, Opened, Vault
-from node.levels import IDENTITIES
-from node.objects.documents import DocumentConflict
 from node.runtime.ports import Clock, Rng
 from node.runtime.turns import in_company
 
@@ -359,6 +361,10 @@ class Replica:
                 directory = modify(base.directory)
                 if directory is base.directory and not (rewrap and self._rewrap):
                     return directory
+                if not self._below(
+                    IDENTITIES
+                ):  # older nodes know owners by the names of users alone
+                    directory = owners_apart(base.directory, directory)
                 self._check_level(base.directory, directory)
                 data_key = base.data_key or self._vault.new_data_key()
                 data = self._vault.seal(directory, data_key)
@@ -377,18 +383,19 @@ class Replica:
                 break
             else:
                 raise Unavailable("the identities were changed by others again and again")
+        for policy, doubts in new_doubts(base.directory, directory).items():
+            self._log.warning("a policy may not do what it says", policy=policy, doubts=doubts)
         await self._spread_to_quorum(written.version, deadline)
         return directory
 
     def _check_level(self, old: Directory, new: Directory) -> None:
         """A node that cannot read the directory would let nobody in but the root."""
-        if format_of(new) > format_of(old) and (nodes := self._below(IDENTITIES)):
-            raise NodesTooOld(IDENTITIES, nodes)
+        level = KEYS if format_of(new) > 2 else IDENTITIES
+        if format_of(new) > format_of(old) and (nodes := self._below(level)):
+            raise NodesTooOld(level, nodes)
 
     async def _spread_to_quorum(self, version: int, deadline: float) -> None:
         others_needed = self.nodes // 2
-        if not others_needed:
-            return
         until = min(deadline, self._clock.monotonic() + limits.IDENTITY_CATCH_UP_S)
         applied = await self._spread.spread(version, needed=others_needed, deadline=until)
         if applied < others_needed:
@@ -403,7 +410,7 @@ class Replica:
     # ---- what peers say -------------------------------------------------------------------------------
     async def handle_announcement(self, payload: bytes) -> bytes:
         """A peer changed the directory: apply it, then answer with the version this node has."""
-        version = _decode_version(payload)
+        version = announced(payload)
         deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_S
         found = await self.at_least(version, deadline=deadline)
         return announcement(found.version)
@@ -416,10 +423,11 @@ def announcement(version: int) -> bytes:
 
 def applied(answer: bytes, version: int) -> bool:
     """Whether the node that gave this answer has applied the version."""
-    return _decode_version(answer) >= version
+    return announced(answer) >= version
 
 
-def _decode_version(payload: bytes) -> int:
+def announced(payload: bytes) -> int:
+    """The version in an announcement."""
     try:
         version: Any = msgspec.msgpack.decode(payload, type=int)
     except msgspec.DecodeError as error:

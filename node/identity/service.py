@@ -12,23 +12,24 @@ import hmac
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from iam import decide, sigv4
+from iam import decide, ids, sigv4
 from iam.document import Document as PolicyDocument
 from iam.errors import AuthError
 from iam.evaluate import CompiledPolicy, Decision, Request
-from iam.model import ROOT, Directory
+from iam.model import ROOT, Directory, Ids
 from iam.sigv4 import Authentication, PostPolicy, RequestParts
-from node.config import Settings
+from node.config.options import Secret
+from node.config.settings import Settings
 from node.guard.guard import Guard
 from node.identity.callers import NOBODY, S3, Authenticated, Caller, Credential, Scope
 from node.identity.changes import Changes
 from node.identity.ports import Copies, Documents, Metrics, Spread
 from node.identity.replica import Known, Replica
 from node.identity.second_factors import SecondFactors
+from node.identity.service_roles import ServiceRoles
 from node.identity.sessions import Sessions
 from node.identity.uses import KeyUses
 from node.identity.vault import Keks, Vault, derive_keks
-from node.options import Secret
 from node.runtime.ports import Clock, Cpu, Rng
 
 
@@ -58,6 +59,7 @@ class Identity:
         self._callers_of: Known | None = None
         self.changes = Changes(root_user, replica, clock, rng)
         self.second_factors = SecondFactors(replica, clock)
+        self.service_roles = ServiceRoles(replica)
         self.sessions = Sessions(
             self.session_keys("temporary credentials"), self.credential, replica, clock, rng
         )
@@ -123,6 +125,10 @@ class Identity:
         self._used(credential, S3.services[0], self._region)
         return Authenticated(caller=credential.caller, verification=None, auth=auth), policy
 
+    async def secret_of(self, auth: Authentication, *, deadline: float) -> str:
+        """What a signature was made with, for protocols that encrypt with it, too. Errors as of `authenticate`."""
+        return (await self._claimed(auth, deadline)).secret
+
     async def _claimed(self, auth: Authentication, deadline: float) -> Credential:
         if auth.session_token:
             return await self.sessions.credential(
@@ -137,16 +143,19 @@ class Identity:
             return self._root
         known = await self._replica.current(deadline=deadline)
         found = self._find(known, access_key)
-        if found is None:
+        if found is None or self._is_over(found):
             # It may have been made on another node a moment ago: only a read can deny it.
             found = self._find(await self._replica.newest(deadline=deadline), access_key)
-        if found is None:
+        if found is None or self._is_over(found):
             raise AuthError(
                 "InvalidAccessKeyId",
                 "The AWS Access Key Id you provided does not exist in our records.",
                 {"AWSAccessKeyId": access_key},
             )
         return found
+
+    def _is_over(self, credential: Credential) -> bool:
+        return 0 < credential.expires_s <= self._clock.now()
 
     async def log_in(self, access_key: str, secret: str, *, deadline: float) -> Caller:
         """By the secret itself (the console). Errors as of `authenticate`."""
@@ -177,7 +186,9 @@ class Identity:
                 return None
             principal = credential.principal
             caller = Caller(access_key=access_key, name=principal.name, principal=principal)
-            found = self._callers[access_key] = Credential(caller, credential.secret)
+            found = self._callers[access_key] = Credential(
+                caller, credential.secret, credential.expires_s
+            )
         return found
 
     # ---- may they -------------------------------------------------------------------------------------
@@ -193,7 +204,7 @@ class Identity:
     ) -> Decision:
         """What the policies say; `owner` owns the resource. ObjectTagsNeeded (iam.patterns) where the
         context asks for that."""
-        if caller.is_root:
+        if caller.is_root and caller.principal.session is None:
             return Decision.ALLOW
         return decide.authorize(
             self._directory,
@@ -243,6 +254,19 @@ class Identity:
         ):
             raise AuthError("AccessDenied", "Access Denied")
 
+    async def principals_of(self, document: PolicyDocument, *, deadline: float) -> ids.Named:
+        """Whom a policy with principals names. Unavailable when that cannot be known now."""
+        known = await self._replica.current(deadline=deadline)
+        found = ids.named_in(known.directory, document)
+        if found.missing:  # they may have been made on another node a moment ago
+            known = await self._replica.newest(deadline=deadline)
+            found = ids.named_in(known.directory, document)
+        return found
+
+    def policy_shown(self, text: str, principals: Ids) -> str:
+        """The policy with the names that its principals have now."""
+        return ids.shown(self._directory, text, principals)
+
     async def name_of(self, canonical_id: str, *, deadline: float) -> str:
         """Whose canonical id that is; "" where nobody has it. Unavailable when that cannot be known now."""
         known = await self._replica.current(deadline=deadline)
@@ -255,6 +279,11 @@ class Identity:
         """Keys (32 bytes) that every node derives alike: the first signs, each may prove."""
         label = b"holdfast session 1\0" + purpose.encode()
         return tuple(hmac.digest(kek, label, "sha256") for kek in self._keks.own)
+
+    @property
+    def keks(self) -> tuple[bytes, ...]:
+        """For the other processes of this node, which need not find them again."""
+        return self._keks.own
 
     # ---- the directory --------------------------------------------------------------------------------
     @property
@@ -300,10 +329,11 @@ async def create_identity(
     publish: Callable[[str, int], None],
     highest_seen: Callable[[], int],
     below: Callable[[int], tuple[str, ...]],
+    known_keks: tuple[bytes, ...] = (),
 ) -> Identity:
     """The identity of one node; call `start` on it. `publish(name, version)` puts a version into the
     heartbeats, `highest_seen()` is the highest one in those of the peers; `below(level)` names the nodes that
-    do not support a feature level."""
+    do not support a feature level. `known_keks`: those of another process of this node."""
 
     def value(secret: Secret | None) -> str | None:
         return None if secret is None else secret.value
@@ -315,6 +345,7 @@ async def create_identity(
         root_password,
         cluster_id,
         cpu,
+        known_keks,
     )
     replica = Replica(
         nodes,

@@ -12,9 +12,9 @@ from collections.abc import Collection, Mapping
 
 import msgspec
 
+from node.buckets.documents import DocumentConflict
 from node.identity.ports import Documents
 from node.limits import KEY_USE_GRAIN_S, KEY_USE_NOTED_S
-from node.objects.documents import DocumentConflict
 from node.runtime.ports import Clock
 
 _NAME = "config/iam/uses"

@@ -24,6 +24,7 @@ from functools import partial
 import msgspec
 
 from iam.errors import CorruptDirectory, SealBroken, WrongSecret
+from iam.ids import roles_by_id
 from iam.model import Directory
 from iam.secrets import KEY_BYTES, NONCE_BYTES, derive_kek, open_sealed, seal, unwrap_key, wrap_key
 from iam.stored import decode as decode_directory
@@ -80,15 +81,19 @@ async def derive_keks(
     root_password: str,
     cluster_id: bytes,
     cpu: Cpu,
+    known: tuple[bytes, ...] = (),
 ) -> Keks:
     """Stretches the secrets of a node; a fifth of a second for each, beside the loop. The root password of a
-    cluster that has a secret is left until a document needs it: hardly ever, and starts are to be short."""
+    cluster that has a secret is left until a document needs it: hardly ever, and starts are to be short.
+
+    `known`: what another process of this node has found already.
+    """
 
     async def derive(secret: str) -> bytes:
         return await cpu.run(derive_kek, secret, cluster_id)
 
-    own = [await derive(cluster_secret or root_password)]
-    if previous_secret:
+    own = list(known) or [await derive(cluster_secret or root_password)]
+    if previous_secret and not known:
         own.append(await derive(previous_secret))
     return Keks(own=tuple(own), first=partial(derive, root_password) if cluster_secret else None)
 
@@ -136,7 +141,7 @@ class Vault:
             raise WrongSecret
         plain = open_sealed(data_key, stored.sealed, self._place)
         current = any(wrap.kek_id == self._current for wrap in stored.wraps)
-        return Opened(decode_directory(plain), data_key, mine and not current)
+        return Opened(roles_by_id(decode_directory(plain)), data_key, mine and not current)
 
     def _unwrap(self, stored: _Stored) -> bytes | None:
         for wrap in stored.wraps:

@@ -1,297 +1,42 @@
-"""What the faces may ask of the object layer: the types of every use case.
+"""What the API layers may ask of the object layer.
 
 Errors are those of node.errors: ClientError subclasses for what a client did or met, Unavailable
-subclasses (503) for what the cluster cannot do now.
-"""
+subclasses (503) for what the cluster cannot do now."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field
-from enum import StrEnum
-from types import MappingProxyType
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol
 
-import msgspec
-
-from node.objects.protection import Protection
-from node.protocol.record import Kind, Record
+from node.errors import HoldfastError
+from node.model.buckets import NO_SETTINGS, BucketInfo, BucketUsage
+from node.model.encryption import Encryption
+from node.model.listings import (
+    CompletedPart,
+    Listing,
+    PartInfo,
+    PartListing,
+    UploadInfo,
+    UploadListing,
+    VersionListing,
+)
+from node.model.objects import (
+    NO_CONDITIONS,
+    Aspect,
+    Body,
+    ByteRange,
+    Conditions,
+    Deletion,
+    Gone,
+    NewObject,
+    Reading,
+)
+from node.model.protection import Protection
+from node.protocol.record import Record
 
 if TYPE_CHECKING:
-    from node.objects.notifications import Origin
-    from node.objects.walks import Walk
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BodyResult:
-    """What a body turned out to be, once its last byte was digested and everything it promised was verified."""
-
-    md5_hex: str
-    checksums: dict[str, str] = field(default_factory=dict)  # algorithm -> base64
-
-
-class Body(Protocol):
-    """A request's payload, framing already removed. Its decoded size is always known.
-
-    The object layer fills its own stripe buffers from it: `readinto` fills `view` wholly unless the body
-    ends (returns the count); then `digest` is called on the same bytes, in order, in a worker thread,
-    and `finish` once after the last of them. `readinto` and `finish` raise ClientError (IncompleteBody,
-    BadDigest, XAmzContentSHA256Mismatch, …); nothing is committed before `finish` returned.
-    """
-
-    size: int
-
-    def want(self, algorithm: str) -> None:
-        """Compute this checksum too ("" : none), before any byte is read; it comes with the result."""
-        ...
-
-    async def readinto(self, view: memoryview) -> int: ...
-
-    def digest(self, view: memoryview) -> None: ...
-
-    async def finish(self) -> BodyResult: ...
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Conditions:
-    """RFC 9110 conditions, ETags without quotes, times in seconds since 1970; '*' stands for any."""
-
-    if_match: tuple[str, ...] = ()
-    if_none_match: tuple[str, ...] = ()
-    if_modified_since_s: float | None = None
-    if_unmodified_since_s: float | None = None
-
-    def __bool__(self) -> bool:
-        return bool(
-            self.if_match
-            or self.if_none_match
-            or self.if_modified_since_s is not None
-            or self.if_unmodified_since_s is not None
-        )
-
-
-NO_CONDITIONS = Conditions()
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Encryption:
-    """How an object is to be encrypted. `customer_key`: 32 bytes that are not kept (SSE-C); else by a master key."""
-
-    method: str  # of node.objects.encryption
-    key_id: str = ""  # of a master key; "": the cluster's own
-    context: str = ""
-    customer_key: bytes = field(default=b"", repr=False)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NewObject:
-    """What a client says about the object it writes."""
-
-    headers: dict[str, str] = field(default_factory=dict)  # content-type, cache-control, …
-    metadata: dict[str, str] = field(default_factory=dict)
-    tags: dict[str, str] = field(default_factory=dict)
-    owner: str = ""
-    checksum_algorithm: str = ""  # of a multipart upload: CRC32, CRC32C, CRC64NVME, SHA1, SHA256
-    checksum_type: str = ""  # COMPOSITE or FULL_OBJECT
-    checksums: dict[str, str] = field(default_factory=dict)
-    system: dict[str, str] = field(default_factory=dict)  # annotations of the record: its ACL, …
-    encryption: Encryption | None = None  # None: as the bucket has it
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ByteRange:
-    """`first` None: the last `last` bytes (suffix range). `last` None: to the end. Both inclusive."""
-
-    first: int | None
-    last: int | None
-
-
-class Room(Protocol):
-    """Memory that a reading may use beside its least: lent for as long as nobody else needs it."""
-
-    def borrow(self, nbytes: int, recall: Callable[[], None]) -> bool:
-        """False: there is none now. `recall` asks for it back; it may be called at any time until then."""
-        ...
-
-    def keep(self, nbytes: int) -> None:
-        """No more than this is used any longer of what was lent."""
-        ...
-
-
-class Reading(Protocol):
-    """An open object: `start` (inclusive) and `end` (exclusive) are the bytes that `chunks` gives.
-
-    `chunks` raises in mid-stream when the bytes cannot be had: the face must abort the connection then,
-    never end the body cleanly. Close it in any case.
-    """
-
-    record: Record
-    start: int
-    end: int
-
-    @property
-    def least_bytes(self) -> int:
-        """What it holds in memory in any case."""
-        ...
-
-    def chunks(self, room: Room | None = None) -> AsyncIterator[bytes | memoryview]:
-        """Each chunk is valid until the next one is asked for. `room` None: it may read ahead as it likes."""
-        ...
-
-    async def close(self) -> None: ...
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BucketInfo:
-    name: str
-    created_s: float
-    generation: int
-    owner: str
-    region: str = ""
-    settings: dict[str, str] = field(
-        default_factory=dict
-    )  # versioning, policy, … documents by name
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BucketUsage:
-    """What a bucket holds: its objects and their bytes, and the older versions beside them. Parts are not counted."""
-
-    objects: int = 0
-    size_bytes: int = 0
-    older_versions: int = 0
-    older_bytes: int = 0
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Quota:
-    """What a bucket may hold, older versions included; 0: as much as there is room for."""
-
-    size_bytes: int = 0
-    objects: int = 0
-
-
-NO_QUOTA = Quota()
-
-
-class Aspect(StrEnum):
-    """What of a version may be changed after it was written, by the name of its sub-resource."""
-
-    TAGS = "tagging"
-    ACL = "acl"
-    RETENTION = "retention"
-    LEGAL_HOLD = "legal-hold"
-
-
-class ListedObject(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """A thousand of them are made for a page; a dataclass would take five times as long."""
-
-    key: str
-    size: int
-    etag: str
-    mtime_ns: int
-    owner: str
-    checksums: dict[str, str]
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Listing:
-    """One page. `next_after`: the key (or common prefix) to go on behind, None on the last page."""
-
-    objects: tuple[ListedObject, ...]
-    common_prefixes: tuple[str, ...]
-    next_after: str | None
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ListedVersion:
-    """One version, or a delete marker. `version_id` "null": of a time without versioning."""
-
-    key: str
-    version_id: str
-    is_latest: bool
-    record: Record
-
-    @property
-    def is_marker(self) -> bool:
-        return self.record.kind == Kind.MARKER
-
-    @property
-    def size(self) -> int:
-        return self.record.size
-
-    @property
-    def etag(self) -> str:
-        return self.record.etag
-
-    @property
-    def mtime_ns(self) -> int:
-        return self.record.mtime_ns
-
-    @property
-    def owner(self) -> str:
-        return self.record.owner
-
-    @property
-    def tags(self) -> Mapping[str, str]:
-        return self.record.tags
-
-
-@dataclass(frozen=True, slots=True)
-class VersionListing:
-    """One page. Go on behind `next_version` of `next_key` (or behind that common prefix); "" on the last page."""
-
-    versions: tuple[ListedVersion, ...] = ()
-    common_prefixes: tuple[str, ...] = ()
-    next_key: str = ""
-    next_version: str = ""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class UploadInfo:
-    key: str
-    upload_id: str
-    initiated_s: float
-    owner: str
-    checksum_algorithm: str = ""
-    checksum_type: str = ""
-    encryption: dict[str, str] = field(default_factory=dict)  # as in a record's `system`
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PartInfo:
-    number: int
-    size: int
-    etag: str
-    mtime_ns: int
-    checksums: dict[str, str] = field(default_factory=dict)
-    encryption: dict[str, str] = field(default_factory=dict)  # as in a record's `system`
-    source_version: str = ""  # of a part that was just copied: what it was copied from
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CompletedPart:
-    number: int
-    etag: str
-    checksums: dict[str, str] = field(default_factory=dict)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class UploadListing:
-    uploads: tuple[UploadInfo, ...]
-    common_prefixes: tuple[str, ...]
-    next_key: str | None
-    next_upload_id: str | None
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PartListing:
-    upload: UploadInfo
-    parts: tuple[PartInfo, ...]
-    next_number: int | None
-
-
-NO_SETTINGS: Mapping[str, str] = MappingProxyType({})
+    from node.model.notifications import Origin
+    from node.model.replication import Walk
 
 
 class ObjectStore(Protocol):
@@ -299,7 +44,12 @@ class ObjectStore(Protocol):
 
     `version`: the id of a version, "null" for the one without; "": the current one. Where there is none with this id,
     NoSuchVersion; where it is a delete marker, IsDeleteMarker, and Deleted (a NoSuchKey) where the current one is.
+    `known`: the bucket, where the request has resolved it; else it is looked up.
     """
+
+    async def require(self, level: int, *, deadline: float) -> None:
+        """CodedError, where some node of the cluster does not support this feature level."""
+        ...
 
     # buckets
     async def list_buckets(self, *, deadline: float) -> tuple[BucketInfo, ...]: ...
@@ -321,9 +71,22 @@ class ObjectStore(Protocol):
     ) -> BucketInfo: ...
     async def head_bucket(self, bucket: str, *, deadline: float) -> BucketInfo: ...
     async def announce(
-        self, bucket: str, key: str, event: str, record: Record, origin: Origin
+        self,
+        bucket: str,
+        key: str,
+        event: str,
+        record: Record,
+        origin: Origin,
+        *,
+        known: BucketInfo | None = None,
     ) -> None:
         """Keeps the events that the bucket's notifications ask for: durable when it returns. Unavailable."""
+        ...
+
+    async def announce_all(
+        self, bucket: str, written: Mapping[int, tuple[str, str, Record]], origin: Origin
+    ) -> dict[int, HoldfastError]:
+        """The same for many (key, event, record); -> those that could not be kept, by their numbers."""
         ...
 
     async def resync(self, bucket: str, *, deadline: float) -> Walk:
@@ -358,6 +121,7 @@ class ObjectStore(Protocol):
         body: Body,
         new: NewObject,
         *,
+        known: BucketInfo | None = None,
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record: ...
@@ -398,6 +162,12 @@ class ObjectStore(Protocol):
         `system`: the marker's annotations. Deleting what is not there succeeds, as S3 has it. A version that is
         retained or held is Protected.
         """
+        ...
+
+    async def delete_all(
+        self, bucket: str, deletions: Sequence[Deletion], *, deadline: float
+    ) -> list[Gone]:
+        """`delete` of each, in this order, for a small part of the price."""
         ...
 
     async def copy(
@@ -454,6 +224,13 @@ class ObjectStore(Protocol):
 
         `aspect`: what of the protection it is about.
         """
+        ...
+
+    async def restore(
+        self, bucket: str, key: str, version: str, until_s: float, *, deadline: float
+    ) -> bool:
+        """Data that lies at another endpoint is to be here, too, until then; -> whether it is. `version`: its id, or
+        "null"."""
         ...
 
     async def list_objects(
@@ -518,11 +295,15 @@ class ObjectStore(Protocol):
         parts: tuple[CompletedPart, ...],
         *,
         checksums: dict[str, str],
+        kind: str = "",
         size: int | None = None,
+        customer_key: bytes = b"",
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
-        """`size` in bytes: what the parts must add up to, if the client says so."""
+        """What the client may say again or expects: `checksums` of the whole and their `kind` (COMPOSITE or
+        FULL_OBJECT), the `size` of the whole in bytes, and the key that the upload was made with.
+        """
         ...
 
     async def abort_upload(

@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import pairwise
 
+from node.buckets.encryption import Encrypter, check_customer_key, completed
 from node.errors import (
     CodedError,
     EntityTooLarge,
@@ -29,26 +30,29 @@ from node.limits import (
     MIN_PART_BYTES,
     PARTS_MENDED_AT_ONCE,
 )
-from node.objects.api import (
-    Body,
-    BucketInfo,
-    CompletedPart,
-    NewObject,
-    PartInfo,
-    UploadInfo,
+from node.model.buckets import BucketInfo
+from node.model.checksums import (
+    ALGORITHMS,
+    DEFAULT,
+    check_algorithm,
+    check_completion,
+    chosen,
+    combine,
+    unknown_checksum,
 )
-from node.objects.carry import Carrier
-from node.objects.checksums import combine
-from node.objects.encryption import SEALS, Encrypter, check_customer_key, completed
-from node.objects.lookup import Lookup
-from node.objects.part_mending import PartMender
-from node.objects.put import Intake
-from node.objects.sets import SYSTEM_BUCKET, Cluster, SetView
+from node.model.encryption import SEALS
+from node.model.listings import CompletedPart, PartInfo, UploadInfo
+from node.model.objects import Body, NewObject
 from node.objects.upload_records import ID_BYTES, UploadRecords, part_name, upload_info, upload_name
-from node.objects.write import Writer
 from node.protocol import record as records
 from node.protocol.record import Kind, Part, Record
+from node.quorum.coordinator import Writer
+from node.quorum.lookup import Lookup
+from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
+from node.repair.migrate import Migrator
+from node.repair.parts import PartMender
 from node.runtime.ports import Rng
+from node.shards.writer import Intake
 
 Write = Callable[[SetView, Callable[[bytes, bytes], Record], float], Awaitable[Record]]
 _OF_UPLOADS = frozenset(
@@ -78,7 +82,7 @@ class Multipart:
         uploads: UploadRecords,
         rng: Rng,
         mender: PartMender,
-        carrier: Carrier,
+        migrator: Migrator,
         encrypter: Encrypter,
     ) -> None:
         self._cluster = cluster
@@ -89,26 +93,33 @@ class Multipart:
         self._uploads = uploads
         self._rng = rng
         self._mender = mender
-        self._carrier = carrier
+        self._migrator = migrator
         self._encrypter = encrypter
 
     # ---- the upload -----------------------------------------------------------------------------
     async def create(
         self, info: BucketInfo, key: str, new: NewObject, *, deadline: float
     ) -> UploadInfo:
+        algorithm = new.checksum_algorithm
+        if algorithm and not self._cluster.supports(ALGORITHMS[algorithm].level):
+            raise CodedError(
+                "NotImplemented",
+                f"{algorithm} needs feature level {ALGORITHMS[algorithm].level} on every node",
+            )
         view = self._cluster.view(info.name, key)
         self._intake.check_writable(view, view.system_geometry)
-        upload_id = self._rng.bytes(ID_BYTES).hex()
+        now_ns = int(self._clock.now() * 1e9)
+        # So the uploads of a key are listed as they began.
+        upload_id = (now_ns.to_bytes(8, "big") + self._rng.bytes(ID_BYTES - 8)).hex()
         system = {
             **new.system,
             "generation": str(info.generation),
-            "checksum_algorithm": new.checksum_algorithm,
+            "checksum_algorithm": algorithm,
             "checksum_type": new.checksum_type,
         }
         object_key = await self._encrypter.new_key(info, new.encryption)
         if object_key is not None:
             system |= object_key.system
-        now_ns = int(self._clock.now() * 1e9)
         geometry = view.system_geometry
 
         def make(epoch: bytes, base: bytes) -> Record:
@@ -124,6 +135,7 @@ class Multipart:
                 metadata=new.metadata,
                 tags=new.tags,
                 owner=new.owner,
+                checksums=new.checksums,
                 system=system,
             )
 
@@ -133,7 +145,7 @@ class Multipart:
             (SYSTEM_BUCKET, name),
             make,
             shards=dict.fromkeys(range(view.n), b""),
-            former=view.former_home(info.name, key),
+            former=view.previous_placement(info.name, key),
             deadline=deadline,
         )
         assert written is not None
@@ -152,7 +164,9 @@ class Multipart:
     ) -> PartInfo:
         budget_s = deadline - self._clock.monotonic()
         upload = await self._uploads.find(bucket, key, upload_id, deadline)
-        body.want(upload.system.get("checksum_algorithm", ""))
+        algorithm = upload.system.get("checksum_algorithm", "")
+        check_algorithm(algorithm, body.checksum)
+        body.want(algorithm or DEFAULT)
         check_customer_key(upload, customer_key, writes=True)
         object_key = await self._encrypter.key_of(upload, customer_key)
         sealing = None if object_key is None else self._encrypter.sealing(body, object_key)
@@ -193,7 +207,7 @@ class Multipart:
             make,
             shards=stored.shards,
             staged=stored.staged,
-            former=view.former_home(bucket, key),
+            former=view.previous_placement(bucket, key),
             deadline=self._clock.monotonic() + budget_s,
         )
         assert written is not None
@@ -202,7 +216,7 @@ class Multipart:
             size=written.size,
             etag=written.etag,
             mtime_ns=now_ns,
-            checksums=written.checksums,
+            checksums=chosen(written.checksums),
             encryption=object_key.system if object_key is not None else {},
         )
 
@@ -216,7 +230,9 @@ class Multipart:
         checksums: dict[str, str],
         write: Write,
         *,
+        kind: str = "",
         size: int | None = None,
+        customer_key: bytes = b"",
         deadline: float,
     ) -> Record:
         view = self._cluster.view(info.name, key)
@@ -224,26 +240,36 @@ class Multipart:
             upload = await self._uploads.find(info.name, key, upload_id, deadline)
         except NoSuchUpload:
             return await self._completed_before(view, info.name, key, upload_id, deadline)
+        if customer_key:
+            check_customer_key(upload, customer_key, writes=True)
+        algorithm = upload.system.get("checksum_algorithm", "")
+        made_for = upload.system.get("checksum_type", "")
+        check_completion(algorithm, made_for, kind, ((p.number, p.checksums) for p in parts))
         try:
             there = await self._uploads.parts(upload_id, deadline)
             self._chosen(parts, there)
             await self._carry_home(view, info.name, key, upload_id, parts, there, deadline)
-            chosen = self._chosen(parts, there)
+            found = self._chosen(parts, there)
         except InvalidPart:
             # A repetition may meet its own clean-up half done, or one that a power-off cut short.
             with suppress(NoSuchUpload):
                 done = await self._completed_before(view, info.name, key, upload_id, deadline)
-                self._cluster.spawn(self._uploads.clean_up(view, info.name, key, upload_id))
+                await self._uploads.end(view, info.name, key, upload_id, deadline)
                 return done
             raise
-        check_size(sum(part.size for part in chosen), size)
+        check_size(sum(part.size for part in found), size)
         encrypted = completed(upload, (there[part.number] for part in parts))
-        algorithm = upload.system.get("checksum_algorithm", "")
-        combined = combine(algorithm, upload.system.get("checksum_type", ""), chosen, checksums)
+        combined = upload.checksums or combine(algorithm, made_for, found, checksums)
+        kept = tuple(
+            records.replace(
+                part, checksums={n: v for n, v in part.checksums.items() if n in combined}
+            )
+            for part in found
+        )
         geometry = view.geometry_for(info.name)
         now_ns = int(self._clock.now() * 1e9)
         etag = hashlib.md5(
-            b"".join(binascii.unhexlify(part.etag) for part in chosen), usedforsecurity=False
+            b"".join(binascii.unhexlify(part.etag) for part in found), usedforsecurity=False
         ).hexdigest()
 
         def make(epoch: bytes, base: bytes) -> Record:
@@ -256,9 +282,9 @@ class Multipart:
                 k=geometry.k,
                 n=geometry.n,
                 rotation=self._cluster.rotation(view, info.name, key),
-                size=sum(part.size for part in chosen),
-                etag=f"{etag}-{len(chosen)}",
-                parts=tuple(chosen),
+                size=sum(part.size for part in found),
+                etag=f"{etag}-{len(found)}",
+                parts=kept,
                 headers=upload.headers,
                 metadata=upload.metadata,
                 tags=upload.tags,
@@ -267,7 +293,7 @@ class Multipart:
                 system={
                     **{n: value for n, value in upload.system.items() if n not in _OF_UPLOADS},
                     "upload_id": upload_id,
-                    "checksum_type": upload.system.get("checksum_type", ""),
+                    "checksum_type": made_for,
                     **encrypted,
                 },
             )
@@ -279,7 +305,7 @@ class Multipart:
                 geometry.k,
                 [
                     (records.catalog_key(SYSTEM_BUCKET, part_name(upload_id, part.number)), part)
-                    for part in chosen
+                    for part in found
                 ],
                 lambda: write(view, make, deadline),
                 deadline=deadline,
@@ -287,9 +313,11 @@ class Multipart:
         except PreconditionFailed:
             # What a repetition finds in its way may be the object that it made itself.
             with suppress(NoSuchUpload):
-                return await self._completed_before(view, info.name, key, upload_id, deadline)
+                written = await self._completed_before(view, info.name, key, upload_id, deadline)
+                await self._uploads.end(view, info.name, key, upload_id, deadline)
+                return written
             raise
-        self._cluster.spawn(self._uploads.clean_up(view, info.name, key, upload_id))
+        await self._uploads.end(view, info.name, key, upload_id, deadline)
         return written
 
     async def _carry_home(
@@ -303,22 +331,22 @@ class Multipart:
         deadline: float,
     ) -> None:
         """Parts that were uploaded before the key's home changed are copied to it; `there` has them then."""
-        former = view.former_home(bucket, key)
+        former = view.previous_placement(bucket, key)
         if former is None:
             return
         limit = asyncio.Semaphore(PARTS_MENDED_AT_ONCE)
 
-        async def carry(number: int) -> None:
+        async def migrate(number: int) -> None:
             async with limit:
                 name = (SYSTEM_BUCKET, part_name(upload_id, number))
-                await self._carrier.carry(name, view, former, (bucket, key), deadline=deadline)
+                await self._migrator.migrate(name, view, former, (bucket, key), deadline=deadline)
                 found = await self._lookup.find(view, records.catalog_key(*name), deadline=deadline)
                 if found.record is None or found.record.kind != Kind.OBJECT:
                     raise InvalidPart(part=str(number))
                 there[number] = found.record
 
         outcomes = await asyncio.gather(
-            *(carry(part.number) for part in parts), return_exceptions=True
+            *(migrate(part.number) for part in parts), return_exceptions=True
         )
         for outcome in outcomes:
             if outcome is not None:
@@ -330,7 +358,7 @@ class Multipart:
         found = await self._lookup.locate(
             view,
             records.catalog_key(bucket, key),
-            view.former_home(bucket, key),
+            view.previous_placement(bucket, key),
             deadline=deadline,
         )
         record = found.record
@@ -349,28 +377,28 @@ class Multipart:
         numbers = [part.number for part in parts]
         if any(a >= b for a, b in pairwise(numbers)):
             raise InvalidPartOrder()
-        chosen: list[Part] = []
+        found: list[Part] = []
         for wanted in parts:
             record = there.get(wanted.number)
             if record is None or record.etag != wanted.etag.strip('"'):
                 raise InvalidPart(part=str(wanted.number))
             for algorithm, value in wanted.checksums.items():
-                if record.checksums.get(algorithm, value) != value:
+                if algorithm not in record.checksums:
+                    raise unknown_checksum(algorithm, wanted.number)
+                if record.checksums[algorithm] != value:
                     raise InvalidPart(part=str(wanted.number))
             if record.size:
-                chosen += record.parts
+                found += record.parts
             else:  # an empty part has no shard files that the object could name
-                chosen.append(Part(wanted.number, 0, b"", 1, record.etag, record.checksums))
-        for part in chosen[:-1]:
+                found.append(Part(wanted.number, 0, b"", 1, record.etag, record.checksums))
+        for part in found[:-1]:
             if part.size < MIN_PART_BYTES:
                 raise EntityTooSmall(part=str(part.number), size=str(part.size))
-        if sum(part.size for part in chosen) > MAX_OBJECT_BYTES:
+        if sum(part.size for part in found) > MAX_OBJECT_BYTES:
             raise EntityTooLarge()
-        return chosen
+        return found
 
     async def abort(self, bucket: str, key: str, upload_id: str, *, deadline: float) -> None:
         await self._uploads.find(bucket, key, upload_id, deadline)
         view = self._cluster.view(bucket, key)
-        former = view.former_home(bucket, key)
-        await self._uploads.forget(view, former, upload_name(bucket, key, upload_id), deadline)
-        self._cluster.spawn(self._uploads.clean_up(view, bucket, key, upload_id))
+        await self._uploads.end(view, bucket, key, upload_id, deadline)

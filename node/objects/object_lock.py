@@ -17,20 +17,20 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 
+from node.buckets.documents import DocumentConflict, Documents
+from node.buckets.listing import Lister
 from node.errors import LockContended, NoSuchVersion
 from node.limits import COMMIT_ATTEMPTS
-from node.objects.api import ListedVersion
-from node.objects.documents import DocumentConflict, Documents
-from node.objects.listing import Lister
-from node.objects.protection import Protection, at_birth, parsed
-from node.objects.sets import SYSTEM_BUCKET
+from node.model.listings import ListedVersion
+from node.model.protection import Protection, at_birth, parsed
 from node.protocol.record import Kind, Record
+from node.quorum.sets import SYSTEM_BUCKET
 from node.runtime.ports import Clock
 
 _PREFIX = "lock/"
 
 
-def _name(bucket: str, key: str, record: Record) -> str:
+def document_name(bucket: str, key: str, record: Record) -> str:
     """A null version has no id; its time tells it from another that the key had or will have."""
     return f"{_PREFIX}{bucket}/{key}\0{record.version_id or record.mtime_ns}"
 
@@ -43,7 +43,7 @@ class ObjectLock:
         self._documents = documents
 
     async def read(self, bucket: str, key: str, record: Record, *, deadline: float) -> Protection:
-        document = await self._documents.read(_name(bucket, key, record), deadline=deadline)
+        document = await self._documents.read(document_name(bucket, key, record), deadline=deadline)
         return at_birth(record) if document is None else parsed(document.data.decode())
 
     async def said_later(
@@ -61,7 +61,7 @@ class ObjectLock:
                 SYSTEM_BUCKET, prefix=root.encode(), after=cursor, limit=1000, deadline=deadline
             )
             names.update(entry.key.decode() for entry in entries)
-        return [one for one in versions if _name(bucket, one.key, one.record) in names]
+        return [one for one in versions if document_name(bucket, one.key, one.record) in names]
 
     async def change(
         self,
@@ -79,7 +79,7 @@ class ObjectLock:
         """
         for _attempt in range(COMMIT_ATTEMPTS):
             record = await find()
-            name = _name(bucket, key, record)
+            name = document_name(bucket, key, record)
             document = await self._documents.read(name, deadline=deadline)
             there = at_birth(record) if document is None else parsed(document.data.decode())
             changed = change(there)
@@ -111,4 +111,6 @@ class ObjectLock:
 
     async def forget(self, bucket: str, key: str, record: Record, *, deadline: float) -> None:
         """The version is gone, and nobody waits for this."""
-        await self._documents.delete(_name(bucket, key, record), expected=None, deadline=deadline)
+        await self._documents.delete(
+            document_name(bucket, key, record), expected=None, deadline=deadline
+        )

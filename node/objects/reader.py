@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from node.buckets.documents import inline_bytes
+from node.buckets.encryption import Encrypter, OpenedReading
+from node.buckets.registry import Buckets
 from node.errors import (
     Deleted,
     InvalidPartNumber,
@@ -12,17 +15,18 @@ from node.errors import (
     NoSuchKey,
     NoSuchVersion,
 )
-from node.objects.api import ByteRange, Reading
-from node.objects.buckets import Buckets
-from node.objects.documents import inline_bytes
-from node.objects.encryption import Encrypter, OpenedReading
-from node.objects.lookup import Found, Lookup
-from node.objects.reading import MemoryReading, ObjectReading
-from node.objects.sets import Cluster
-from node.objects.shards import ShardSources
-from node.objects.versions import Home, Versions, public_id
+from node.model import cold
+from node.model.encryption import METHOD
+from node.model.objects import ByteRange, Reading
+from node.model.versions import public_id
+from node.objects.cold import ColdData, ColdReading
+from node.objects.versions import Home, Versions
 from node.protocol import verbs
 from node.protocol.record import Kind, Record
+from node.quorum.lookup import Found, Lookup
+from node.quorum.sets import Cluster
+from node.shards.reader import MemoryReading, ObjectReading
+from node.shards.streams import ShardSources
 
 
 class ReadObserver(Protocol):
@@ -44,6 +48,7 @@ class Reader:
         versions: Versions,
         encrypter: Encrypter,
         sources: ShardSources,
+        cold_data: ColdData,
         observer: ReadObserver,
     ) -> None:
         self._cluster = cluster
@@ -53,6 +58,7 @@ class Reader:
         self._versions = versions
         self._encrypter = encrypter
         self._sources = sources
+        self._cold_data = cold_data
         self._observer = observer
 
     async def find(
@@ -63,9 +69,11 @@ class Reader:
         home = Home(view, bucket, key)
         if version:
             return await self._find_version(home, version, inline, deadline)
-        found = await self._lookup.locate(
-            view, home.catalog_key, home.former, inline=inline, deadline=deadline
-        )
+        name, former = home.catalog_key, home.former
+        if former is None:
+            found = await self._lookup.find(view, name, inline=inline, deadline=deadline)
+        else:
+            found = await self._lookup.locate(view, name, former, inline=inline, deadline=deadline)
         record = found.record
         if record is not None and record.kind == Kind.MARKER:
             raise Deleted(key, public_id(record))
@@ -87,29 +95,29 @@ class Reader:
         self, found: Found, start: int, end: int, customer_key: bytes, *, deadline: float
     ) -> Reading:
         """The bytes [start, end) of what was found, as the client wrote them."""
-        assert found.record is not None
-        object_key = await self._encrypter.key_of(found.record, customer_key)
-        sealed = await self._stored_bytes(found, start, end, deadline)
-        return sealed if object_key is None else OpenedReading(sealed, object_key)
-
-    async def _stored_bytes(self, found: Found, start: int, end: int, deadline: float) -> Reading:
         record = found.record
         assert record is not None
+        object_key = None
+        if customer_key or METHOD in record.system:
+            object_key = await self._encrypter.key_of(record, customer_key)
+        stored = await self.stored(found, start, end, deadline=deadline)
+        return stored if object_key is None else OpenedReading(stored, object_key)
+
+    async def stored(self, found: Found, start: int, end: int, *, deadline: float) -> Reading:
+        """The same as it is stored: what is encrypted stays so."""
+        record = found.record
+        assert record is not None
+
+        def on_bad(slot: int, reason: str) -> None:
+            self._on_bad(found, slot, reason)
+
         if record.inline:
-            data = await inline_bytes(
-                self._lookup,
-                found,
-                lambda slot, reason: self._on_bad(found, slot, reason),
-                deadline=deadline,
-            )
+            data = await inline_bytes(self._lookup, found, on_bad, deadline=deadline)
             return MemoryReading(record, data, start, end)
-        return ObjectReading(
-            self._sources,
-            found,
-            start,
-            end,
-            lambda slot, reason: self._on_bad(found, slot, reason),
-        )
+        place = None if record.parts else cold.place_of(record)
+        if place is not None:
+            return ColdReading(self._cold_data, cold.whole(record), place, start, end)
+        return ObjectReading(self._sources, found, start, end, on_bad)
 
     def _on_bad(self, found: Found, slot: int, reason: str) -> None:
         """A shard that could not be had: counted; rot and loss become a durable repair entry."""
@@ -146,10 +154,9 @@ def resolve_range(
     if byte_range is None:
         return 0, record.size
     if byte_range.first is None:
-        suffix = byte_range.last or 0
-        if suffix == 0 or record.size == 0:
+        if not byte_range.last:
             raise InvalidRange(ActualObjectSize=str(record.size))
-        return max(record.size - suffix, 0), record.size
+        return max(record.size - byte_range.last, 0), record.size  # an empty object's are none
     if byte_range.first >= record.size:
         raise InvalidRange(ActualObjectSize=str(record.size))
     last = record.size - 1 if byte_range.last is None else min(byte_range.last, record.size - 1)

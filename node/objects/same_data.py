@@ -2,18 +2,18 @@
 
 Drives count who refers to a shard file, so either record may go first. Inline shards have no file to share: they
 come along with the new record. Drives that missed the data cannot take the record; where they are too many, it is
-brought to them (node.objects.part_mending).
+brought to them (node.repair.parts).
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 
-from node.objects import stripes
-from node.objects.documents import inline_bytes
-from node.objects.lookup import Found, Lookup
-from node.objects.part_mending import PartMender
+from node.buckets.documents import inline_bytes
 from node.protocol.record import Kind, Record
+from node.quorum.lookup import Found, Lookup
+from node.repair.parts import PartMender
+from node.shards import stripes
 
 Shards = Mapping[int, bytes]
 Commit = Callable[[Shards | None], Awaitable[Record]]

@@ -10,16 +10,18 @@ from __future__ import annotations
 
 import asyncio
 
+from node.buckets.encryption import kept_of
+from node.buckets.listing import Lister, decoded
 from node.errors import HoldfastError, NoSuchUpload
 from node.limits import MAX_PARTS, SWEEP_AT_ONCE, SWEEP_DEADLINE_S
-from node.objects.api import PartInfo, PartListing, UploadInfo, UploadListing
-from node.objects.encryption import kept_of
-from node.objects.listing import Lister, decoded
-from node.objects.lookup import Lookup
-from node.objects.sets import SYSTEM_BUCKET, Cluster, SetView
-from node.objects.write import Writer
+from node.model.checksums import chosen
+from node.model.listings import PartInfo, PartListing, UploadInfo, UploadListing
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
+from node.quorum.coordinator import Writer
+from node.quorum.group_commit import Together
+from node.quorum.lookup import Lookup
+from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 
 UPLOAD_PREFIX, PART_PREFIX = "multipart/", "part/"
 ID_BYTES = 24
@@ -28,7 +30,15 @@ ID_BYTES = 24
 class UploadRecords:
     """Finds and removes them. Writing them is the business of node.objects.multipart."""
 
-    def __init__(self, cluster: Cluster, lookup: Lookup, writer: Writer, lister: Lister) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        lookup: Lookup,
+        writer: Writer,
+        lister: Lister,
+        together: Together,
+    ) -> None:
+        self._together = together
         self._cluster = cluster
         self._clock = cluster.clock
         self._lookup = lookup
@@ -44,7 +54,7 @@ class UploadRecords:
         found = await self._lookup.locate(
             view,
             records.catalog_key(SYSTEM_BUCKET, name),
-            view.former_home(bucket, key),
+            view.previous_placement(bucket, key),
             deadline=deadline,
         )
         if found.record is None or found.record.kind != Kind.OBJECT:
@@ -75,9 +85,21 @@ class UploadRecords:
         return found
 
     # ---- clearing away ---------------------------------------------------------------------------
+    async def end(
+        self, view: SetView, bucket: str, key: str, upload_id: str, deadline: float
+    ) -> None:
+        """The upload is in no list any more when this returns; its parts go behind the client's answer."""
+        former = view.previous_placement(bucket, key)
+        try:
+            await self.forget(view, former, upload_name(bucket, key, upload_id), deadline)
+        except BaseException:
+            self._cluster.spawn(self.clean_up(view, bucket, key, upload_id))
+            raise
+        self._cluster.spawn(self.clean_up_parts(view, former, upload_id))
+
     async def clean_up(self, view: SetView, bucket: str, key: str, upload_id: str) -> None:
         """Part records, then the upload's; what a power-off leaves is found by node.objects.upload_sweep."""
-        former = view.former_home(bucket, key)
+        former = view.previous_placement(bucket, key)
         if await self.clean_up_parts(view, former, upload_id):
             name = upload_name(bucket, key, upload_id)
             await self.forget(view, former, name, self._clock.monotonic() + SWEEP_DEADLINE_S)
@@ -92,6 +114,13 @@ class UploadRecords:
 
         there = await self.parts(upload_id, self._clock.monotonic() + SWEEP_DEADLINE_S)
         names = [part_name(upload_id, number) for number in there]
+        if former is None and len(names) > SWEEP_AT_ONCE:
+            left = await self._together.forget(
+                view,
+                [(SYSTEM_BUCKET, name) for name in names],
+                deadline=self._clock.monotonic() + SWEEP_DEADLINE_S,
+            )
+            names = [name for _, name in left]
         outcomes = await asyncio.gather(*map(forget, names), return_exceptions=True)
         for outcome in outcomes:
             if isinstance(outcome, BaseException) and not isinstance(outcome, HoldfastError):
@@ -111,21 +140,25 @@ class UploadRecords:
             deadline=deadline,
         )
 
-    async def sweep_bucket(self, bucket: str) -> None:
-        """Aborts what was under way in a bucket that is gone."""
+    async def sweep_bucket(self, bucket: str, generation: int) -> None:
+        """Aborts what was under way in a bucket that is gone, but not what began in a newer one of that name."""
         cursor = b""
         prefix = f"multipart/{bucket}/".encode()
         while True:
             deadline = self._clock.monotonic() + SWEEP_DEADLINE_S
             live, end = await self._lister.entries(
-                SYSTEM_BUCKET, prefix=prefix, after=cursor, limit=1000, deadline=deadline
+                SYSTEM_BUCKET,
+                prefix=prefix,
+                after=cursor,
+                limit=1000,
+                with_records=True,
+                deadline=deadline,
             )
             for entry in live:
-                key, upload_id = split_upload(bucket, entry.key)
-                view = self._cluster.view(bucket, key)
-                former = view.former_home(bucket, key)
-                await self.forget(view, former, entry.key.decode(), deadline)
-                await self.clean_up(view, bucket, key, upload_id)
+                if int(decoded(entry).system.get("generation", 0)) <= generation:
+                    key, upload_id = split_upload(bucket, entry.key)
+                    view = self._cluster.view(bucket, key)
+                    await self.end(view, bucket, key, upload_id, deadline)
             if end is None:
                 return
             cursor = end
@@ -153,7 +186,7 @@ class UploadRecords:
                     size=there[number].size,
                     etag=there[number].etag,
                     mtime_ns=there[number].mtime_ns,
-                    checksums=there[number].checksums,
+                    checksums=chosen(there[number].checksums),
                 )
                 for number in shown
             ),

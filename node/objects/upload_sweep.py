@@ -14,14 +14,14 @@ there, so a noted id that the walk does not meet has ended for good.
 
 from __future__ import annotations
 
+from node.buckets.listing import Lister
+from node.buckets.registry import Buckets
 from node.errors import HoldfastError, NoSuchBucket
-from node.objects.buckets import Buckets
-from node.objects.listing import Lister
-from node.objects.lookup import Lookup
-from node.objects.sets import SYSTEM_BUCKET, Cluster
 from node.objects.upload_records import PART_PREFIX, UPLOAD_PREFIX, UploadRecords, split_upload
 from node.protocol import record as records
 from node.protocol.record import Kind
+from node.quorum.lookup import Lookup
+from node.quorum.sets import SYSTEM_BUCKET, Cluster
 
 _PAGE = 1000
 
@@ -105,7 +105,7 @@ class UploadSweep:
         found = await self._lookup.locate(
             view,
             records.catalog_key(bucket, key),
-            view.former_home(bucket, key),
+            view.previous_placement(bucket, key),
             deadline=deadline,
         )
         record = found.record

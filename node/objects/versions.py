@@ -21,67 +21,67 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
-from typing import TypeGuard
 
+from node.buckets.listing import Lister, decoded
 from node.errors import LockContended
 from node.limits import COMMIT_ATTEMPTS
-from node.objects.api import BucketInfo
-from node.objects.carry import Carrier
-from node.objects.conditions import Condition, Overtaken, unchanged
-from node.objects.listing import Lister, decoded
-from node.objects.lookup import Found, Lookup
-from node.objects.protection import with_default
-from node.objects.replication import Replica, arrived, begun, replica_of, time_of
+from node.model.buckets import BucketInfo
+from node.model.conditions import Condition, Overtaken, unchanged
+from node.model.protection import with_default
+from node.model.replication import Replica, arrived, begun, replica_of
+from node.model.versions import (
+    ENABLED,
+    NULL,
+    NULL_PLACE,
+    PLACE,
+    VERSION_PREFIX,
+    VERSIONING,
+    is_version,
+    next_id,
+    place_of,
+    public_id,
+)
 from node.objects.same_data import SameData, Shards
-from node.objects.sets import SYSTEM_BUCKET, Cluster, SetView
-from node.objects.write import Make, Writer
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
+from node.quorum.coordinator import Make, Writer
+from node.quorum.lookup import Found, Lookup
+from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
+from node.repair.migrate import Migrator
 
-VERSION_PREFIX = records.VERSION_PREFIX
-NULL = "null"  # what clients call the null version
-VERSIONING = "versioning"  # the bucket's setting: one of these, or absent
-ENABLED, SUSPENDED = "Enabled", "Suspended"
-_NULL_PLACE = "n"  # behind the place of a null version
-_PLACE = "place"  # of a null version that was written after others, in its annotations
-_CLAIMED = "claimed"  # in a kept version's annotations: somebody is making it the current one
+CLAIMED = "claimed"  # in a kept version's annotations: somebody is making it the current one
 # (the version, whether it is the current one): raises ClientError where it must not be deleted.
 Judge = Callable[[Record, bool], Awaitable[None]]
 
 
-def public_id(record: Record) -> str:
-    """A version's id as clients know it."""
-    return record.version_id or NULL
+def is_null_place(place: str) -> bool:
+    return place.endswith(NULL_PLACE)
 
 
-def is_version(record: Record | None) -> TypeGuard[Record]:
-    """Whether a key has a current version, if only a delete marker."""
-    return record is not None and record.kind in (Kind.OBJECT, Kind.MARKER)
+def successor(
+    make: Make, info: BucketInfo, key: str, there: Record | None, replica: Replica | None = None
+) -> Make:
+    """What `make` gives as the version behind `there`, the current one; a tombstone becomes a delete marker."""
+    enabled = info.settings.get(VERSIONING) == ENABLED
 
+    def made(epoch: bytes, base: bytes) -> Record:
+        record = make(epoch, base)
+        if replica is None or not replica.exact:
+            record = with_default(record, info.settings)
+        place = next_id(epoch, record.mtime_ns, there)
+        record = records.replace(
+            record,
+            kind=Kind.MARKER if record.kind == Kind.TOMBSTONE else record.kind,
+            version_id=place if enabled else "",
+            system=record.system if enabled else {**record.system, PLACE: place},
+            bucket_generation=info.generation,
+        )
+        if replica is not None:
+            return arrived(record, replica)
+        return begun(record, info.settings, key) if enabled else record
 
-_LAST = (1 << 64) - 1
-
-
-def _next_id(epoch: bytes, mtime_ns: int, there: Record | None) -> str:
-    """48 hex digits, unique by the epoch; later versions come first."""
-    moment = mtime_ns // 1000
-    if there is not None:
-        moment = max(moment, time_of(place_of(there)) + 1)
-    return f"{_LAST - moment:016x}{epoch[8:].hex()}"
-
-
-def place_of(record: Record) -> str:
-    """Where a version stands among the kept ones of its key."""
-    if record.version_id:
-        return record.version_id
-    by_time = f"{_LAST - record.mtime_ns // 1000:016x}{'0' * 32}"
-    return record.system.get(_PLACE, by_time) + _NULL_PLACE
-
-
-def age_of(record: Record) -> str:
-    """Sorts the versions of a key by their age, the oldest first."""
-    return f"{time_of(place_of(record)):016x}{place_of(record)[16:]}"
+    return made
 
 
 def kept_name(bucket: str, key: str, place: str) -> str:
@@ -109,7 +109,7 @@ class Home:
 
     @property
     def former(self) -> SetView | None:
-        return self.view.former_home(self.bucket, self.key)
+        return self.view.previous_placement(self.bucket, self.key)
 
 
 class Versions:
@@ -122,7 +122,7 @@ class Versions:
         writer: Writer,
         lister: Lister,
         same_data: SameData,
-        carrier: Carrier,
+        migrator: Migrator,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -130,7 +130,7 @@ class Versions:
         self._writer = writer
         self._lister = lister
         self._same_data = same_data
-        self._carrier = carrier
+        self._migrator = migrator
 
     # ---- writing --------------------------------------------------------------------------------
     async def replace(
@@ -148,27 +148,12 @@ class Versions:
 
         See Writer.write.
         """
-        enabled = info.settings.get(VERSIONING) == ENABLED
-        replica = replica_of(make(ep.ZERO, ep.ZERO)) if enabled else None
-        there: Record | None = None
-
-        def made(epoch: bytes, base: bytes) -> Record:
-            record = with_default(make(epoch, base), info.settings)
-            place = _next_id(epoch, record.mtime_ns, there)
-            record = records.replace(
-                record,
-                kind=Kind.MARKER if record.kind == Kind.TOMBSTONE else record.kind,
-                version_id=place if enabled else "",
-                system=record.system if enabled else {**record.system, _PLACE: place},
-                bucket_generation=info.generation,
-            )
-            if replica is not None:
-                return arrived(record, replica)
-            return begun(record, info.settings, home.key) if enabled else record
-
+        replica = replica_of(make(ep.ZERO, ep.ZERO))
+        # What moves in has its own place, also where versioning is suspended by now.
+        enabled = info.settings.get(VERSIONING) == ENABLED or replica is not None
         async with self._in_line(home, deadline):
             if replica is not None:
-                known = await self.find(home, replica.version_id, inline=False, deadline=deadline)
+                known = await self.find(home, replica.public_id, inline=False, deadline=deadline)
                 if known is not None and known.record is not None:
                     return known.record
             for _attempt in range(COMMIT_ATTEMPTS):
@@ -178,6 +163,7 @@ class Versions:
                     there = None
                 if condition is not None:
                     condition(there)
+                made = successor(make, info, home.key, there, replica)
                 if replica is not None and there and place_of(there) < replica.version_id:
                     return await self._keep_older(home, made, replica, shards, staged, deadline)
                 if there is not None and (enabled or there.version_id):
@@ -262,7 +248,7 @@ class Versions:
         Nothing is lost without the lock; a version that is deleted while others overwrite it may then come back.
         """
         resource = f"versions:{home.bucket}/{home.key}"
-        held = await self._writer.locks.stand_in_line(resource, "object", deadline=deadline)
+        held = await self._writer.locks.wait_in_queue(resource, "object", deadline=deadline)
         try:
             yield
         finally:
@@ -284,11 +270,11 @@ class Versions:
             )
             return
         assert older.record is not None
-        claim = {**older.record.system, _CLAIMED: ""}
+        claim = {**older.record.system, CLAIMED: ""}
         kept = await self._again(
             home, older, older.key, unchanged(older.record), deadline, system=claim
         )
-        system = {name: text for name, text in claim.items() if name != _CLAIMED}
+        system = {name: text for name, text in claim.items() if name != CLAIMED}
         await self._again(
             home,
             older,
@@ -303,7 +289,7 @@ class Versions:
 
     async def stay(self, home: Home, kept: Record, *, deadline: float) -> None:
         """Before a kept version is changed or deleted: nobody makes it the current one as it was. Overtaken."""
-        if _CLAIMED not in kept.system:
+        if CLAIMED not in kept.system:
             return
         found = await self._at_home(home, deadline)
         if not is_version(found.record):
@@ -366,7 +352,7 @@ class Versions:
         if former is None or found.view.index == home.view.index or not is_version(found.record):
             return found
         placed_by = (home.bucket, home.key)
-        await self._carrier.carry(name, home.view, former, placed_by, deadline=deadline)
+        await self._migrator.migrate(name, home.view, former, placed_by, deadline=deadline)
         return await self._lookup.find(home.view, key, inline=True, deadline=deadline)
 
     async def _keep(self, home: Home, found: Found, deadline: float) -> None:
@@ -426,7 +412,7 @@ class Versions:
 
     async def _null_key(self, home: Home, deadline: float) -> bytes | None:
         async for name, _record in self.kept(home, deadline=deadline):
-            if name.endswith(_NULL_PLACE):
+            if name.endswith(NULL_PLACE):
                 return records.catalog_key(SYSTEM_BUCKET, name)
         return None
 

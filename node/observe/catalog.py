@@ -118,13 +118,19 @@ class Catalog:
             REQUEST_BOUNDS_S,
             ["operation"],
         )
+        self.received_bytes = Counters(
+            r, "holdfast_received_bytes", "Bytes of bodies that clients of S3 sent."
+        )
+        self.sent_bytes = Counters(
+            r, "holdfast_sent_bytes", "Bytes of bodies that clients of S3 were sent."
+        )
         self.requests_in_flight = Gauges(
             r, "holdfast_requests_in_flight", "S3 requests under way.", ["operation"]
         )
         self.admissions = Gauges(
             r,
             "holdfast_admission_requests",
-            "S3 requests by class of work that have a place (running) or stand in line (waiting).",
+            "S3 requests by class of work that have a place (running) or wait in the queue (waiting).",
             ["class", "state"],
         )
         self.refusals = Counters(
@@ -387,6 +393,16 @@ class Catalog:
             "holdfast_access_log_lines_dropped",
             "Lines of access logs that found no room while their bucket took nothing.",
         )
+        self.audit_lines_dropped = Counters(
+            r,
+            "holdfast_audit_lines_dropped",
+            "Requests that were answered without a line in the audit log, which had no room.",
+        )
+        self.audit_bytes = Gauges(
+            r,
+            "holdfast_audit_waiting_bytes",
+            "Lines of the audit log that wait for syslog or the webhook.",
+        )
         self.scrubbed_at = Gauges(
             r,
             "holdfast_scrub_last_pass_timestamp_seconds",
@@ -415,5 +431,9 @@ class Catalog:
         )
         self.memory_limit = Gauges(
             r, "holdfast_memory_limit_bytes", "What the node may take (HOLDFAST_MEMORY_LIMIT)."
+        )
+        self.workers = Gauges(r, "holdfast_workers", "Processes of this node that serve clients.")
+        self.workers_ended = Counters(
+            r, "holdfast_workers_ended", "Workers that ended by themselves and were replaced."
         )
         self.builds = Gauges(r, "holdfast_build_info", "What runs here.", ["version", "codec"])

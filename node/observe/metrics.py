@@ -190,6 +190,16 @@ class Metrics(Catalog):
         if status >= _FIRST_FAILURE and operation in UPLOADS:
             self._event(Event.UPLOAD_FAILED)
 
+    def received(self, size_bytes: int) -> int:
+        """Of a request's body; -> as many."""
+        self.received_bytes.cell().value += size_bytes
+        return size_bytes
+
+    def sent(self, size_bytes: int) -> int:
+        """Of an answer's body; -> as many."""
+        self.sent_bytes.cell().value += size_bytes
+        return size_bytes
+
     def in_flight(self, operation: str, delta: int) -> None:
         self.requests_in_flight.cell(operation).value += delta
 
@@ -374,6 +384,12 @@ class Metrics(Catalog):
     def access_lines_dropped(self, n: int) -> None:
         self.dropped_lines.cell().value += n
 
+    def audit_dropped(self, n: int) -> None:
+        self.audit_lines_dropped.cell().value += n
+
+    def audit_waiting(self, size_bytes: int) -> None:
+        self.audit_bytes.cell().value = float(size_bytes)
+
     # ---- reads and calls of many -----------------------------------------------------------------------
     def hedge(self, cls: str) -> None:
         self.hedges.cell(cls).value += 1.0
@@ -381,7 +397,7 @@ class Metrics(Catalog):
     def straggler(self, cls: str) -> None:
         self.stragglers.cell(cls).value += 1.0
 
-    # The names by which node.objects.speeds reports (SpeedObserver).
+    # The names by which node.quorum.latencies reports (SpeedObserver).
     def answer_time(self, peer: str, cls: str, seconds: float) -> None:
         self.answer_times.cell(peer, cls).value = seconds
 
@@ -428,6 +444,18 @@ class Metrics(Catalog):
 
     def certificate(self, ends_s: float) -> None:
         self.certificate_ends.cell().value = ends_s
+
+    def workers_serving(self, n: int) -> None:
+        self.workers.cell().value = float(n)
+
+    def worker_ended(self) -> None:
+        self.workers_ended.cell().value += 1.0
+
+    def answered_elsewhere(self, operation: str, status: str, n: int) -> None:
+        """Another process of this node has answered so many requests, which are counted already."""
+        if status.isdecimal() and int(status) >= _FIRST_FAILURE and operation in UPLOADS:
+            for _ in range(n):
+                self._event(Event.UPLOAD_FAILED)
 
     def build_info(self, version: str, codec: str) -> None:
         self.builds.cell(version, codec).value = 1.0

@@ -17,9 +17,10 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
-from dataclasses import dataclass
+from functools import partial
 from typing import TypeVar
 
+import msgspec
 from google.protobuf.message import DecodeError
 
 from node import limits
@@ -52,8 +53,7 @@ STANDSTILL_S = 1.0
 OVERTIME_S = 1.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PeerContext:
+class PeerContext(msgspec.Struct, frozen=True, kw_only=True):
     """Who asks, and how long it will wait. `deadline` is a value of this node's Clock.monotonic()."""
 
     peer: str
@@ -413,7 +413,7 @@ class _Session:
             self._reply_error(call_id, error)
             return
         self._running += 1
-        pending.add_done_callback(lambda done: self._answered(call_id, done))
+        pending.add_done_callback(partial(self._answered, call_id))
 
     def _pending(self, answer: Awaitable[bytes], bound_ms: int) -> asyncio.Future[bytes]:
         if isinstance(answer, asyncio.Future):

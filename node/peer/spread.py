@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Awaitable, Callable
+
 from node.cluster.membership import Membership
 from node.errors import HoldfastError
+from node.identity.ports import Spread
 from node.identity.replica import announcement, applied
-from node.objects.gathering import Gathering
+from node.quorum.fan_out import FanOut
 from node.rpc.client import Peers
 from node.rpc.methods import Method
 
@@ -19,15 +23,30 @@ class PeerSpread:
 
     async def spread(self, version: int, *, needed: int, deadline: float) -> int:
         payload = announcement(version)
-        gathering: Gathering[str, bytes] = Gathering()
+        fan_out: FanOut[str, bytes] = FanOut()
         for peer in self._membership.alive():
-            gathering.add(peer, self._peers.call(peer, Method.IDENTITY, payload, deadline=deadline))
+            fan_out.add(peer, self._peers.call(peer, Method.IDENTITY, payload, deadline=deadline))
 
         def count() -> int:
-            return sum([_has_applied(answer, version) for answer in gathering.results.values()])
+            return sum([_has_applied(answer, version) for answer in fan_out.results.values()])
 
-        await gathering.all_but(lambda peer: count() >= needed and self._membership.is_quiet(peer))
+        await fan_out.all_but(lambda peer: count() >= needed and self._membership.is_quiet(peer))
         return count()
+
+
+class SpreadHere:
+    """The same, and the other processes of this node, who apply it meanwhile: `tell(announcement, deadline)`."""
+
+    def __init__(self, peers: Spread, tell: Callable[[bytes, float], Awaitable[object]]) -> None:
+        self._peers = peers
+        self._tell = tell
+
+    async def spread(self, version: int, *, needed: int, deadline: float) -> int:
+        count, _ = await asyncio.gather(
+            self._peers.spread(version, needed=needed, deadline=deadline),
+            self._tell(announcement(version), deadline),
+        )
+        return count
 
 
 def _has_applied(answer: bytes, version: int) -> bool:

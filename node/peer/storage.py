@@ -10,12 +10,13 @@ from locks.messages import encode as encode_lock
 from node.cluster.lock_server import LockServer, decode_request
 from node.errors import TargetFailed
 from node.limits import BUFFER_WAIT_S, STRIPES_IN_FLIGHT, SYNC_BUDGET_S
-from node.objects import messages, shards
-from node.objects.member import Member
 from node.peer.inbound import PeerContext
 from node.protocol import verbs
+from node.quorum import messages
+from node.quorum.member import Member
 from node.runtime.arena import Arena, Share, Slab
 from node.runtime.ports import Clock
+from node.shards import streams as shards
 from node.store.drive_gate import DriveGate, keeps_unfinished
 
 _SKIPPED = verbs.encode(verbs.Failed(verbs.DriveFault.BAD_REQUEST, "not for a drive here"))
@@ -159,7 +160,7 @@ class ShardReceiver:
         if not chosen:
             return {}
 
-        def volley() -> asyncio.Future[tuple[bytes, ...]]:
+        def call_group() -> asyncio.Future[tuple[bytes, ...]]:
             return self._gate.together(
                 [(self._rows[index][0], verbs.encode(wanted[index])) for index in chosen],
                 tuple,
@@ -169,7 +170,7 @@ class ShardReceiver:
                 slabs=(slab,) if slab is not None else (),
             )
 
-        answers = await (volley() if slab is None else self._gate.in_turn(volley))
+        answers = await (call_group() if slab is None else self._gate.in_turn(call_group))
         found = dict(zip(chosen, answers, strict=True))
         for index, answer in found.items():
             reply = verbs.decode_reply(answer)

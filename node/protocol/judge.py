@@ -39,7 +39,7 @@ class Held:
 class Answer:
     """One drive's answer, `held` ascending by epoch. `floor` counts for what is older than all it holds."""
 
-    top: bytes
+    highest: bytes
     floor: bytes
     held: tuple[Held, ...]
 
@@ -88,7 +88,9 @@ def judge(
             return Verdict(
                 Outcome.VERSION, epoch, holders, 0, unanswered, tuple(dead), decided=flagged
             )
-        acceptors = sum(1 for slot, a in answers.items() if slot not in holders and a.top <= base)
+        acceptors = sum(
+            1 for slot, a in answers.items() if slot not in holders and a.highest <= base
+        )
         if len(holders) + acceptors + unanswered < write_quorum:
             dead.append(epoch)
             continue

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable
-from typing import NamedTuple
 
 import msgspec
 import xxhash
@@ -86,14 +85,28 @@ def encode(record: Record) -> bytes:
 
 def decode(data: bytes) -> Record:
     """The record in `data`; RecordError when it is rotten, cut off, of a newer format or none at all."""
-    if len(data) < 10 or xxhash.xxh3_64_digest(memoryview(data)[:-8]) != data[-8:]:
-        raise RecordError("record fails its checksum")
+    _verify(data)
     try:
         if data[0] != FORMAT:
             return _decoder.decode(_migrated(data[0], data[1:-8]))
         return _decoder.decode(memoryview(data)[1:-8])
     except msgspec.MsgspecError as error:
         raise RecordError(f"what stands there is no record: {error}") from error
+
+
+def decode_for_drive(data: bytes) -> Record | Measure:
+    """`decode`, for half the price where the record names no shard files."""
+    _verify(data)
+    try:
+        measure = measure_of(data)
+    except msgspec.MsgspecError as error:
+        raise RecordError(f"what stands there is no record: {error}") from error
+    return decode(data) if measure.kind == _OBJECT and not measure.inline else measure
+
+
+def _verify(data: bytes) -> None:
+    if len(data) < 10 or xxhash.xxh3_64_digest(data[:-8]) != data[-8:]:
+        raise RecordError("record fails its checksum")
 
 
 def _migrated(version: int, body: bytes) -> bytes:
@@ -120,18 +133,13 @@ def split_catalog_key(name: bytes) -> tuple[str, str]:
     return bucket.decode(), key.decode()
 
 
-class Counted(NamedTuple):
-    """What a version adds to the counts of its bucket."""
-
-    objects: int = 0
-    size_bytes: int = 0
+# What a version adds to the counts of its bucket: objects, and their bytes.
+Counted = tuple[int, int]
+NOTHING: Counted = (0, 0)
 
 
-NOTHING = Counted()
-
-
-class _Measure(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The first fields of a record, which are all that is counted."""
+class Measure(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The first fields of a record: all that is counted, and all that a drive needs of one without shard files."""
 
     epoch: bytes
     base: bytes
@@ -144,26 +152,51 @@ class _Measure(msgspec.Struct, array_like=True, frozen=True, gc=False):
     n: int
     rotation: int
     size: int
+    etag: str
+    inline: bool
 
 
-_measures = msgspec.msgpack.Decoder(_Measure)
+_measures = msgspec.msgpack.Decoder(Measure)
+_OBJECT = int(Kind.OBJECT)  # a member of an enum is slow to look up
 
 
-def counted(record: Record | _Measure) -> Counted:
+def measure_of(data: bytes) -> Record | Measure:
+    """Of an encoded record whose row was verified. RecordError."""
+    return decode(data) if data[0] != FORMAT else _measures.decode(data[1:-8])
+
+
+def counted(record: Record | Measure) -> Counted:
     """Tombstones and delete markers are no objects."""
-    return Counted(1, record.size) if record.kind == Kind.OBJECT else NOTHING
+    return (1, record.size) if record.kind == _OBJECT else NOTHING
+
+
+# Format, head of the array, epoch and base: then comes the kind.
+_HEAD = bytes((FORMAT, 0xDC, 0, len(Record.__struct_fields__)))
+_KIND_AT = len(_HEAD) + 2 * (2 + ep.EPOCH_BYTES)
+
+
+def is_tombstone(data: bytes) -> bool:
+    """Of an encoded record whose row was verified. RecordError."""
+    kind = data[_KIND_AT] if data.startswith(_HEAD) else decode(data).kind
+    return kind == Kind.TOMBSTONE
+
+
+def names_files(data: bytes) -> bool:
+    """Whether an encoded record whose row was verified refers to shard files. RecordError."""
+    measure = measure_of(data)
+    return measure.kind == _OBJECT and not measure.inline
 
 
 def counted_of(data: bytes) -> Counted:
     """`counted` of an encoded record whose row was verified. RecordError."""
-    return counted(decode(data) if data[0] != FORMAT else _measures.decode(memoryview(data)[1:-8]))
+    if data.startswith(_HEAD) and data[_KIND_AT] != _OBJECT:
+        return NOTHING
+    return counted(measure_of(data))
 
 
-class Summary(_Measure, array_like=True, frozen=True, gc=False):
+class Summary(Measure, array_like=True, frozen=True, gc=False):
     """A record as far as listings show it; the rest is skipped."""
 
-    etag: str
-    inline: bool
     parts: msgspec.Raw
     headers: msgspec.Raw
     metadata: msgspec.Raw
@@ -177,6 +210,21 @@ _summaries = msgspec.msgpack.Decoder(Summary)
 def summary_of(data: bytes) -> Record | Summary:
     """Of an encoded record whose row was verified. RecordError."""
     return decode(data) if data[0] != FORMAT else _summaries.decode(memoryview(data)[1:-8])
+
+
+CLASS_HEADER = "x-amz-storage-class"  # among the headers of an object whose data lies elsewhere
+
+
+def storage_class_of(record: Record | Summary) -> str:
+    """ "" of an object whose data is here."""
+    if record.inline or not record.size:
+        return ""
+    headers = record.headers
+    if isinstance(headers, msgspec.Raw):
+        if CLASS_HEADER.encode() not in bytes(headers):
+            return ""
+        headers = msgspec.msgpack.decode(headers, type=dict[str, str])
+    return headers.get(CLASS_HEADER, "")
 
 
 def counted_in(name: bytes) -> tuple[bytes, bool] | None:

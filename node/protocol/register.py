@@ -1,6 +1,6 @@
 """A drive's register for one key: the checked state machine of the commit protocol.
 
-Theory of operation. A drive keeps, per key, its `top` (the highest epoch it accepted or promised; it
+Theory of operation. A drive keeps, per key, its `highest` (the highest epoch it accepted or promised; it
 never falls) and its accepted entries, from the newest known decided one upward, oldest first. A drive
 without an entry for a key has its `floor` as top. Each transition below is a pure function from state
 and message to the new state and the answer; the drive process applies one inside an atomic, synced
@@ -18,29 +18,30 @@ catalog batch before it answers.
 from __future__ import annotations
 
 import enum
-from collections.abc import Mapping
-from dataclasses import dataclass
+from typing import Any
+
+import msgspec
 
 from node.protocol import epoch as ep
 
 
-@dataclass(frozen=True, slots=True)
-class Entry:
-    """One accepted version. `payload` is the drive's own (record bytes and inline shard)."""
+class Entry(msgspec.Struct, frozen=True, gc=False):
+    """One accepted version. `payload` is the drive's own: how it keeps the version."""
 
     epoch: bytes
     decided: bool
-    payload: tuple[bytes, bytes]  # encoded record, inline shard or b""
+    payload: Any
 
 
-@dataclass(frozen=True, slots=True)
-class Register:
+class Register(msgspec.Struct, frozen=True, gc=False):
     """State of one key on one drive. `entries` ascend by epoch."""
 
-    top: bytes = ep.ZERO
+    highest: bytes = ep.ZERO
     entries: tuple[Entry, ...] = ()
 
     def find(self, epoch: bytes) -> Entry | None:
+        if epoch > self.highest:
+            return None
         for entry in self.entries:
             if entry.epoch == epoch:
                 return entry
@@ -56,50 +57,37 @@ class Repaired(enum.IntEnum):
 
 def effective_top(register: Register, floor: bytes) -> bytes:
     """The top that a drive answers: never below its floor while it holds nothing."""
-    return register.top if register.entries else max(register.top, floor)
+    return register.highest if register.entries else max(register.highest, floor)
 
 
 def commit(register: Register, floor: bytes, base: bytes, entry: Entry) -> tuple[Register, bool]:
     """Accept `entry` if nothing newer than its base was accepted or promised here."""
     assert entry.epoch > base and not entry.decided
-    if register.find(entry.epoch) is not None:
-        return register, True
-    if effective_top(register, floor) > base:
-        return register, False
-    # Above the base, so above the top and every entry: the order stays.
+    if effective_top(register, floor) > base:  # as it is where the entry is here already
+        return register, register.find(entry.epoch) is not None
+    # Above the base, so above the highest epoch and every entry: the order stays.
     return Register(entry.epoch, (*register.entries, entry)), True
-
-
-def never_had(register: Register, bases: Mapping[bytes, bytes], epoch: bytes) -> bool:
-    """Whether what is held shows that `epoch`, which is not, was never taken here and replaced.
-
-    What replaces a version was written on it or on something later. `bases`: of the entries, by epoch.
-    """
-    return bool(register.entries) and bases[register.entries[0].epoch] < epoch
 
 
 def fence(register: Register, epoch: bytes) -> Register:
     """Promise not to accept a commit whose base is below `epoch`."""
-    return register if register.top >= epoch else Register(epoch, register.entries)
+    return register if register.highest >= epoch else Register(epoch, register.entries)
 
 
 def decided(register: Register, epoch: bytes) -> tuple[Register, tuple[Entry, ...]]:
     """Flag an epoch decided; -> the new state and the older entries that go."""
-    if register.find(epoch) is None:
-        return register, ()
-    gone = tuple(e for e in register.entries if e.epoch < epoch)
-    kept = tuple(
-        Entry(epoch, True, e.payload) if e.epoch == epoch else e
-        for e in register.entries
-        if e.epoch >= epoch
-    )
-    return Register(register.top, kept), gone
+    entries = register.entries
+    for place, entry in enumerate(entries):
+        if entry.epoch == epoch:
+            kept = (Entry(epoch, True, entry.payload), *entries[place + 1 :])
+            return Register(register.highest, kept), entries[:place]
+    return register, ()
 
 
 def discard(register: Register, epoch: bytes) -> tuple[Register, tuple[Entry, ...]]:
-    """Drop an epoch that was proved dead; the top stays."""
+    """Drop an epoch that was proved dead; the highest epoch stays."""
     gone = tuple(e for e in register.entries if e.epoch == epoch)
-    return Register(register.top, tuple(e for e in register.entries if e.epoch != epoch)), gone
+    return Register(register.highest, tuple(e for e in register.entries if e.epoch != epoch)), gone
 
 
 def repair(
@@ -114,11 +102,11 @@ def repair(
     if register.find(entry.epoch) is not None:
         # The drive knows the version: only the flag (and perhaps its lost data) is new.
         others = tuple(e for e in register.entries if e.epoch != entry.epoch)
-        state = Register(register.top, tuple(sorted((*others, entry), key=lambda e: e.epoch)))
+        state = Register(register.highest, tuple(sorted((*others, entry), key=lambda e: e.epoch)))
         state, gone = decided(state, entry.epoch)
         return state, gone, Repaired.PRESENT
     entries = tuple(sorted((*register.entries, entry), key=lambda e: e.epoch))
-    state, gone = decided(Register(max(register.top, entry.epoch), entries), entry.epoch)
+    state, gone = decided(Register(max(register.highest, entry.epoch), entries), entry.epoch)
     return state, gone, Repaired.ADDED
 
 
@@ -128,5 +116,5 @@ def collect(register: Register, floor: bytes, epoch: bytes) -> tuple[Register | 
         only = register.entries[0]
         if only.epoch == epoch and only.decided:
             # A promise above the tombstone must outlive it: the floor takes the whole top.
-            return None, max(floor, register.top)
+            return None, max(floor, register.highest)
     return register, floor

@@ -25,6 +25,7 @@ class DriveFault(enum.StrEnum):
     NO_SPACE = "no_space"
     IO = "io"  # EIO, EROFS, a failed sync: the drive is sick
     CORRUPT = "corrupt"  # the catalog or a record fails its checks
+    FORGETFUL = "forgetful"  # it has lost what it had acknowledged, and says nothing any more
     NOT_FOUND = "not_found"  # no such staged or shard file
     CONDEMNED = "condemned"  # an earlier sync failed; nothing is acknowledged until it is checked
     BAD_REQUEST = "bad_request"
@@ -92,15 +93,17 @@ class Discard(msgspec.Struct, array_like=True, frozen=True, tag=5):
 class Repair(msgspec.Struct, array_like=True, frozen=True, tag=6):
     """sync -> RepairDone. A decided version for a drive that missed it; its data files are staged here.
 
-    `top` rebuilds a register that the drive has lost (a rotten row, or with `refill` that of a replaced drive):
+    `highest` rebuilds a register that the drive has lost (a rotten row, or with `refill` that of a replaced drive):
     what it may have promised. Without them such a drive answers CORRUPT or FILLING. Others ignore both.
+    `bare`: the record comes without its data, of which too little is left.
     """
 
     key: bytes
     record: bytes
     shard: bytes = b""
-    top: bytes = b""
+    highest: bytes = b""
     refill: bool = False
+    bare: bool = False
 
 
 class Collect(msgspec.Struct, array_like=True, frozen=True, tag=7):
@@ -178,7 +181,7 @@ class Promise(msgspec.Struct, array_like=True, frozen=True, tag=16):
     """sync -> Done. Rebuilds the register of a key that nobody holds: what a lost drive may have promised."""
 
     key: bytes
-    top: bytes
+    highest: bytes
 
 
 # ---- scans -----------------------------------------------------------------------------------------
@@ -203,12 +206,12 @@ class Scan(msgspec.Struct, array_like=True, frozen=True, tag=10):
 class Entries(msgspec.Struct, array_like=True, frozen=True, tag=11):
     """-> RawPage. All catalog keys after `after`, with the newest epochs: the census and the full walk.
 
-    `tops`: keys that have a promise alone are listed as well, with kind 0 and an empty `newest`.
+    `epochs`: keys that have a promise alone are listed as well, with kind 0 and an empty `newest`.
     """
 
     after: bytes = b""
     limit: int = 1000
-    tops: bool = False
+    epochs: bool = False
     known: bytes = (
         b""  # digest of another drive's page: only `same` comes back where this one's is alike
     )
@@ -355,8 +358,42 @@ class Recount(msgspec.Struct, array_like=True, frozen=True, tag=38):
     keys: int
 
 
+class Watermark(msgspec.Struct, array_like=True, frozen=True):
+    """How far a drive had come: `number` of the last write that it acknowledged, and the `opening` it belongs to."""
+
+    drive: bytes
+    opening: int
+    number: int
+
+
+class Remember(msgspec.Struct, array_like=True, frozen=True, tag=42):
+    """-> Remembered. Keeps the watermarks of other drives; FORGETFUL where this one had come further than it knows.
+
+    `vouch`: enough nodes were heard, so it may answer questions about keys. `tell`: what it keeps, too.
+    """
+
+    watermarks: tuple[Watermark, ...] = ()
+    vouch: bool = False
+    tell: bool = False
+
+
+class Believe(msgspec.Struct, array_like=True, frozen=True, tag=44):
+    """sync -> Done. A drive that has forgotten serves all the same: what its own `watermarks` say counts as known.
+
+    BAD_REQUEST from one that has forgotten nothing.
+    """
+
+    watermarks: tuple[Watermark, ...]
+
+
 class Retire(msgspec.Struct, array_like=True, frozen=True, tag=36):
     """sync -> Done. Moves all that lies on a damaged drive aside; BAD_REQUEST on one that can be opened."""
+
+
+class Several(msgspec.Struct, array_like=True, frozen=True, tag=43):
+    """-> Answers. Encoded verbs of the commit protocol, in order. A node says it to its own drives, never to a peer."""
+
+    verbs: tuple[bytes, ...]
 
 
 Verb = (
@@ -365,7 +402,7 @@ Verb = (
     | StageOpen | StageWrite | StageSync | StageDrop | ShardRead | ShardCheck
     | ShardScan | ShardKeep | Scrub | ScrubMark
     | Check | FormatRead | FormatWrite | Filled | IdentityRead | IdentityWrite | Retire
-    | Tallies | Recount
+    | Tallies | Recount | Remember | Several | Believe
 )  # fmt: skip
 
 
@@ -385,25 +422,26 @@ class HeldEntry(msgspec.Struct, array_like=True, frozen=True):
     decided: bool
     record: bytes
     shard: bytes = b""
+    bare: bool = False  # its inline shard was lost before it came here
 
 
 class State(msgspec.Struct, array_like=True, frozen=True, tag=102):
     """A register: top (the floor where nothing is held), the drive's floor, entries ascending by epoch."""
 
-    top: bytes
+    highest: bytes
     floor: bytes
     entries: tuple[HeldEntry, ...] = ()
 
 
 class Committed(msgspec.Struct, array_like=True, frozen=True, tag=103):
-    """`accepted`, or the top that was in the way; `bucket_gone`: refused by the bucket's generation.
+    """`accepted`, or the highest epoch that was in the way; `bucket_gone`: refused by the bucket's generation.
 
     `recalls_ms`: refused by a drive that knows only for so long what it took (0: for as long as a commit can be under
     way). It may have had an older write, and forgotten: no proof that this one is dead.
     """
 
     accepted: bool
-    top: bytes
+    highest: bytes
     bucket_gone: bool = False
     recalls_ms: int = 0
 
@@ -425,6 +463,7 @@ class Listed(msgspec.Struct, array_like=True, frozen=True):
     owner: str = ""
     record: bytes = b""
     checksums: dict[str, str] = {}
+    storage_class: str = ""  # of an object whose data lies elsewhere
 
 
 class Page(msgspec.Struct, array_like=True, frozen=True, tag=105):
@@ -438,7 +477,7 @@ class Same(msgspec.Struct, array_like=True, frozen=True, tag=116):
 
 class RawEntry(msgspec.Struct, array_like=True, frozen=True):
     key: bytes
-    top: bytes
+    highest: bytes
     newest: bytes
     decided: bool
     kind: int
@@ -486,6 +525,8 @@ class Usage(msgspec.Struct, array_like=True, frozen=True, tag=109):
     counted_s: float = (
         0.0  # wall clock of the last full count of its registers; 0: its tallies are not known
     )
+    vouched: bool = True  # whether it answers questions about keys: the other nodes were heard
+    formatted: bool = True
 
 
 class Promised(msgspec.Struct, array_like=True, frozen=True, tag=111):
@@ -565,10 +606,24 @@ class Blob(msgspec.Struct, array_like=True, frozen=True, tag=110):
     data: bytes
 
 
+class Remembered(msgspec.Struct, array_like=True, frozen=True, tag=119):
+    """`vouched`: it answers questions about keys. `mine`: its own watermark."""
+
+    vouched: bool
+    mine: Watermark
+    others: tuple[Watermark, ...] = ()
+
+
+class Answers(msgspec.Struct, array_like=True, frozen=True, tag=120):
+    """The encoded replies, in the order of the verbs."""
+
+    replies: tuple[bytes, ...]
+
+
 Reply = (
     Failed | Done | State | Committed | RepairDone | Page | RawPage | PendingPage
     | Count | Usage | Blob | Promised | Standings | TombstonePage
-    | ScrubPage | ShardScanned | Same | Tallied | Recounted
+    | ScrubPage | ShardScanned | Same | Tallied | Recounted | Remembered | Answers
 )  # fmt: skip
 
 _encoder = msgspec.msgpack.Encoder()

@@ -1,6 +1,6 @@
-"""The table of actions: one row for each thing that a client of IAM or STS may ask.
+"""The table of actions: one row for each thing that a client of IAM or STS may ask, with all that AWS has it say.
 
-A contract test compares it with botocore's models.
+A contract test compares it with botocore's models: each parameter is done, or refused by its name.
 """
 
 from __future__ import annotations
@@ -33,17 +33,19 @@ def _row(
     handler: Handler,
     parameters: str = "",
     *,
+    undone: str = "",
     on: str = "",
     service: str = "iam",
     signed: bool = True,
     free: bool = False,
 ) -> Action:
-    """`parameters`: their names, "!" behind those that are required."""
+    """`parameters`: their names, "!" behind those that are required. `undone`: those that nobody carries out."""
     return Action(
         name=name,
         service=service,
         handler=handler,
         parameters={each.rstrip("!"): each.endswith("!") for each in parameters.split()},
+        undone=frozenset(undone.split()),
         resource=on,
         signed=signed,
         free=free,
@@ -85,6 +87,7 @@ _SIMULATION = (
     " PermissionsBoundaryPolicyInputList ActionNames! ResourceArns ResourcePolicy ContextEntries"
     + _PAGE
 )
+_NOT_SIMULATED = "CallerArn ResourceHandlingOption ResourceOwner"
 
 _IAM = (
     _row("CreateUser", users.create, "UserName! Path PermissionsBoundary Tags", on="UserName"),
@@ -101,7 +104,7 @@ _IAM = (
     _row(
         "ListServiceSpecificCredentials",
         users.without("ServiceSpecificCredentials"),
-        "UserName ServiceName" + _PAGE,
+        "UserName ServiceName AllUsers" + _PAGE,
         on="UserName",
     ),
     _row("CreateAccessKey", keys.create, "UserName", on="UserName"),
@@ -122,11 +125,18 @@ _IAM = (
         roles.create,
         "RoleName! AssumeRolePolicyDocument! Path Description MaxSessionDuration "
         "PermissionsBoundary Tags",
+        undone="MaxSigninSessionDuration",
         on="RoleName",
     ),
     _row("GetRole", roles.get, "RoleName!", on="RoleName"),
     _row("ListRoles", roles.every, "PathPrefix" + _PAGE),
-    _row("UpdateRole", roles.update, "RoleName! Description MaxSessionDuration", on="RoleName"),
+    _row(
+        "UpdateRole",
+        roles.update,
+        "RoleName! Description MaxSessionDuration",
+        undone="MaxSigninSessionDuration ResetMaxSigninSessionDuration",
+        on="RoleName",
+    ),
     _row("UpdateRoleDescription", roles.describe, "RoleName! Description!", on="RoleName"),
     _row("UpdateAssumeRolePolicy", roles.update_trust, "RoleName! PolicyDocument!", on="RoleName"),
     _row("DeleteRole", roles.delete, "RoleName!", on="RoleName"),
@@ -173,7 +183,12 @@ _IAM = (
     _row("ResyncMFADevice", mfa.resync, f"UserName! {_TWO_CODES}", on="UserName"),
     _row("DeactivateMFADevice", mfa.deactivate, "UserName SerialNumber!", on="UserName"),
     _row("ListMFADevices", mfa.of_user, "UserName" + _PAGE, on="UserName"),
-    _row("CreateOpenIDConnectProvider", providers.create, "Url! ClientIDList ThumbprintList"),
+    _row(
+        "CreateOpenIDConnectProvider",
+        providers.create,
+        "Url! ClientIDList ThumbprintList",
+        undone="ContextProvider IdentityCenterInstanceArn Tags",
+    ),
     _row(
         "GetOpenIDConnectProvider",
         providers.get,
@@ -209,9 +224,15 @@ _IAM = (
         "SimulatePrincipalPolicy",
         simulated.principal,
         "PolicySourceArn! PolicyInputList" + _SIMULATION,
+        undone=f"{_NOT_SIMULATED} PolicyExclusionList",
         on="PolicySourceArn",
     ),
-    _row("SimulateCustomPolicy", simulated.custom, "PolicyInputList!" + _SIMULATION),
+    _row(
+        "SimulateCustomPolicy",
+        simulated.custom,
+        "PolicyInputList!" + _SIMULATION,
+        undone=f"{_NOT_SIMULATED} OrderedOrganizationPolicyInputList",
+    ),
     _row("GetAccountSummary", users.summary),
     _row("CreateAccountAlias", users.create_alias, "AccountAlias!"),
     _row("DeleteAccountAlias", users.delete_alias, "AccountAlias!"),
@@ -224,6 +245,7 @@ _STS = (
         "GetSessionToken",
         sessions.session_token,
         "DurationSeconds SerialNumber TokenCode",
+        undone="MinimumSessionTokenSize",
         service="sts",
         free=True,
     ),
@@ -233,6 +255,7 @@ _STS = (
         "RoleArn! RoleSessionName! Policy PolicyArns DurationSeconds ExternalId Tags "
         "TransitiveTagKeys "
         "SerialNumber TokenCode",
+        undone="MinimumSessionTokenSize ProvidedContexts SourceIdentity",
         service="sts",
         free=True,
     ),
@@ -240,6 +263,7 @@ _STS = (
         "AssumeRoleWithWebIdentity",
         sessions.assume_role_with_web_identity,
         "RoleArn! RoleSessionName WebIdentityToken! Policy PolicyArns DurationSeconds",
+        undone="MinimumSessionTokenSize ProviderId",
         service="sts",
         signed=False,
         free=True,

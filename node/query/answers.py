@@ -2,15 +2,26 @@
 
 from __future__ import annotations
 
-import base64
-import hashlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, TypeVar
 from urllib.parse import quote
 
-from iam.model import AWS, Directory, Group, Holder, Policy, Role, Tags, User, iam_arn
-from node.s3 import codec
+from iam import ids
+from iam.model import (
+    AWS,
+    Directory,
+    Group,
+    Holder,
+    Policy,
+    Role,
+    Tags,
+    User,
+    iam_arn,
+    principal_id,
+    unique_id,
+)
+from node.s3.messages import codec
 
 NAMESPACES = {
     "iam": "https://iam.amazonaws.com/doc/2010-05-08/",
@@ -63,12 +74,6 @@ def policy_text(text: str) -> str:
     return quote(text, safe="")
 
 
-def unique_id(prefix: str, directory: Directory, name: str, created_s: float) -> str:
-    """An id that a later holder of the same name does not have."""
-    seed = f"{prefix} {directory.account} {name} {created_s!r}".encode()
-    return prefix + base64.b32encode(hashlib.sha256(seed).digest()).decode("ascii")[:17]
-
-
 # ---- what the directory holds -----------------------------------------------------------------------
 
 
@@ -88,10 +93,12 @@ def group(directory: Directory, found: Group) -> Element:
     return _holder("Group", directory, found)
 
 
-def role(directory: Directory, found: Role) -> Element:
+def role(directory: Directory, found: Role, cluster: Directory) -> Element:
+    """`cluster`: with the accounts whose principals may take it on."""
+    trust = ids.shown(cluster, found.trust, found.principals or ())
     return {
         **_holder("Role", directory, found),
-        "AssumeRolePolicyDocument": policy_text(found.trust),
+        "AssumeRolePolicyDocument": policy_text(trust),
         "Description": found.description or None,
         "MaxSessionDuration": found.max_session_s,
         "PermissionsBoundary": _boundary(directory, found),
@@ -113,10 +120,7 @@ def boundary_arn(directory: Directory, found: User | Role) -> str:
 
 
 def id_of(directory: Directory, found: Holder) -> str:
-    """The same for as long as it is there, whatever its name."""
-    prefix = {User: "AIDA", Group: "AGPA", Role: "AROA"}[type(found)]
-    name = found.name if isinstance(found, Role) else found.first_name
-    return unique_id(prefix, directory, name, found.created_s)
+    return principal_id(directory.account, found)
 
 
 def _holder(kind: str, directory: Directory, found: Holder) -> Element:
@@ -137,7 +141,7 @@ def policy_arn(directory: Directory, found: Policy) -> str:
 def policy(directory: Directory, found: Policy) -> Element:
     return {
         "PolicyName": found.name,
-        "PolicyId": unique_id("ANPA", directory, found.name, found.created_s),
+        "PolicyId": unique_id("ANPA", directory.account, found.name, found.created_s),
         "Arn": policy_arn(directory, found),
         "Path": found.path,
         "DefaultVersionId": f"v{found.number}",

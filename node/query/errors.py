@@ -23,6 +23,7 @@ _STATUS = {
     "MethodNotAllowed": 405,
     "MissingAuthenticationToken": 403,
     "NoSuchEntity": 404,
+    "NotImplemented": 501,
     "ServiceUnavailable": 503,
     "SignatureDoesNotMatch": 403,
     "Throttling": 429,
@@ -70,7 +71,7 @@ _DIRECTORY: tuple[tuple[tuple[type[iam_errors.DirectoryError], ...], str], ...] 
     ((iam_errors.PolicyIsBuiltIn,), "AccessDenied"),
     ((iam_errors.InvalidName,), "ValidationError"),
 )
-# Codes of the S3 face for what a signature lacks, and those of these services.
+# Codes of the S3 layer for what a signature lacks, and those of these services.
 _AUTHENTICATION = {
     "AccessDenied": "AccessDenied",
     "ExpiredToken": "ExpiredToken",

@@ -8,7 +8,7 @@ Source: the parameters of each action in the IAM and STS API references.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any
 from urllib.parse import parse_qsl
 
@@ -143,6 +143,7 @@ READERS: Mapping[str, Reader] = {
     "NewGroupName": _text(1, 128, _NAME),
     "AccountAlias": _text(3, 63, "[a-z0-9](-?[a-z0-9])+"),
     "ServiceName": _text(1, 128),
+    "AllUsers": _flag,
     "GroupName": _text(1, 128, _NAME),
     "RoleName": _text(1, 64, _NAME),
     "PolicyName": _text(1, 128, _NAME),
@@ -206,14 +207,18 @@ READERS: Mapping[str, Reader] = {
 }
 
 
-def read(form: Mapping[str, Any], names: Mapping[str, bool]) -> dict[str, Any]:
+def read(
+    form: Mapping[str, Any], names: Mapping[str, bool], undone: Collection[str] = ()
+) -> dict[str, Any]:
     """The values of an action's parameters; `names` says which must be there.
 
-    A parameter that the action does not know is refused: what it asks for would silently not be done.
+    Whatever else is there is refused, or what it asks for would silently not be done. `undone`: what AWS would do.
     """
     for name, value in form.items():
+        if name in undone:
+            raise Refused("NotImplemented", f"The parameter {name} is not implemented.")
         if name not in names and value != "":
-            raise wrong(name, "this action does not have it, or it is not supported")
+            raise wrong(name, "this action does not have it")
     for name, required in names.items():
         if required and name not in form:
             raise Refused("ValidationError", f"The request must contain the parameter {name}.")

@@ -1,4 +1,4 @@
-"""The face's own values: an action's row in the table, and a request that was understood."""
+"""The layer's own values: an action's row in the table, and a request that was understood."""
 
 from __future__ import annotations
 
@@ -78,6 +78,13 @@ def request_tags(tags: Mapping[str, str | tuple[str, ...]]) -> Mapping[str, str 
     return {**named, "aws:TagKeys": tuple(tags)} if tags else {}
 
 
+def resource_tags(tags: Tags) -> Mapping[str, str]:
+    """The condition keys for the tags of the user or the role that a request concerns."""
+    return {
+        f"{service}:ResourceTag/{name}": value for name, value in tags for service in ("aws", "iam")
+    }
+
+
 Handler = Callable[[Call], Awaitable[Element | None]]
 
 
@@ -85,15 +92,16 @@ Handler = Callable[[Call], Awaitable[Element | None]]
 class Action:
     """One row of the table.
 
-    `parameters` says of each whether it is required. `resource`: the parameter that names what a policy has to
-    allow it for. `signed`: false where the request proves itself in another way. `free`: nobody is asked for
-    a permission, or the handler asks.
+    `parameters` says of each whether it is required; `undone` are those that AWS has besides. `resource`: the
+    parameter that names what a policy has to allow it for. `signed`: false where the request proves itself in another
+    way. `free`: nobody is asked for a permission, or the handler asks.
     """
 
     name: str
     service: str
     handler: Handler
     parameters: Mapping[str, bool]
+    undone: frozenset[str] = frozenset()
     resource: str = ""
     signed: bool = True
     free: bool = False

@@ -11,8 +11,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from node.errors import HoldfastError, TargetDown
-from node.guard.guard import Guard, Target
+from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS, assert_tables
+from node.guard.targets import Target
 from node.rpc.auth import Roster
 from node.rpc.errors import PeerRefused
 from node.rpc.link import Identity, Link, LinkState
@@ -135,7 +136,7 @@ class Peers:
             # A link that opens closes its breaker; a probe that waited for it would keep real calls out.
             breaker = self._guard.target("peer", peer, lane).breaker
             if link.state is LinkState.READY and breaker.is_idle(now):
-                self._greet(link, now)
+                self._shake_hands(link, now)
 
     def linked(self, peer: str, lane: Lane = Lane.FAST) -> bool:
         return self._links[(peer, lane)].state is LinkState.READY
@@ -193,7 +194,7 @@ class Peers:
         target = self._guard.target("peer", peer, Lane.BULK)
         return self._streams.download(link, target, header, deadline)
 
-    def _greet(self, link: Link, now: float) -> None:
+    def _shake_hands(self, link: Link, now: float) -> None:
         """Ask for nothing but an answer; the guard makes of it what it makes of any call's."""
         policy = _POLICIES[Method.HELLO]
         deadline = now + policy.attempt_s

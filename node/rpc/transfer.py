@@ -17,8 +17,9 @@ from typing import TypeVar
 
 from node import limits
 from node.errors import DeadlineExceeded, HoldfastError, Shed, TargetFailed
-from node.guard.guard import Guard, Target
-from node.guard.policy import PEER_METHODS, Policy
+from node.guard.guard import Guard
+from node.guard.policy import PEER_METHODS, Call
+from node.guard.targets import Target
 from node.rpc.errors import decode_error
 from node.rpc.link import CONNECT_S, Link, Session
 from node.rpc.wire.holdfast import peer_pb2 as pb
@@ -57,7 +58,7 @@ class _Transfer:
     name = ""
 
     def __init__(
-        self, streams: Streams, link: Link, target: Target, policy: Policy, deadline: float
+        self, streams: Streams, link: Link, target: Target, policy: Call, deadline: float
     ) -> None:
         self.peer = link.peer
         self._streams = streams
@@ -71,12 +72,12 @@ class _Transfer:
         now = streams.clock.monotonic()
         self._began = now
         self._moved_at = now
-        self._deadline = min(deadline, now + policy.total_s)
+        self._deadline = min(deadline, now + limits.TRANSFER_LIMIT_S)
 
     async def _open(self, header: bytes) -> WireStream:
         streams = self._streams
         running = streams.running[self.name]
-        if running >= self._policy.max_running + self._policy.max_waiting:
+        if running >= self._policy.most:
             raise Shed(f"{self.peer}: {running} {self.name}s under way")
         self._ticket = streams.guard.admit(self._target)
         self._over = False
@@ -177,8 +178,8 @@ class Upload(_Transfer):
         self._answer = asyncio.get_running_loop().create_task(stream.receive())
         self._answer.add_done_callback(_look)
 
-    async def send(self, data: bytes) -> None:
-        """Returns when flow control takes more. `data` is at most limits.PEER_FRAME_BYTES long."""
+    async def send(self, data: bytes | memoryview) -> None:
+        """Returns when flow control takes more, and `data` may change. It is at most limits.PEER_FRAME_BYTES long."""
         assert len(data) <= limits.PEER_MAX_MESSAGE_BYTES
         if not data:
             return  # an empty message is the end mark
@@ -259,7 +260,7 @@ class Download(_Transfer):
         streams: Streams,
         link: Link,
         target: Target,
-        policy: Policy,
+        policy: Call,
         deadline: float,
         header: bytes,
     ) -> None:

@@ -25,6 +25,7 @@ from collections import deque
 
 from node.errors import DeadlineExceeded, Shed
 from node.limits import ARENA_BYTES, ARENA_WAITERS
+from node.runtime.drive.door import ARENA_SHIFT
 
 PAGE_BYTES = mmap.PAGESIZE
 CLIENT_SHARE = 0.625
@@ -35,6 +36,13 @@ class Share(enum.IntEnum):
 
     CLIENT = 0
     PEER = 1
+
+
+def new_memory(size_bytes: int) -> int:
+    """The descriptor of memory for an arena."""
+    descriptor = os.memfd_create("holdfast-arena", os.MFD_CLOEXEC)
+    os.ftruncate(descriptor, size_bytes)
+    return descriptor
 
 
 class Slab:
@@ -51,7 +59,8 @@ class Slab:
         self._released = False
         self._span_bytes = span_bytes
         self.offset = offset
-        self.view = arena.memory[offset : offset + nbytes]
+        at = offset - arena.base
+        self.view = arena.memory[at : at + nbytes]
 
     def pin(self) -> None:
         assert not self._released, "a released slab is nobody's to send"
@@ -91,16 +100,19 @@ class Slab:
 class Arena:
     """Shared memory of `size_bytes`, a multiple of the page size. For one event loop."""
 
-    def __init__(self, size_bytes: int = ARENA_BYTES) -> None:
+    def __init__(
+        self, size_bytes: int = ARENA_BYTES, *, owner: int = 0, descriptor: int | None = None
+    ) -> None:
+        """`owner`: the number of the process among those of the node; `descriptor`: of memory that it was given."""
         assert size_bytes > 0 and size_bytes % PAGE_BYTES == 0
         self.size_bytes = size_bytes
-        self.descriptor = os.memfd_create("holdfast-arena", os.MFD_CLOEXEC)
-        os.ftruncate(self.descriptor, size_bytes)
+        self.base = owner << ARENA_SHIFT
+        self.descriptor = new_memory(size_bytes) if descriptor is None else descriptor
         self._map = mmap.mmap(self.descriptor, size_bytes)
         self.memory = memoryview(self._map)
         self.free_bytes = size_bytes
-        self._offsets = [0]  # of the free runs, ascending
-        self._sizes = {0: size_bytes}
+        self._offsets = [self.base]  # of the free runs, ascending
+        self._sizes = {self.base: size_bytes}
         self._used = [0, 0]  # by share
         self._limits = [int(size_bytes * CLIENT_SHARE), size_bytes]
         self._lines: tuple[deque[_Place], deque[_Place]] = (deque(), deque())

@@ -1,12 +1,11 @@
-"""The node's end of a drive process: starts it, keeps it running, and talks to it.
+"""The node's end of a drive process: starts it, keeps it running, and talks to it (node.runtime.drive_link).
 
-Theory of operation. Frames that are submitted within a few turns of the event loop leave in one system
-call, and one read takes every answer that has come; no task is made for a call. What a caller gets is
-the bare future: it never times out here (the gate's guard sees to that), and cancelling it only drops
-the answer. When the socket closes, everything outstanding fails with TargetFailed, and the process is
-started again after a pause that grows from DRIVE_RESPAWN_MIN_S to DRIVE_RESPAWN_MAX_S while it keeps
-dying. A process that hangs is left alone: it holds its own socket end, its own catalog and slabs that
-stay pinned, nothing else; a second one could not open the drive anyway.
+When the process ends, another is started after a pause that grows from DRIVE_RESPAWN_MIN_S to
+DRIVE_RESPAWN_MAX_S while it keeps dying. A process that hangs is left alone: it holds its own socket end, its own
+catalog and slabs that stay pinned, nothing else; a second one could not open the drive anyway.
+
+Where the node has workers, each has a connection of its own to the process, which the node hands in by a door
+(node.runtime.drive.shared).
 """
 
 from __future__ import annotations
@@ -15,70 +14,47 @@ import asyncio
 import os
 import signal
 import socket
-import struct
 import subprocess
 import sys
 import weakref
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
 import node
-from node.errors import HoldfastError, Shed, TargetFailed
-from node.limits import (
-    DRIVE_MESSAGE_BYTES,
-    DRIVE_QUEUE_CALLS,
-    DRIVE_RESPAWN_MAX_S,
-    DRIVE_RESPAWN_MIN_S,
-    DRIVE_UNLINK_AFTER_S,
-    GATHER_TURNS,
-)
-from node.reserve import DEFAULT_RESERVE, Reserve
+from node.config.reserve import DEFAULT_RESERVE, Reserve
+from node.limits import DRIVE_RESPAWN_MAX_S, DRIVE_RESPAWN_MIN_S, DRIVE_UNLINK_AFTER_S
 from node.runtime.arena import Arena
+from node.runtime.drive.door import LETTER
 from node.runtime.drive.witness import BYTES as WITNESS_BYTES
-
-Answered = Callable[[bytes | HoldfastError], None]
-
-_HEAD = struct.Struct(">II")
-_RECEIVE_BYTES = 256 * 1024
-_FAILED_TAG = 100  # node.protocol.verbs.Failed
-_VECTOR = 512  # buffers per system call, below any IOV_MAX
-_SOCKET_BYTES = 1024 * 1024
+from node.runtime.drive_link import DriveLink, socket_pair
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DriveSettings:
-    """How drive processes of this node run."""
+    """How drive processes of this node run. `shared`: by workers of the node, too."""
 
     relaxed: bool = False
     reserve: Reserve = DEFAULT_RESERVE
     unlink_after_s: float = DRIVE_UNLINK_AFTER_S
+    shared: bool = False
 
 
-class DriveProcess:
+class DriveProcess(DriveLink):
     """The Drive port of production. Use on one event loop; `start` before the first `submit`."""
 
     def __init__(self, path: str, arena: Arena, settings: DriveSettings) -> None:
-        self.path = path
-        self.on_change: Callable[[bool], None] | None = None  # True: it runs again
-        self.on_failed: Callable[[bytes], None] | None = None  # an answer that is a Failed
+        super().__init__(path)
+        self.on_start: Callable[[], None] | None = None  # workers may be let in
         self.starts = 0
         self._arena = arena
         self._settings = settings
-        self._loop: asyncio.AbstractEventLoop | None = None
         self._process: subprocess.Popen[bytes] | None = None
-        self._socket: socket.socket | None = None
+        self._door: socket.socket | None = None
         # What one process of this drive has acknowledged, for the next to be held to.
         self._witness = os.memfd_create("holdfast-witness", os.MFD_CLOEXEC)
         os.ftruncate(self._witness, WITNESS_BYTES)
         weakref.finalize(self, os.close, self._witness)
-        self._calls: dict[int, Answered] = {}
-        self._next_call = 0
-        self._out: list[bytes] = []
-        self._flush_planned = False
-        self._writing = False  # the socket was full: waiting for room
-        self._rest = b""
         self._pause_s = DRIVE_RESPAWN_MIN_S
         self._respawn: asyncio.TimerHandle | None = None
         self._stopped = False
@@ -97,7 +73,7 @@ class DriveProcess:
         if self._respawn is not None:
             self._respawn.cancel()
             self._respawn = None
-        self._lost("the node is stopping", respawn=False)
+        self._lost("the node is stopping")
 
     def restart(self) -> None:
         """Ends the process by force and starts another: the way back from CONDEMNED."""
@@ -108,161 +84,74 @@ class DriveProcess:
     def pid(self) -> int | None:
         return None if self._process is None else self._process.pid
 
-    @property
-    def running(self) -> bool:
-        return self._socket is not None
+    def connect(self, caller: int, arena: int, arena_bytes: int) -> socket.socket | None:
+        """A way of its own to the process for a worker of the node, by its number and the descriptor of its arena.
 
-    @property
-    def outstanding(self) -> int:
-        return len(self._calls)
-
-    # ---- calls -------------------------------------------------------------------------------------
-    def submit(self, frame: bytes) -> asyncio.Future[bytes]:
-        """Queue a frame (16-byte drive id and encoded verb); -> the encoded reply.
-
-        TargetFailed when the process is gone, Shed when DRIVE_QUEUE_CALLS are outstanding.
+        None: there is no process now; `on_start` tells of the next.
         """
-        assert self._loop is not None, "not started"
-        future = self._loop.create_future()
-        self.send(frame, partial(_settle, future))
-        return future
-
-    def send(self, frame: bytes, answered: Answered) -> None:
-        """Queue a frame; `answered` gets what the future of `submit` would."""
-        loop = self._loop
-        assert loop is not None, "not started"
-        if self._socket is None:
-            answered(TargetFailed(f"the process of drive {self.path} is not running"))
-            return
-        if len(self._calls) >= DRIVE_QUEUE_CALLS:
-            answered(Shed(f"drive {self.path} has too many calls outstanding"))
-            return
-        call = self._next_call = (self._next_call + 1) & 0xFFFFFFFF
-        self._calls[call] = answered
-        self._out.append(_HEAD.pack(len(frame) + 4, call))
-        self._out.append(frame)
-        if not self._flush_planned and not self._writing:
-            self._flush_planned = True
-            loop.call_soon(self._gather, GATHER_TURNS)
-
-    def _gather(self, turns: int) -> None:
-        """Stands back for some turns of the loop (node.runtime.turns), then sends what there is."""
-        if turns and self._loop is not None:
-            self._loop.call_soon(self._gather, turns - 1)
-        else:
-            self._flush()
-
-    def _flush(self) -> None:
-        self._flush_planned = False
-        connection = self._socket
-        while self._out and connection is not None:
-            batch = self._out[:_VECTOR]
-            try:
-                sent = connection.sendmsg(batch)
-            except BlockingIOError:
-                self._await_room(connection)
-                return
-            except OSError as error:
-                self._lost(f"drive process: {error.strerror}")
-                return
-            done = 0
-            while done < len(batch) and sent >= len(batch[done]):
-                sent -= len(batch[done])
-                done += 1
-            del self._out[:done]
-            if sent:
-                self._out[0] = self._out[0][sent:]
-        if self._writing and connection is not None and self._loop is not None:
-            self._writing = False
-            self._loop.remove_writer(connection.fileno())
-
-    def _await_room(self, connection: socket.socket) -> None:
-        if not self._writing and self._loop is not None:
-            self._writing = True
-            self._loop.add_writer(connection.fileno(), self._flush)
-
-    def _readable(self) -> None:
-        connection = self._socket
-        if connection is None:
-            return
+        if self._door is None:
+            return None
+        ours, theirs = socket_pair()
         try:
-            received = connection.recv(_RECEIVE_BYTES)
-        except BlockingIOError:
-            return
-        except OSError as error:
-            self._lost(f"drive process: {error.strerror}")
-            return
-        if not received:
-            self._lost("drive process ended")
-            return
-        self._pause_s = DRIVE_RESPAWN_MIN_S
-        data = self._rest + received if self._rest else received
-        at, end = 0, len(data)
-        calls = self._calls
-        ended: list[tuple[Answered, bytes]] = []
-        while end - at >= 8:
-            length, call = _HEAD.unpack_from(data, at)
-            if not 6 <= length <= DRIVE_MESSAGE_BYTES:
-                self.restart()
-                self._lost(f"drive process: a message of {length} bytes")
-                return
-            if end - at < 4 + length:
-                break
-            # The tag behind the array's head: Failed answers concern whoever watches the drive, too.
-            if data[at + 9] == _FAILED_TAG and self.on_failed is not None:
-                self.on_failed(data[at + 8 : at + 4 + length])
-            answered = calls.pop(call, None)
-            if answered is not None:
-                ended.append((answered, data[at + 8 : at + 4 + length]))
-            at += 4 + length
-        self._rest = data[at:]
-        for answered, reply in ended:  # what they do may end or restart the process
-            answered(reply)
+            letter = LETTER.pack(caller, arena_bytes)
+            socket.send_fds(self._door, [letter], [theirs.fileno(), arena])
+        except OSError:  # it has ended, or hangs: its callers are its watchers' business
+            ours.close()
+            return None
+        finally:
+            theirs.close()
+        return ours
 
     # ---- starting and losing it --------------------------------------------------------------------
     def _spawn(self) -> None:
-        assert self._loop is not None
         self._respawn = None
         self._dead = [process for process in self._dead if process.poll() is None]
         try:
-            ours, theirs = socket.socketpair()
+            ours, theirs = socket_pair()
         except OSError as error:
             self._not_started(error)
             return
-        for end in (ours, theirs):
-            end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SOCKET_BYTES)
-        ours.setblocking(False)
+        given = {"socket": theirs}
         try:
+            if self._settings.shared:
+                self._door, given["door"] = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+                self._door.setblocking(False)
             self._process = subprocess.Popen(
-                self._arguments(theirs.fileno()),
+                self._arguments(given),
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 close_fds=True,
-                pass_fds=(theirs.fileno(), self._arena.descriptor, self._witness),
+                pass_fds=(
+                    *(each.fileno() for each in given.values()),
+                    self._arena.descriptor,
+                    self._witness,
+                ),
                 start_new_session=True,
                 cwd="/",
                 env=_environment(),
             )
         except OSError as error:
             ours.close()
+            self._close_door()
             self._not_started(error)
             return
         finally:
-            theirs.close()
+            for each in given.values():
+                each.close()
         self.starts += 1
-        self._socket = ours
-        self._loop.add_reader(ours.fileno(), self._readable)
-        if self.on_change is not None:
-            self.on_change(True)
+        self._connected(ours)
+        if self.on_start is not None:
+            self.on_start()
 
-    def _arguments(self, descriptor: int) -> list[str]:
+    def _arguments(self, given: dict[str, socket.socket]) -> list[str]:
         settings, reserve = self._settings, self._settings.reserve
         return [
             sys.executable,
+            "-P",
             "-m",
             "node.runtime.drive_process",
             os.path.abspath(self.path),
-            f"socket={descriptor}",
+            *(f"{name}={each.fileno()}" for name, each in given.items()),
             f"arena={self._arena.descriptor}",
             f"arena_bytes={self._arena.size_bytes}",
             f"witness={self._witness}",
@@ -271,29 +160,25 @@ class DriveProcess:
             f"unlink_after_s={settings.unlink_after_s}",
         ]
 
-    def _lost(self, why: str, *, respawn: bool = True) -> None:
-        """The socket is closed: fail what is outstanding, start again later."""
-        connection, self._socket = self._socket, None
-        if connection is None:
+    def _heard(self) -> None:
+        self._pause_s = DRIVE_RESPAWN_MIN_S
+
+    def _lost(self, why: str) -> None:
+        """Starts the process again later, unless the node stops."""
+        if self._socket is None:
             return
-        assert self._loop is not None
-        self._loop.remove_reader(connection.fileno())
-        if self._writing:
-            self._loop.remove_writer(connection.fileno())
-        connection.close()
-        self._writing = False
-        self._out.clear()
-        self._rest = b""
+        self._close_door()
         if self._process is not None:
             self._dead.append(self._process)
             self._process = None
-        calls, self._calls = self._calls, {}
-        for answered in calls.values():
-            answered(TargetFailed(f"{self.path}: {why}"))
-        if self.on_change is not None:
-            self.on_change(False)
-        if respawn and not self._stopped:
+        super()._lost(why)
+        if not self._stopped:
             self._plan_respawn()
+
+    def _close_door(self) -> None:
+        if self._door is not None:
+            self._door.close()
+            self._door = None
 
     def _not_started(self, error: OSError) -> None:
         """The node has no descriptors or no memory left for now, say."""
@@ -306,13 +191,20 @@ class DriveProcess:
         self._pause_s = min(self._pause_s * 2, DRIVE_RESPAWN_MAX_S)
 
 
-def _settle(future: asyncio.Future[bytes], answer: bytes | HoldfastError) -> None:
-    if future.done():
-        return
-    if isinstance(answer, bytes):
-        future.set_result(answer)
-    else:
-        future.set_exception(answer)
+class SharedDrive(DriveLink):
+    """The Drive port of a worker: the node starts the process and hands the connections over."""
+
+    def start(self) -> None:
+        self._loop = asyncio.get_running_loop()
+
+    def attach(self, connection: socket.socket) -> None:
+        """To the process that serves the drive from now on."""
+        self._lost("the drive has another process")
+        connection.setblocking(False)
+        self._connected(connection)
+
+    def stop(self) -> None:
+        self._lost("the worker is stopping")
 
 
 def _environment() -> dict[str, str]:

@@ -16,8 +16,9 @@ import socket
 import sys
 import threading
 
-from node.reserve import Reserve
+from node.config.reserve import Reserve
 from node.runtime.drive.serve import Server
+from node.runtime.drive.shared import SharedServer
 from node.runtime.drive.store import DriveOptions
 from node.runtime.drive.witness import BYTES, Witness
 
@@ -45,7 +46,11 @@ def main(arguments: list[str]) -> None:
     gc.set_threshold(50_000, 20, 100)  # a page of a listing is not to pay for three collections
     status = 0
     try:
-        Server(options, connection, arena, witness).run()
+        if "door" in given:  # the node has workers
+            door = socket.socket(fileno=int(given["door"]))
+            SharedServer(options, connection, arena, witness, door).run()
+        else:
+            Server(options, connection, arena, witness).run()
     except SystemExit as left:
         print(f"drive {path}: {left}", file=sys.stderr, flush=True)
         status = 1

@@ -1,4 +1,4 @@
-"""The Wire over grpc.aio: the only module that imports grpc.
+"""The Wire over grpc.aio.
 
 Raw bytes both ways (identity serialisers); what they mean is node.rpc's business. Every stream kind is
 one bidirectional method of `holdfast.v1.Peer`. Each lane to each peer has a connection of its own, and
@@ -17,7 +17,7 @@ import asyncio
 import os
 import threading
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, ClassVar
 
@@ -29,11 +29,15 @@ from grpc import aio
 
 from node import limits
 from node.errors import HoldfastError, TargetFailed
+from node.runtime.byte_streams import CONNECT_S, AcceptedStream, ByteLane, Listener, OpenedStream
+from node.runtime.grpc_tls import ServerProof, client_proof
 from node.runtime.tls import Certificates
 
 SERVICE = "/holdfast.v1.Peer/"
 BEAT = SERVICE + "beat"
-STREAM_KINDS = ("frames", "upload", "download")
+BYTES = SERVICE + "bytes"  # -> where uploads and downloads are taken past gRPC
+BYTE_KINDS = ("upload", "download")
+STREAM_KINDS = ("frames", *BYTE_KINDS)
 
 # grpc is partly untyped; these are the functions of it that are.
 _unary_handler: Callable[[Any], Any] = grpc.unary_unary_rpc_method_handler
@@ -41,11 +45,9 @@ _streams_handler: Callable[[Any], Any] = grpc.stream_stream_rpc_method_handler
 _blocking_channel: Callable[..., Any] = grpc.insecure_channel
 
 _secure_blocking_channel: Callable[..., Any] = grpc.secure_channel
-_client_credentials: Callable[..., Any] = grpc.ssl_channel_credentials
-_server_configuration: Callable[..., Any] = grpc.ssl_server_certificate_configuration
-_server_credentials: Callable[..., Any] = grpc.dynamic_ssl_server_credentials
 
 STOP_S = 1.0
+LOOK_AGAIN_S = 30.0  # for a way past gRPC, where there was none
 RENEW_AFTER_S = 1.0  # a heartbeat channel that fails is given this long to connect
 
 Options = list[tuple[str, int]]
@@ -102,7 +104,9 @@ def client_options(lane: str) -> Options:
 
 def _broken(error: BaseException) -> TargetFailed:
     if isinstance(error, grpc.RpcError) and isinstance(error, aio.AioRpcError):
-        return TargetFailed(f"{error.code().name}: {error.details()}")
+        # Of gRPC's chain of causes the last one says what is wrong: "connect: Connection refused (111)".
+        cause = (error.details() or "").rpartition("Failed to connect to remote host: ")[2]
+        return TargetFailed(f"{error.code().name}: {cause}")
     return TargetFailed(str(error) or type(error).__name__)
 
 
@@ -114,20 +118,36 @@ def _cancelled_by_us(task: asyncio.Task[object] | None) -> bool:
 class GrpcStream:
     """node.runtime.ports.WireStream of a call that this side opened."""
 
-    __slots__ = ("_call",)
+    __slots__ = ("_call", "_connected", "_connecting")
 
     def __init__(self, call: Any) -> None:
         self._call = call
+        self._connected = False
+        self._connecting: asyncio.Timeout | None = None
 
-    async def send(self, message: bytes) -> None:
+    async def send(self, message: bytes | memoryview) -> None:
         try:
-            await self._call.write(message)
+            if self._connected:
+                await self._call.write(bytes(message))
+            else:
+                await self._write_first(bytes(message))
         except asyncio.CancelledError:
             if _cancelled_by_us(asyncio.current_task()):
                 raise
             raise TargetFailed("stream aborted") from None
         except (grpc.RpcError, asyncio.InvalidStateError, aio.UsageError) as error:
             raise _broken(error) from error
+
+    async def _write_first(self, message: bytes) -> None:
+        """It waits for the connection, and gRPC lets it wait for ever if the call is cancelled meanwhile."""
+        try:
+            async with asyncio.timeout(None) as self._connecting:
+                await self._call.write(message)
+        except TimeoutError:
+            raise TargetFailed("stream aborted") from None
+        finally:
+            self._connecting = None
+        self._connected = True
 
     async def receive(self) -> bytes | None:
         try:
@@ -157,29 +177,34 @@ class GrpcStream:
 
     def abort(self) -> None:
         self._call.cancel()
-
-
-def _proof(certificates: Certificates) -> Any:
-    """What a client shows and asks for: certificates as they are now."""
-    found = certificates.material
-    return _client_credentials(found.ca, found.key, found.certificate)
+        if self._connecting is not None:
+            self._connecting.reschedule(0)
+            self._connecting = None
 
 
 class GrpcConnection:
     """node.runtime.ports.WireConnection: one channel."""
 
-    _closing: ClassVar[set[asyncio.Task[None]]] = set()  # a task that nobody holds may be collected
+    _tasks: ClassVar[set[asyncio.Task[None]]] = set()  # a task that nobody holds may be collected
 
     def __init__(self, peer: str, lane: str, certificates: Certificates | None = None) -> None:
         options = client_options(lane)
         if certificates is None:
             self._channel = aio.insecure_channel(peer, options=options)
         else:
-            self._channel = aio.secure_channel(peer, _proof(certificates), options=options)
+            self._channel = aio.secure_channel(peer, client_proof(certificates), options=options)
         self._calls: dict[str, Any] = {}
         self._open = True
+        self._bytes = ByteLane(peer.rpartition(":")[0].strip("[]"), certificates)
+        self._look_at = 0.0
 
-    def open(self, kind: str) -> GrpcStream:
+    def open(self, kind: str) -> GrpcStream | OpenedStream:
+        if kind in BYTE_KINDS:
+            if self._bytes.stands:
+                return self._bytes.open(kind)
+            if time.monotonic() >= self._look_at:
+                self._look_at = time.monotonic() + LOOK_AGAIN_S
+                self._start(self._look())
         method = self._calls.get(kind)
         if method is None:
             method = self._calls[kind] = self._channel.stream_stream(SERVICE + kind)
@@ -188,9 +213,21 @@ class GrpcConnection:
     def close(self) -> None:
         if self._open:
             self._open = False
-            task = asyncio.get_running_loop().create_task(self._channel.close(None))
-            self._closing.add(task)
-            task.add_done_callback(self._closing.discard)
+            self._bytes.close()
+            self._start(self._channel.close(None))
+
+    async def _look(self) -> None:
+        """Finds the way past gRPC, for the next streams."""
+        ask: Any = self._channel.unary_unary(BYTES)
+        try:
+            await self._bytes.find(await ask(b"", timeout=CONNECT_S))
+        except (grpc.RpcError, aio.UsageError, HoldfastError):
+            return  # an older node, or a firewall
+
+    def _start(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.get_running_loop().create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
 
 class GrpcWire:
@@ -218,9 +255,9 @@ class GrpcServerStream:
     def aborted(self) -> bool:
         return self._aborted
 
-    async def send(self, message: bytes) -> None:
+    async def send(self, message: bytes | memoryview) -> None:
         try:
-            await self._context.write(message)
+            await self._context.write(bytes(message))
         except (
             grpc.RpcError,
             asyncio.InvalidStateError,
@@ -250,11 +287,13 @@ class GrpcServerStream:
             self._task.cancel()
 
 
-Accept = Callable[[str, GrpcServerStream], Awaitable[None]]
+Accept = Callable[[str, GrpcServerStream | AcceptedStream], Awaitable[None]]
 
 
 class _Handlers(grpc.GenericRpcHandler):
-    def __init__(self, accept: Accept, beat: Callable[[bytes], bytes]) -> None:
+    def __init__(
+        self, accept: Accept, beat: Callable[[bytes], bytes], place: Callable[[], bytes]
+    ) -> None:
         self.streams: set[GrpcServerStream] = set()  # those under way
 
         async def on_beat(request: bytes, context: Any) -> bytes:
@@ -264,7 +303,10 @@ class _Handlers(grpc.GenericRpcHandler):
                 await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
                 raise AssertionError("abort returns never") from error
 
-        self._methods = {BEAT: _unary_handler(on_beat)}
+        async def on_bytes(_request: bytes, _context: Any) -> bytes:
+            return place()
+
+        self._methods = {BEAT: _unary_handler(on_beat), BYTES: _unary_handler(on_bytes)}
         for kind in STREAM_KINDS:
             self._methods[SERVICE + kind] = _streams_handler(
                 _stream_handler(kind, accept, self.streams)
@@ -304,9 +346,11 @@ class GrpcServer:
         certificates: Certificates | None = None,
     ) -> None:
         """`certificates`: whoever has none of the same CA is not let in."""
-        self._certificates = certificates
-        self._handlers = _Handlers(accept, beat)
+        self._proof = None if certificates is None else ServerProof(certificates)
+        self._listener = Listener(accept, certificates)
+        self._handlers = _Handlers(accept, beat, lambda: self._listener.place)
         self._server: Any = None
+        self._address = ("", 0)
 
     async def start(self, host: str, port: int) -> int:
         """The bound port (for port 0); RuntimeError when the address cannot be had."""
@@ -314,21 +358,20 @@ class GrpcServer:
         self._server.add_generic_rpc_handlers((self._handlers,))
         name = f"[{host}]" if ":" in host else host
         address = f"{name}:{port}"
-        if self._certificates is None:
+        if self._proof is None:
             bound = int(self._server.add_insecure_port(address))
         else:
-            credentials = _server_credentials(
-                self._configuration(), self._configuration, require_client_authentication=True
-            )
-            bound = int(self._server.add_secure_port(address, credentials))
+            bound = int(self._server.add_secure_port(address, self._proof.credentials()))
+        await self._listener.start(host)
         await self._server.start()
+        self._address = (host, bound)
         return bound
 
-    def _configuration(self) -> Any:
-        """Asked for each handshake, so a renewed certificate is in use at once."""
-        assert self._certificates is not None
-        found = self._certificates.material
-        return _server_configuration([(found.key, found.certificate)], root_certificates=found.ca)
+    async def renew(self) -> None:
+        """Peers are shown the certificates as they are now, where they changed. OSError: not yet, try again."""
+        await self._listener.renew()
+        if self._proof is not None:
+            await self._proof.renew(*self._address)
 
     async def stop(self, grace_s: float = 0.0) -> None:
         """Links of peers stand for ever, so they are told at once; other calls get `grace_s`.
@@ -338,6 +381,7 @@ class GrpcServer:
         """
         if self._server is None:
             return
+        await self._listener.stop()
         stopping = asyncio.ensure_future(self._server.stop(grace_s))
         await asyncio.sleep(0)  # from here on it accepts nothing more
         for stream in list(self._handlers.streams):
@@ -390,7 +434,7 @@ class _PulseLane:
             if self._certificates is None:
                 self._channel = _blocking_channel(self.peer, options=options)
             else:
-                proof = _proof(self._certificates)
+                proof = client_proof(self._certificates)
                 self._channel = _secure_blocking_channel(self.peer, proof, options=options)
             self._ask = self._channel.unary_unary(BEAT)
             self._opened_at = now

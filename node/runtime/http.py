@@ -81,7 +81,10 @@ class Requests:
         *,
         max_bytes: int,
     ) -> Answer:
-        """Unavailable where there is no answer, or one above `max_bytes`. What `body` raises goes to the caller."""
+        """Unavailable where there is no answer, or one above `max_bytes`. What `body` raises goes to the caller.
+
+        Who asks for the encoding "identity" gets the bytes as they came: an object may be compressed by itself.
+        """
         import httpx
 
         if self._client is None:
@@ -94,10 +97,11 @@ class Requests:
                 limits=httpx.Limits(max_connections=_CONNECTIONS),
             )
         encoded = [(name.encode(), value.encode()) for name, value in headers.items()]
+        as_it_came = headers.get("accept-encoding") == "identity"
         found = bytearray()
         try:
             async with self._client.stream(method, url, headers=encoded, content=body) as answer:
-                async for chunk in answer.aiter_bytes():
+                async for chunk in answer.aiter_raw() if as_it_came else answer.aiter_bytes():
                     found += chunk
                     if len(found) > max_bytes:
                         raise Unavailable(f"answered with more than {max_bytes} bytes")

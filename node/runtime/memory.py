@@ -10,6 +10,7 @@ from pathlib import Path
 from node.limits import KIB
 
 _PROC = Path("/proc")
+_OWN = ("Pss_Anon:", "Pss_Shmem:")
 
 
 def used_bytes() -> int:
@@ -19,6 +20,18 @@ def used_bytes() -> int:
     """
     own = _pages_of(os.getpid(), "RssAnon:", "RssShmem:")  # what is shared was touched here, too
     return own + sum(_pages_of(child, "RssAnon:") for child in _children())
+
+
+def shared_bytes(pid: int) -> int:
+    """The same of a process that has some of its memory in common with others: its part of that.
+
+    Not for a drive's process: see above.
+    """
+    try:
+        lines = _PROC.joinpath(str(pid), "smaps_rollup").read_text().splitlines()
+    except OSError:
+        return 0
+    return sum(int(line.split()[1]) * KIB for line in lines if line.startswith(_OWN))
 
 
 def _children() -> Iterator[int]:

@@ -65,8 +65,11 @@ class WireStream(Protocol):
     one of them may break the stream.
     """
 
-    async def send(self, message: bytes) -> None:
-        """Returns when flow control lets the next message go; it never bounds the wait itself."""
+    async def send(self, message: bytes | memoryview) -> None:
+        """Returns when flow control lets the next message go; it never bounds the wait itself.
+
+        From then on a buffer that `message` is a view of may be used again.
+        """
         ...
 
     async def receive(self) -> bytes | None:

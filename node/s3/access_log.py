@@ -7,8 +7,8 @@ import time
 
 from iam.model import canonical_id
 from iam.sigv4 import AuthKind
-from node.objects.api import BucketInfo
-from node.s3 import codec
+from node.model.buckets import BucketInfo
+from node.s3.messages import codec
 from node.s3.shapes import Level, Request
 
 _SECRETS = re.compile(r"(?i)\b(x-amz-signature|x-amz-security-token|signature)=[^&]*")
@@ -65,6 +65,7 @@ def line_of(
         "-",  # the version of TLS
         "-",  # the access point
         "-",  # whether an ACL was needed
+        "-",  # AWS's region that the request came from
     )
     return " ".join(fields)
 

@@ -2,9 +2,9 @@
 
 Theory of operation. Requests are of five classes (Traffic), each with a line and a share of the memory for
 requests of its own, so a flood of one takes nothing from the others. A request takes as many bytes of its
-class as it may hold, and what leaves gives them to the next in line.
+class as it may hold, and what leaves gives them to the next in the queue.
 
-A request that finds no room stands in line if it has a prospect. How soon it would have its turn follows from
+A request that finds no room waits in the queue if it has a prospect. How soon it would have its turn follows from
 how many places came free of late; of transfers, from how far those under way are and how fast they go, or could go at
 best where they have just begun. If that is longer than the class has patience, the request is refused: at once, or
 within STUCK_AFTER_S where nothing is known yet. So what is refused is refused quickly, and who waits gets a place.
@@ -75,7 +75,7 @@ class Observer(Protocol):
 
 
 class Client:
-    """One request's place, what it waited for its client, and what came of it. Also its node.objects.api.Room."""
+    """One request's place, what it waited for its client, and what came of it. Also its node.model.objects.Room."""
 
     __slots__ = (
         "_clock", "_recall", "_since", "began", "can_return", "gave_way", "lent_bytes", "line", "moved_bytes",
@@ -161,7 +161,7 @@ def _nothing_to_recall() -> None:
 
 
 class Line:
-    """The places of one class, and who stands in line for them."""
+    """The places of one class, and who waits in the queue for them."""
 
     def __init__(self, traffic: Traffic, lane: Lane, memory_bytes: int, clock: Clock) -> None:
         room = int(memory_bytes * lane.share)
@@ -224,7 +224,7 @@ class Line:
         look: asyncio.TimerHandle
 
         def look_again() -> None:
-            # Of transfers it is known whose end each in line waits for; of others, whether it moves at all.
+            # Of transfers it is known whose end each in the queue waits for; of others, whether it moves at all.
             ahead = place if self.traffic in _TRANSFERS else 1
             if not bound.expired() and self._turn_s(ahead) > self.wait_s:
                 bound.reschedule(loop.time())
@@ -247,7 +247,9 @@ class Line:
 
     # ---- how long it would take ------------------------------------------------------------------
     def _turn_s(self, place: int) -> float:
-        """When the request at this place in line would have its turn; as long as that is not known, the soonest."""
+        """When the request at this place in the queue would have its turn; as long as that is not known, the
+        soonest.
+        """
         now = self._clock.monotonic()
         counts = self._counts
         if not counts or now - counts[-1][0] >= _COUNTED_S:
@@ -319,11 +321,11 @@ class Admission:
 
     @property
     def waiting(self) -> int:
-        """Requests that stand in line."""
+        """Requests that wait in the queue."""
         return sum(line.places.waiting for line in self._lines.values())
 
     @property
-    def dawdling(self) -> int:
+    def slow_clients(self) -> int:
         """Requests whose clients would give way to others."""
         return sum(len(line.slow()) for line in self._lines.values())
 

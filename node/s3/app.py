@@ -18,26 +18,29 @@ from node import limits
 from node.guard.bulkhead import Bulkhead
 from node.guard.guard import Guard
 from node.guard.memory import divide
-from node.guard.policy import S3_OPERATIONS, Policy
+from node.guard.policy import S3_OPERATIONS
+from node.http.asgi import Receive, Scope, Send
 from node.objects.api import ObjectStore
 from node.observe.recent import Ring, TracedRequest
 from node.runtime.ports import Clock, Rng
-from node.s3.access import Access
-from node.s3.operations import CONTROL, OPERATIONS, PAGES, policy_names
+from node.s3.authorization.access import Access
+from node.s3.inside import Inside
+from node.s3.operations.table import CONTROL, OPERATIONS, PAGES, policy_names
 from node.s3.pipeline import S3Pipeline, host_id
-from node.s3.ports import Health, Identity, Metrics, Receive, Scope, Send
+from node.s3.ports import Health, Identity, Metrics
 from node.s3.routing import Router, virtual_bucket
 from node.s3.shapes import Services
 
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
+_READS = frozenset({"GET", "HEAD"})
 _NO = frozenset({"", "0", "false", "no", "off"})
 
 Answer = tuple[bool, dict[str, Any]]
 
 
 class Settings(Protocol):
-    """The part of node.config.Settings that the face reads."""
+    """The part of node.config.settings.Settings that the API layer reads."""
 
     @property
     def node(self) -> str: ...
@@ -52,6 +55,8 @@ class Settings(Protocol):
     @property
     def replication_targets(self) -> Mapping[str, object]: ...
     @property
+    def storage_classes(self) -> Mapping[str, object]: ...
+    @property
     def lifecycle_day_s(self) -> float: ...
     @property
     def memory_limit_bytes(self) -> int: ...
@@ -60,7 +65,7 @@ class Settings(Protocol):
 
 
 class OtherFace(Protocol):
-    """Another API on the same port (node.query.face)."""
+    """Another API on the same port (node.query, node.madmin)."""
 
     def takes(self, scope: Scope) -> bool: ...
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None: ...
@@ -70,8 +75,12 @@ class S3App(FastAPI):
     """FastAPI for its own few paths; everything else goes to `pipeline` untouched."""
 
     pipeline: S3Pipeline
+    services: Services
+    inside: Inside  # for the other API layers of this node
     query: OtherFace | None = None
+    madmin: OtherFace | None = None
     own_paths: frozenset[str]
+    relay: OtherFace | None = None  # has the node's own process answer for its pages
     domains: tuple[str, ...]
 
     def refuses(self, scope: Scope) -> bool:
@@ -79,21 +88,42 @@ class S3App(FastAPI):
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http" and not self._is_own(scope):
-            query = self.query
-            if query is not None and query.takes(scope) and not self._names_bucket(scope):
-                await query(scope, receive, send)
-                return
+            for other in (self.query, self.madmin):
+                if other is not None and other.takes(scope) and not self._names_bucket(scope):
+                    await other(scope, receive, send)
+                    return
             await self.pipeline(scope, receive, send)
+        elif self.relay is not None:
+            await self.relay(scope, receive, send)
         else:
             await super().__call__(scope, receive, send)
 
     def _is_own(self, scope: Scope) -> bool:
-        return scope["path"] in self.own_paths and not self._names_bucket(scope)
+        """Whether this is for a page of ours: buckets of the same names are for those who sign, and for changes."""
+        return (
+            scope["path"] in self.own_paths
+            and scope["method"] in _READS
+            and not _is_signed(scope)
+            and not self._names_bucket(scope)
+        )
 
     def _names_bucket(self, scope: Scope) -> bool:
         host = next((value for name, value in scope["headers"] if name == b"host"), b"")
         name = host.decode("latin-1")
         return any(virtual_bucket(name, domain) for domain in self.domains)
+
+
+def _is_signed(scope: Scope) -> bool:
+    """Whether it claims a signature of AWS's. What monitoring systems log in with is none."""
+    query = scope["query_string"]
+    return (
+        b"X-Amz-" in query
+        or b"AWSAccessKeyId=" in query
+        or any(
+            name == b"authorization" and value.startswith(b"AWS")
+            for name, value in scope["headers"]
+        )
+    )
 
 
 def create_app(
@@ -106,18 +136,24 @@ def create_app(
     health: Health,
     guard: Guard,
     *,
-    policies: Mapping[str, Policy] = S3_OPERATIONS,
     log: Any = None,
     trace: Ring[TracedRequest] | None = None,
+    request_bytes: int | None = None,
 ) -> S3App:
-    """The whole S3 port of one node. `trace`: gets each request that has ended."""
-    missing, unknown = policy_names() - policies.keys(), policies.keys() - policy_names()
+    """The whole S3 port of one node. `trace`: gets each request that has ended.
+
+    `request_bytes`: what requests may hold of the memory limit, where other processes of the node serve some.
+    """
+    missing, unknown = policy_names() - S3_OPERATIONS.keys(), S3_OPERATIONS.keys() - policy_names()
     assert not missing and not unknown, f"S3_OPERATIONS: missing {missing}, unknown {unknown}"
     domain, website_domain = settings.domain or "", settings.website_domain or ""
     app = S3App(title="Holdfast S3", docs_url=None, redoc_url=None, openapi_url=None)
     _add_health(app, health)
 
+    # The other two are where MinIO has them, and what is configured by its clients.
     @app.get("/metrics")
+    @app.get("/minio/v2/metrics/cluster")
+    @app.get("/minio/v2/metrics/node")
     async def render_metrics() -> Response:
         return Response(metrics.render(), media_type=METRICS_TYPE)
 
@@ -133,6 +169,7 @@ def create_app(
         website_domain=website_domain,
         webhooks=frozenset(settings.webhooks),
         replication_targets=frozenset(settings.replication_targets),
+        storage_classes=frozenset(settings.storage_classes),
         lifecycle_day_s=settings.lifecycle_day_s,
         host_id=host_id(settings.node),
         trusted_proxies=settings.trusted_proxies,
@@ -142,12 +179,14 @@ def create_app(
         services,
         router,
         guard,
-        policies,
+        S3_OPERATIONS,
         metrics,
-        divide(settings.memory_limit_bytes).request_bytes,
+        request_bytes or divide(settings.memory_limit_bytes).request_bytes,
         log,
         trace,
     )
+    app.services = services
+    app.inside = Inside(services)
     app.domains = (domain, website_domain)
     app.own_paths = frozenset(route.path for route in app.routes if isinstance(route, Route))
     app.mount("/", app.pipeline)

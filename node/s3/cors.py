@@ -10,8 +10,12 @@ from dataclasses import dataclass
 from xml.etree.ElementTree import Element
 
 from node.errors import CodedError
-from node.s3 import documents, grammar
-from node.s3.replies import Headers, text_header
+from node.s3.messages import documents, grammar
+from node.s3.messages.codec import Headers, text_header
+
+# In a presigned URL, under its signature: the origin whose pages may use it. Who signs a URL lets them in, whatever
+# the rules of the bucket say; the console does so for its own.
+ORIGIN = "X-Holdfast-Origin"
 
 METHODS = ("GET", "PUT", "POST", "DELETE", "HEAD")
 MAX_RULES = 100
@@ -48,6 +52,16 @@ class Rule:
             found.append((b"Access-Control-Allow-Credentials", b"true"))
         vary = b"Origin, Access-Control-Request-Headers, Access-Control-Request-Method"
         return [*found, (b"Vary", vary)]
+
+
+OF_URL = Rule(
+    origins=(), methods=("GET", "PUT"), headers=("*",), exposed=("ETag",), max_age_s="600"
+)
+
+
+def is_let_in(query: Mapping[str, str], origin: str | None) -> bool:
+    """Whether the request's URL says so. What it says counts only where its signature holds."""
+    return bool(origin) and query.get(ORIGIN) == origin and "X-Amz-Signature" in query
 
 
 def rules_of(document: Element) -> tuple[Rule, ...]:

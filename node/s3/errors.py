@@ -11,7 +11,11 @@ from dataclasses import dataclass, field, replace
 
 from iam.errors import AuthError
 from node import errors as node_errors
-from node.s3.codec import XML_DECLARATION, escape_told
+from node.http.asgi import Headers
+from node.s3.messages.codec import XML_DECLARATION, escape_told
+
+_SERVER = (b"Server", b"Holdfast")
+_XML = (b"Content-Type", b"application/xml")
 
 _BAD_REQUEST = (
     "AccessControlListNotSupported AuthorizationHeaderMalformed AuthorizationQueryParametersError "
@@ -181,6 +185,13 @@ def translate(error: BaseException) -> Fault:
     )
 
 
+def retry_headers(seconds: int) -> list[tuple[bytes, bytes]]:
+    """When to come again; none for 0. AWS's SDKs read the second alone, which counts milliseconds."""
+    if not seconds:
+        return []
+    return [(b"Retry-After", b"%d" % seconds), (b"x-amz-retry-after", b"%d" % (seconds * 1000))]
+
+
 def control_document(fault: Fault, *, request_id: str, host_id: str) -> bytes:
     """The same for clients of S3 Control, who look one level deeper."""
     return (
@@ -202,3 +213,10 @@ def error_document(fault: Fault, *, resource: str, request_id: str, host_id: str
         f"{details}<Resource>{escape_told(resource)}</Resource><RequestId>{request_id}</RequestId>"
         f"<HostId>{host_id}</HostId></Error>"
     ).encode("utf-8", "replace")
+
+
+def refusal(error: node_errors.HoldfastError) -> tuple[int, Headers, bytes]:
+    """For those whose bytes never became a request (node.http.asgi.Refusal)."""
+    fault = translate(error)
+    headers = [_SERVER, _XML, *retry_headers(fault.retry_after_s)]
+    return fault.status, headers, error_document(fault, resource="", request_id="", host_id="")

@@ -1,7 +1,7 @@
 """The one way in for clients: every S3 request passes here, in this order.
 
-Request id - route - admission (a place among its class, else SlowDown) - guard (the operation's own
-bulkhead and deadline) - authenticate - authorize - body document - handler - reply. Whatever is raised
+Request id - route - admission (a place among its class, else SlowDown) - deadline (node.guard) -
+authenticate - authorize - body document - handler - reply. Whatever is raised
 becomes an S3 error document; a body that breaks in the middle breaks the connection, so that no client
 takes a part for the whole. `receive()` is first called behind authentication: that is what answers
 Expect: 100-continue.
@@ -12,8 +12,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
-import ipaddress
-from collections.abc import Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -21,32 +20,41 @@ from iam.sigv4 import RequestParts
 from node import limits
 from node.errors import CodedError, DeadlineExceeded, HoldfastError, Shed, Unavailable
 from node.guard.guard import Guard
-from node.guard.policy import Policy
-from node.objects.api import Reading
+from node.http.asgi import (
+    ABORT,
+    BEGAN,
+    HOPELESS,
+    RECEIVE_INTO,
+    TLS,
+    Receive,
+    ReceiveInto,
+    Scope,
+    Send,
+    bounded,
+)
+from node.http.proxies import sender
+from node.model.objects import Reading
+from node.observe import audit
 from node.observe.log import get_logger
 from node.observe.log import request_id as request_ids
 from node.observe.recent import Ring, TracedRequest
-from node.s3 import codec, errors
+from node.s3 import errors
 from node.s3.access_log import line_of
 from node.s3.admission import Admission, Client, Traffic, demand
-from node.s3.body import bounded, open_body
-from node.s3.context import condition_context
 from node.s3.errors import Fault
-from node.s3.headers import CHECKSUM_HEADERS
-from node.s3.ports import Metrics, Receive, ReceiveInto, Scope, Send
-from node.s3.replies import text_header
+from node.s3.handlers.performing import authorize, perform
+from node.s3.messages import codec
+from node.s3.messages.body import open_body
+from node.s3.messages.codec import text_header
+from node.s3.messages.headers import CHECKSUM_HEADERS, checksum_algorithm
+from node.s3.ports import Metrics
 from node.s3.routing import Router, is_control
 from node.s3.shapes import BodyKind, Operation, Reply, Request, Services
-
-# ASGI extensions of our server.
-ABORT = "holdfast.abort"  # breaks the connection off
-BEGAN = "holdfast.began"  # when the request's head arrived, on the monotonic clock
-HOPELESS = "holdfast.hopeless"  # S3Pipeline.refuses said so: the answer must not wait for anything
-RECEIVE_INTO = "holdfast.receive_into"  # a body of announced length, past the messages
 
 _SERVER = (b"Server", b"Holdfast")
 _XML = (b"Content-Type", b"application/xml")
 _DECLARATION = codec.XML_DECLARATION.encode()
+_SDK_CHECKSUM = "x-amz-sdk-checksum-algorithm"
 _QUIET = frozenset({304, 404, 412, 416})
 
 
@@ -58,11 +66,14 @@ class _Responder:
     """One reply on its way: knows whether it began, and adds what every reply has."""
 
     __slots__ = (
-        "_common", "_head", "_send", "client", "first_byte_at", "is_late", "sent_bytes", "status",
+        "_common", "_head", "_metrics", "_send", "client", "first_byte_at", "is_late", "sent_bytes", "status",
     )  # fmt: skip
 
-    def __init__(self, send: Send, common: list[tuple[bytes, bytes]], head: bool) -> None:
+    def __init__(
+        self, send: Send, common: list[tuple[bytes, bytes]], head: bool, metrics: Metrics
+    ) -> None:
         self._send = send
+        self._metrics = metrics
         self._common = common
         self._head = head
         self.status = 0
@@ -99,7 +110,7 @@ class _Responder:
         if self.is_late:  # an error, too: clients look for it in what begins as a success
             body = body.removeprefix(_DECLARATION)
             await self._send({"type": "http.response.body", "body": body, "more_body": False})
-            self.sent_bytes = len(body)
+            self.sent_bytes = self._metrics.sent(len(body))
             return
         if status not in (204, 304) and not self._head:
             headers.append((b"Content-Length", str(len(body)).encode()))
@@ -107,7 +118,7 @@ class _Responder:
         await self._send(
             {"type": "http.response.body", "body": b"" if self._head else body, "more_body": False}
         )
-        self.sent_bytes = len(body)
+        self.sent_bytes = self._metrics.sent(len(body))
 
     async def start(self, status: int, headers: list[tuple[bytes, bytes]]) -> None:
         self.status = status
@@ -119,36 +130,38 @@ class _Responder:
             }
         )
 
-    async def chunk(self, data: bytes | memoryview) -> None:
+    async def chunk(self, data: bytes | memoryview, *, more: bool) -> None:
         assert self.client is not None, "whoever is sent an object was admitted"
         size = len(data)
-        sending = self._send({"type": "http.response.body", "body": data, "more_body": True})
+        sending = self._send({"type": "http.response.body", "body": data, "more_body": more})
         await self.client.watch(sending, lambda _: size)
-        self.sent_bytes += size
+        self.sent_bytes += self._metrics.sent(size)
 
     async def end(self) -> None:
         await self._send({"type": "http.response.body", "body": b"", "more_body": False})
 
 
 class S3Pipeline:
-    """The raw ASGI application of the S3 face."""
+    """The raw ASGI application of the S3 layer."""
 
     def __init__(
         self,
         services: Services,
         router: Router,
         guard: Guard,
-        policies: Mapping[str, Policy],
+        bounds_s: Mapping[str, float],
         metrics: Metrics,
         memory_bytes: int,
         log: Any = None,
         trace: Ring[TracedRequest] | None = None,
     ) -> None:
-        """`memory_bytes`: what requests may hold together, beside stripe buffers. `trace`: gets each request."""
+        """`bounds_s`: what an operation may take, by the name of its policy. `memory_bytes`: what requests may hold
+        together, beside stripe buffers. `trace`: gets each request.
+        """
         self._services = services
         self._router = router
         self._guard = guard
-        self._policies = policies
+        self._bounds_s = bounds_s
         self._metrics = metrics
         self._log = log if log is not None else get_logger("s3")
         self._trace = trace if trace is not None else Ring(limits.RECENT_REQUESTS)
@@ -161,9 +174,9 @@ class S3Pipeline:
         return self._admission.waiting
 
     @property
-    def dawdling(self) -> int:
+    def slow_clients(self) -> int:
         """Requests whose clients would give way to others."""
-        return self._admission.dawdling
+        return self._admission.slow_clients
 
     def refuses(self, scope: Scope) -> bool:
         """Whether this is a long upload that would find no place, nor the prospect of one."""
@@ -176,6 +189,7 @@ class S3Pipeline:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         services = self._services
         began = scope.get("extensions", {}).get(BEGAN) or services.clock.monotonic()
+        client_ip, scheme = sender(scope, services.trusted_proxies)
         request = Request(
             method=scope["method"],
             raw_path=scope["raw_path"],
@@ -184,12 +198,13 @@ class S3Pipeline:
             receive=receive if ABORT in scope.get("extensions", ()) else bounded(receive),
             services=services,
             request_id=services.rng.bytes(8).hex().upper(),
-            client_ip=client_ip(scope, services.trusted_proxies),
-            scheme=scope["scheme"],
+            client_ip=client_ip,
+            scheme=scheme,
+            tls_version=_tls_version(scope, client_ip),
             receive_into=scope.get("extensions", {}).get(RECEIVE_INTO),
         )
         request.common = self._common_headers(request)
-        responder = _Responder(send, request.common, request.method == "HEAD")
+        responder = _Responder(send, request.common, request.method == "HEAD", self._metrics)
         name = "Unknown"
         fault: Fault | None = None
         request_ids.set(request.request_id)  # each request is a task, so its context is its own
@@ -236,13 +251,16 @@ class S3Pipeline:
         client = await admission.enter(*demand(operation, size_bytes), size_bytes)
         name = operation.name if operation.implemented else "NotImplemented"
         self._metrics.in_flight(name, 1)
-        request.receive = _watched(client, request.receive)
+        received = self._metrics.received
+        request.receive = _watched(client, request.receive, received)
         if request.receive_into is not None:
-            request.receive_into = _watched_into(client, request.receive_into)
+            request.receive_into = _watched_into(client, request.receive_into, received)
         responder.client = client
         try:
-            guarded = self._guarded(request, operation, began)
-            reply = await (responder.patiently(guarded) if operation.slow else guarded)
+            bound = self._bound(request, operation, size_bytes, began)
+            serving = self._serve(request, operation)
+            work = self._guard.within("s3", operation.name, serving, deadline=bound)
+            reply = await (responder.patiently(work) if operation.slow else work)
             await self._reply(responder, reply)
         except asyncio.CancelledError:
             if not client.gave_way:
@@ -256,23 +274,19 @@ class S3Pipeline:
             self._metrics.in_flight(name, -1)
             admission.leave(client)
 
-    async def _guarded(self, request: Request, operation: Operation, began: float) -> Reply:
-        """Everything up to the reply, within the operation's bounds.
+    def _bound(
+        self, request: Request, operation: Operation, size_bytes: int, began: float
+    ) -> float:
+        """Until when there must be a reply; sets the deadline that the store is given.
 
-        A download's reply is an open object: opening has a bound of its own, the deadline handed to the
-        store is that of the whole stream.
+        A download's reply is an open object: opening has a bound of its own, the store's is that of the whole stream.
         """
-        policy = self._policies[operation.policy]
-        request.deadline = bound = began + policy.total_s
+        request.deadline = began + self._bounds_s[operation.policy]
         if operation.body is BodyKind.PAYLOAD:
-            request.deadline = bound = min(bound, began + _transfer_s(_announced(request)))
+            request.deadline = min(request.deadline, began + _transfer_s(size_bytes))
         elif operation.body is BodyKind.STREAM:
-            bound = began + limits.OPEN_TIMEOUT_S
-
-        async def attempt(until: float) -> Reply:
-            return await self._serve(request, operation)
-
-        return await self._guard.run("s3", operation.name, policy, None, attempt, deadline=bound)
+            return began + limits.OPEN_TIMEOUT_S
+        return request.deadline
 
     async def _serve(self, request: Request, operation: Operation) -> Reply:
         if operation.method == "OPTIONS":
@@ -290,23 +304,15 @@ class S3Pipeline:
             ),
             deadline=request.deadline,
         )
-        request.caller = caller = request.auth.caller
-        if not caller.is_root:  # nothing is evaluated for root
-            request.context = condition_context(request)
-        await self._authorize(request, operation)
-        if operation.body is BodyKind.XML:
+        request.caller = request.auth.caller
+        if operation.conditions is not None:  # policies may ask for what the document says
+            request.document = await self._document(request)
+        await authorize(request, operation)
+        if operation.body is BodyKind.XML and operation.conditions is None:
             request.document = await self._document(request)
         if expected := request.headers.get("x-amz-expected-bucket-owner"):
             await request.services.access.check_expected(request, request.bucket, expected)
-        return await operation.handler(request)
-
-    async def _authorize(self, request: Request, operation: Operation) -> None:
-        if operation.authorizes_itself:
-            return
-        action = operation.action
-        if operation.version_action and "versionId" in request.query:
-            action = operation.version_action
-        await request.allow(action, request.bucket, request.key or None)
+        return await perform(request, operation.handler)
 
     async def _document(self, request: Request) -> bytes:
         """A body that is a document: read whole, checked like any other body."""
@@ -323,6 +329,7 @@ class S3Pipeline:
                 request.auth.auth,
                 request.auth.verification,
                 max_bytes=limits.MAX_XML_BYTES,
+                wanted_algorithm=checksum_algorithm(headers.get(_SDK_CHECKSUM, ""), _SDK_CHECKSUM),
             )
         except CodedError as error:
             if error.code != "EntityTooLarge":
@@ -376,7 +383,7 @@ class S3Pipeline:
 
     async def _stream(self, responder: _Responder, reply: Reply, reading: Reading) -> None:
         """Nothing is sent before the first chunk is there: an object that cannot be read is still a 503."""
-        left = reading.end - reading.start
+        left, ended = reading.end - reading.start, False
         async for chunk in reading.chunks(responder.client):
             if not responder.started:
                 responder.first_byte_at = self._services.clock.monotonic()
@@ -384,14 +391,17 @@ class S3Pipeline:
             left -= len(chunk)
             if left < 0:
                 raise BrokenBody("the object gave more bytes than it has")
-            await responder.chunk(chunk)
+            # What may be kept need not be in the kernel when this returns, so it may be the end.
+            ended = not left and (isinstance(chunk, bytes) or chunk.readonly)
+            await responder.chunk(chunk, more=not ended)
             del chunk  # or it would lie beside the next one
         if left:
             raise BrokenBody(f"the object gave {left} bytes too few")
         if not responder.started:
             responder.first_byte_at = self._services.clock.monotonic()
             await responder.start(reply.status, reply.headers)
-        await responder.end()
+        if not ended:
+            await responder.end()
 
     async def _refuse(
         self, scope: Scope, request: Request, responder: _Responder, fault: Fault
@@ -402,8 +412,7 @@ class S3Pipeline:
                 raise BrokenBody(fault.code)
             return
         headers = [] if fault.status == 304 else [_XML]
-        if fault.retry_after_s:
-            headers.append((b"Retry-After", str(fault.retry_after_s).encode()))
+        headers += errors.retry_headers(fault.retry_after_s)
         details = fault.details
         if fault.status == 416 and "ActualObjectSize" in details:
             headers.append((b"Content-Range", f"bytes */{details['ActualObjectSize']}".encode()))
@@ -414,7 +423,7 @@ class S3Pipeline:
             for name, value in details.items()
             if name.startswith("x-amz-")
         )
-        if fault.code == "NoSuchBucket" or fault.code == "AuthorizationHeaderMalformed":
+        if fault.code == "NoSuchBucket" or "Region" in details:
             headers.append((b"x-amz-bucket-region", self._services.region.encode("latin-1")))
         body = b""
         if is_control(request):
@@ -463,6 +472,12 @@ class S3Pipeline:
             name, responder.status or 499, seconds, first - began if first else None
         )
         slow = seconds > limits.SLOW_REQUEST_S and seconds > _usual_s(request, responder)
+        if audit.present.get() is not None:
+            if request.caller is not None:
+                audit.by(request.caller.principal.arn, request.caller.access_key)
+            audit.does(f"s3:{name}")
+            code, sent = fault.code if fault else "", responder.sent_bytes
+            audit.ended(request.request_id, responder.status, error=code, sent_bytes=sent)
         self._trace.add(
             TracedRequest(
                 self._services.clock.now(),
@@ -494,12 +509,21 @@ class S3Pipeline:
         )
 
 
-def _watched(client: Client, receive: Receive) -> Receive:
-    return lambda: client.watch(receive(), lambda message: len(message.get("body", b"")))
+def _tls_version(scope: Scope, client_ip: str) -> str:
+    """That of the client; "" where he has none, or speaks it with a proxy."""
+    address = scope.get("client")
+    direct = address is not None and address[0] == client_ip
+    return str(scope.get("extensions", {}).get(TLS, "")) if direct else ""
 
 
-def _watched_into(client: Client, receive_into: ReceiveInto) -> ReceiveInto:
-    return lambda view: client.watch(receive_into(view), int)
+def _watched(client: Client, receive: Receive, received: Callable[[int], int]) -> Receive:
+    return lambda: client.watch(receive(), lambda message: received(len(message.get("body", b""))))
+
+
+def _watched_into(
+    client: Client, receive_into: ReceiveInto, received: Callable[[int], int]
+) -> ReceiveInto:
+    return lambda view: client.watch(receive_into(view), received)
 
 
 def _announced(request: Request) -> int:
@@ -522,37 +546,6 @@ def _usual_s(request: Request, responder: _Responder) -> float:
 def _transfer_s(size_bytes: int) -> float:
     """How long the slowest client we serve may take over so many bytes."""
     return limits.TRANSFER_BASE_S + size_bytes / limits.MIN_CLIENT_BYTES_PER_S
-
-
-def client_ip(scope: Scope, trusted_proxies: tuple[str, ...]) -> str:
-    """The socket's address, unless it is a trusted proxy: then the last address it did not vouch for."""
-    client = scope.get("client")
-    address = str(client[0]) if client else ""
-    if not trusted_proxies or not _is_trusted(address, trusted_proxies):
-        return address
-    forwarded = [
-        part.strip()
-        for name, value in scope["headers"]
-        if name == b"x-forwarded-for"
-        for part in value.decode("latin-1").split(",")
-    ]
-    for candidate in reversed(forwarded):
-        try:
-            ipaddress.ip_address(candidate)
-        except ValueError:
-            break
-        address = candidate
-        if not _is_trusted(candidate, trusted_proxies):
-            break
-    return address
-
-
-def _is_trusted(address: str, trusted_proxies: tuple[str, ...]) -> bool:
-    try:
-        found = ipaddress.ip_address(address)
-        return any(found in ipaddress.ip_network(net, strict=False) for net in trusted_proxies)
-    except ValueError:
-        return False
 
 
 def host_id(node: str) -> str:

@@ -1,21 +1,16 @@
-"""What the S3 face needs of its surroundings, as protocols; node.compose hands the real ones in."""
+"""What the S3 layer needs of its surroundings, as protocols; node.app.compose hands the real ones in."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, MutableMapping
+from collections.abc import Mapping
 from typing import Any, Protocol
 
+from iam.document import Document
 from iam.evaluate import CompiledPolicy, Decision
+from iam.ids import Named
+from iam.model import Ids, Principal
 from iam.post_policy import PostPolicy
 from iam.sigv4 import Authentication, RequestParts, Verified
-
-# ASGI's own shapes are open mappings.
-Scope = MutableMapping[str, Any]
-Message = MutableMapping[str, Any]
-Receive = Callable[[], Awaitable[Message]]
-Send = Callable[[Message], Awaitable[None]]
-# Fills the view with the next bytes of a body and says how many; TimeoutError when none come.
-ReceiveInto = Callable[[memoryview], Awaitable[int]]
 
 
 class Caller(Protocol):
@@ -29,6 +24,8 @@ class Caller(Protocol):
     def is_root(self) -> bool: ...
     @property
     def anonymous(self) -> bool: ...
+    @property
+    def principal(self) -> Principal: ...
     @property
     def owner(self) -> str:
         """The name under which the caller owns what it makes; root's survives a change of its access key."""
@@ -51,7 +48,22 @@ class Authenticated(Protocol):
     def auth(self) -> Authentication: ...
 
 
+class ServiceRoles(Protocol):
+    """Roles that S3 takes on itself (node.identity.service_roles)."""
+
+    async def find(self, arn: str, *, deadline: float) -> str:
+        """The id of the role with this ARN, "" for none. AccessDenied where it does not let S3 take it on."""
+        ...
+
+    async def take_on(self, identifier: str, *, deadline: float) -> Any:
+        """S3 in that role, as a caller; None when that is over."""
+        ...
+
+
 class Identity(Protocol):
+    @property
+    def service_roles(self) -> ServiceRoles: ...
+
     async def authenticate(self, parts: RequestParts, *, deadline: float) -> Authenticated:
         """Raises iam.errors.AuthError; Unavailable when the identities cannot be known now."""
         ...
@@ -80,6 +92,14 @@ class Identity(Protocol):
         """The id of the account that an owner belongs to."""
         ...
 
+    async def principals_of(self, document: Document, *, deadline: float) -> Named:
+        """Whom a policy names."""
+        ...
+
+    def policy_shown(self, text: str, principals: Ids) -> str:
+        """The policy with the names that its principals have now."""
+        ...
+
     async def name_of(self, canonical_id: str, *, deadline: float) -> str:
         """Whose canonical id that is; "" where nobody has it."""
         ...
@@ -89,6 +109,8 @@ class Metrics(Protocol):
     def request(
         self, operation: str, status: int, seconds: float, first_byte_s: float | None = None
     ) -> None: ...
+    def received(self, size_bytes: int) -> int: ...
+    def sent(self, size_bytes: int) -> int: ...
     def in_flight(self, operation: str, delta: int) -> None: ...
     def shed(self, what: str) -> None: ...
     def admission(self, traffic: str, state: str, delta: int) -> None: ...

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import re
+from base64 import b64encode
 from collections.abc import Mapping
 from functools import lru_cache
+from urllib.parse import quote
 
-from iam.model import canonical_id
+from iam.model import canonical_id, owner_shown
 from node.errors import CodedError
-from node.objects.replication import status
+from node.features.description import text_of
+from node.model.replication import status
 from node.protocol.record import Record
-from node.s3 import codec
-from node.s3.encryption import encryption_headers
+from node.s3.messages import codec
+from node.s3.messages.codec import Headers, text_header
+from node.s3.messages.encryption import encryption_headers
 from node.s3.shapes import Request
-
-Headers = list[tuple[bytes, bytes]]
 
 _OVERRIDES = (
     "cache-control",
@@ -35,13 +37,16 @@ _SPELLED = {
 }
 
 
-def text_header(name: bytes, value: str) -> tuple[bytes, bytes]:
-    """A header from stored or client-given text: what HTTP cannot carry is left out."""
-    clean = value if value.isprintable() else "".join(c for c in value if c >= " " and c != "\x7f")
-    try:
-        return name, clean.encode("latin-1")
-    except UnicodeEncodeError:
-        return name, clean.encode("utf-8")
+def metadata_header(name: str, value: str) -> tuple[bytes, bytes]:
+    """User metadata; beyond ASCII as RFC 2047 has it, since many clients refuse other bytes in a header."""
+    if not value.isascii():
+        text = text_of(value)
+        if 2 * sum(c.isascii() for c in text) >= len(text):
+            readable = quote(text, safe="").replace("_", "%5F").replace("%", "=")
+            value = f"=?UTF-8?Q?{readable}?="
+        else:
+            value = f"=?UTF-8?B?{b64encode(text.encode()).decode()}?="
+    return text_header(b"x-amz-meta-" + name.encode("latin-1", "replace"), value)
 
 
 def etag_header(etag: str) -> tuple[bytes, bytes]:
@@ -101,12 +106,7 @@ def object_headers(request: Request, record: Record) -> Headers:
     )
     if "content-type" not in stored:
         found.append((b"Content-Type", b"binary/octet-stream"))
-    found.extend(
-        text_header(b"x-amz-meta-" + name.encode("latin-1", "replace"), value)
-        for name, value in record.metadata.items()
-    )
-    if record.tags:
-        found.append((b"x-amz-tagging-count", str(len(record.tags)).encode()))
+    found.extend(metadata_header(name, value) for name, value in record.metadata.items())
     if replicated := status(record):
         found.append((b"x-amz-replication-status", replicated.encode()))
     return found
@@ -129,7 +129,8 @@ def _overrides(request: Request) -> dict[str, str]:
 
 @lru_cache(maxsize=1024)
 def owner_element(owner: str, tag: str = "Owner") -> str:
-    return f"<{tag}><ID>{canonical_id(owner)}</ID><DisplayName>{codec.escape(owner)}</DisplayName></{tag}>"
+    name = codec.escape(owner_shown(owner))
+    return f"<{tag}><ID>{canonical_id(owner)}</ID><DisplayName>{name}</DisplayName></{tag}>"
 
 
 _VERSION = re.compile(r"null|[0-9a-f]{48}")

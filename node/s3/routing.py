@@ -14,13 +14,10 @@ from urllib.parse import unquote_to_bytes
 
 from iam import sigv2
 from node.errors import CodedError
-from node.objects.checksums import new_digest
-from node.objects.names import RESERVED_BUCKETS as RESERVED_BUCKETS
-from node.objects.names import check_bucket_name as check_bucket_name
-from node.objects.names import check_key as check_key
-from node.objects.names import is_bucket_name as is_bucket_name
-from node.s3 import codec
-from node.s3.headers import CHECKSUM_HEADERS
+from node.model.checksums import new_digest
+from node.model.names import check_bucket_name, check_key
+from node.s3.messages import codec, members
+from node.s3.messages.headers import CHECKSUM_HEADERS
 from node.s3.shapes import Level, Operation, Request
 
 _CHECKSUMS_OF_NOTHING = {
@@ -154,6 +151,7 @@ class Router:
         else:
             level = Level.BUCKET if request.bucket else Level.SERVICE
         request.operation = self._pick(level, request, bare)
+        members.check(request.headers)
         if request.bucket:
             check_bucket_name(request.bucket)
             check_key(request.key)
@@ -244,8 +242,9 @@ class Router:
                         ArgumentName=name,
                     )
                 raise _method_not_allowed(request)
-            if name[:2].lower() == "x-":
-                continue  # signatures, x-id, and clients' own marks
+            if name[:2].lower() == "x-":  # signatures, x-id, clients' own marks, and headers of S3
+                members.check({name.lower(): request.query[name]})
+                continue
             if name in bare or request.method not in ("GET", "HEAD"):
                 raise CodedError(
                     "NotImplemented",

@@ -1,19 +1,20 @@
-"""The face's own values: an operation's row, a request as routed, a reply as handlers give it."""
+"""The layer's own values: an operation's row, a request as routed, a reply as handlers give it."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from node.guard.bulkhead import Bulkhead
-from node.objects.api import ObjectStore, Reading
+from node.http.asgi import Receive, ReceiveInto
+from node.model.buckets import BucketInfo
+from node.model.objects import Reading
+from node.objects.api import ObjectStore
 from node.runtime.ports import Clock, Rng
-from node.s3.ports import Authenticated, Caller, Identity, Receive, ReceiveInto
-
-if TYPE_CHECKING:
-    from node.s3.access import Access
+from node.s3.bucket_rules import BucketRules
+from node.s3.ports import Authenticated, Caller, Identity
 
 
 class Level(StrEnum):
@@ -33,6 +34,21 @@ class BodyKind(StrEnum):
     STREAM = "stream"  # none comes in, an object's bytes are streamed out
 
 
+class Access(Protocol):
+    """Who may do what (node.s3.authorization.access)."""
+
+    async def rules(self, bucket: str, *, deadline: float) -> BucketRules: ...
+    async def rules_of(self, info: BucketInfo, *, deadline: float) -> BucketRules: ...
+    async def check(
+        self, request: Request, action: str, bucket: str, key: str | None, version: str | None
+    ) -> None: ...
+    async def check_new(self, request: Request, action: str) -> None: ...
+    async def check_owner(self, request: Request) -> None: ...
+    async def check_expected(self, request: Request, bucket: str, expected: str) -> None: ...
+    async def may_list(self, request: Request, info: BucketInfo) -> bool: ...
+    async def cors_headers(self, request: Request) -> list[tuple[bytes, bytes]]: ...
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Services:
     """What handlers work with."""
@@ -48,6 +64,7 @@ class Services:
     website_domain: str
     webhooks: frozenset[str]  # by name
     replication_targets: frozenset[str]  # by name
+    storage_classes: frozenset[str]  # beside STANDARD
     lifecycle_day_s: float
     host_id: str
     trusted_proxies: tuple[str, ...]
@@ -69,6 +86,7 @@ class Request:
         "headers",
         "host",
         "key",
+        "known",
         "method",
         "operation",
         "query",
@@ -79,6 +97,7 @@ class Request:
         "request_id",
         "scheme",
         "services",
+        "tls_version",
         "virtual_host",
     )
 
@@ -94,6 +113,7 @@ class Request:
         request_id: str,
         client_ip: str,
         scheme: str,
+        tls_version: str = "",
         receive_into: ReceiveInto | None = None,
     ) -> None:
         self.method = method
@@ -108,10 +128,12 @@ class Request:
         self.request_id = request_id
         self.client_ip = client_ip
         self.scheme = scheme
+        self.tls_version = tls_version
         self.host = ""
         self.bucket = ""
         self.key = ""
         self.virtual_host = False
+        self.known: BucketInfo | None = None  # see `info`
         self.operation: Operation | None = None
         self.deadline = 0.0
         self.auth: Authenticated | None = None
@@ -129,6 +151,12 @@ class Request:
         """The name under which the caller owns what it makes."""
         assert self.caller is not None, "authentication comes first"
         return self.caller.owner
+
+    async def info(self) -> BucketInfo:
+        """The bucket, as this node knew it when the request first asked. NoSuchBucket."""
+        if self.known is None:
+            self.known = await self.store.known_bucket(self.bucket, deadline=self.deadline)
+        return self.known
 
     async def allow(
         self, action: str, bucket: str, key: str | None = None, version: str | None = None
@@ -164,7 +192,8 @@ class Operation:
     `query`: keys (or key=value) that must be there; `headers` likewise. `optional`: further query keys
     the operation knows. `policy` names its row in node.guard.policy.S3_OPERATIONS. `note` is for the
     published table: what of the operation is not done. `authorizes_itself`: the handler checks the
-    permission, since it depends on the document. `slow`: its answer, a document, may take longer than clients wait
+    permission, since it depends on the document. `conditions`: what policies may ask of the document, which is read
+    before they are asked then. `slow`: its answer, a document, may take longer than clients wait
     for a first byte.
     """
 
@@ -182,6 +211,7 @@ class Operation:
     implemented: bool
     note: str = ""
     authorizes_itself: bool = False
+    conditions: Callable[[Request], Mapping[str, Any]] | None = None
     slow: bool = False
 
     @property

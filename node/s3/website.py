@@ -8,7 +8,7 @@ from functools import lru_cache
 from xml.etree.ElementTree import Element
 
 from node.errors import CodedError
-from node.s3 import codec, documents, grammar
+from node.s3.messages import codec, documents, grammar
 
 WEBSITE = "website"  # the bucket's setting
 MAX_RULES = 50

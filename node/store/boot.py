@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from erasure.geometry import MAX_SET_DRIVES
-from node.config import ListedPool, Settings
+from node.config.settings import ListedPool, Settings
 from node.errors import DriveFailed, HoldfastError
 from node.protocol.verbs import DriveFault
 from node.store.format import Format, FormatError, Pool, State, decode_format, needed_version

@@ -8,7 +8,8 @@ Every DRIVE_STATE_CHECK_S each drive is checked, with the same bound; one that i
 DRIVE_SICK_CHECK_S. A drive is
 
     ONLINE       the last check was good
-    STARTING     its process was (re)started; verbs queue until it answers; one good check -> ONLINE
+    STARTING     its process was (re)started; verbs queue until it answers; one good check -> ONLINE, where the
+                 other nodes have vouched for it (node.cluster.vouching)
     HUNG         a check found no answer in time, or the breaker is open: verbs are refused at once, so
                  that no client's request is the probe; three good checks in a row -> ONLINE
     CONDEMNED    a sync or write failed: verbs are refused, the process is started anew, reads the drive
@@ -32,10 +33,11 @@ from typing import Protocol, TypeVar
 from node.errors import DeadlineExceeded, DriveFailed, HoldfastError, TargetDown, TargetFailed
 from node.guard.breaker import BreakerState
 from node.guard.calls import PENDING, Send
-from node.guard.guard import Guard, Target
+from node.guard.guard import Guard
 from node.guard.policy import DRIVE_OPERATIONS
+from node.guard.targets import Target
 from node.limits import (
-    DRIVE_BULK_VOLLEYS,
+    DRIVE_BULK_GROUPS,
     DRIVE_RESPAWN_MAX_S,
     DRIVE_SICK_CHECK_S,
     DRIVE_START_S,
@@ -82,6 +84,7 @@ _OF_FAULT = {
     DriveFault.FOREIGN: DriveState.FOREIGN,
     DriveFault.WRONG_DRIVE: DriveState.WRONG,
     DriveFault.CORRUPT: DriveState.CORRUPT,
+    DriveFault.FORGETFUL: DriveState.CORRUPT,
     DriveFault.CONDEMNED: DriveState.CONDEMNED,
 }
 _SICK = frozenset({DriveState.HUNG, DriveState.OFFLINE})
@@ -140,6 +143,7 @@ class LocalDrive:
     detail: str
     usage: verbs.Usage | None
     checked_at: float  # clock.monotonic() of the last good check; 0.0: never
+    fault: str = ""  # a DriveFault: what the last check failed with
 
 
 class _Watched:
@@ -152,10 +156,12 @@ class _Watched:
         self.service = service
         self.target = target
         self.drive_id = b""
+        self.left_out = False  # the cluster is known, and this drive is none of it
         self.state = DriveState.STARTING
         self.detail = ""
         self.usage: verbs.Usage | None = None
         self.checked_at = 0.0
+        self.fault = ""
         self.good = 0
         self.doubted = False  # condemned, and not verified since
         self.started_at = 0.0
@@ -176,8 +182,9 @@ class DriveGate:
         guard: Guard,
         clock: Clock,
         metrics: DriveMetrics,
+        groups: int = DRIVE_BULK_GROUPS,
     ) -> None:
-        """`drives`: (path, service) in the order of this node's volumes."""
+        """`drives`: (path, service) in the order of this node's volumes. `groups`: stripes they are given at once."""
         self._guard = guard
         self._clock = clock
         self._metrics = metrics
@@ -189,7 +196,7 @@ class DriveGate:
         self._task: asyncio.Task[None] | None = None
         self._listeners: list[Callable[[LocalDrive], None]] = []
         self._full_listeners: list[Callable[[LocalDrive], None]] = []
-        self._turns = asyncio.Semaphore(DRIVE_BULK_VOLLEYS)
+        self._turns = asyncio.Semaphore(groups)
 
     # ---- life --------------------------------------------------------------------------------------
     def start(self) -> None:
@@ -214,11 +221,20 @@ class DriveGate:
         drive = self._drives[index]
         if drive.drive_id:
             self._by_id.pop(drive.drive_id, None)
+        if drive_id != drive.drive_id or not drive_id:
+            drive.left_out, drive.fault = not drive_id, ""
+            if self._task is not None:
+                asyncio.get_running_loop().call_soon(self._again, drive)
         drive.drive_id = drive_id
         if drive_id:
             self._by_id[drive_id] = drive
         if label is not None:
             drive.label = label
+
+    def look(self, drive_id: bytes) -> None:
+        """Checks a drive now: it may serve."""
+        if (drive := self._by_id.get(drive_id)) is not None:
+            self._again(drive)
 
     def on_state(self, listener: Callable[[LocalDrive], None]) -> None:
         """`listener` is called at each change of a drive's state."""
@@ -287,7 +303,7 @@ class DriveGate:
             else:
                 asked.append(drive)
                 sends.append((drive.target, self._sender(drive, drive_id + verb, operation, slabs)))
-        future = self._guard.volley(
+        future = self._guard.call_group(
             "drive",
             operation,
             DRIVE_OPERATIONS[operation],
@@ -300,7 +316,7 @@ class DriveGate:
             self._take_out_if_sick(drive)
         return future
 
-    async def in_turn(self, volley: Callable[[], asyncio.Future[T]]) -> T:
+    async def in_turn(self, call_group: Callable[[], asyncio.Future[T]]) -> T:
         """Sends a stripe off when it is its turn, which lasts until the drives have answered.
 
         Many uploads at once would else lie in front of the drives for longer than a verb may take, and healthy
@@ -308,7 +324,7 @@ class DriveGate:
         """
         await self._turns.acquire()
         try:
-            sent = volley()
+            sent = call_group()
         except BaseException:
             self._turns.release()
             raise
@@ -322,7 +338,7 @@ class DriveGate:
     def _sender(
         self, drive: _Watched, frame: bytes, operation: str, slabs: Sequence[Pinnable]
     ) -> Send:
-        """How a volley sends to a drive; what it sends keeps `slabs` pinned until the drive's own answer."""
+        """How a call group sends to a drive; what it sends keeps `slabs` pinned until the drive's own answer."""
         drive.count += 1
         timed = bool(slabs) or not drive.count % _SAMPLE
         if not timed:
@@ -498,6 +514,7 @@ class DriveGate:
             for listener in self._full_listeners:
                 listener(_snapshot(drive))
         drive.checked_at = self._clock.monotonic()
+        drive.fault = ""
         drive.good += 1
         self._metrics.drive_usage(
             drive.path, usage.total_bytes, usage.free_bytes, usage.reserve_bytes
@@ -508,7 +525,7 @@ class DriveGate:
             return
         drive.doubted = False
         drive.restart_pause_s = DRIVE_STATE_CHECK_S
-        self._set(drive, DriveState.ONLINE if drive.drive_id else DriveState.UNFORMATTED, "")
+        self._set(drive, *_standing(drive, usage))
 
     def _again(self, drive: _Watched) -> None:
         """A check between those that are due, unless one is outstanding or would be refused."""
@@ -524,7 +541,7 @@ class DriveGate:
         ) and self._clock.monotonic() - drive.started_at < DRIVE_START_S
 
     def _bad(self, drive: _Watched, failed: verbs.Failed) -> None:
-        drive.good = 0
+        drive.good, drive.fault = 0, failed.fault
         state = _OF_FAULT.get(DriveFault(failed.fault), DriveState.OFFLINE)
         self._set(drive, state, failed.detail)
         now = self._clock.monotonic()
@@ -572,6 +589,19 @@ class DriveGate:
         self._metrics.drive_state(drive.path, int(state))
         for listener in self._listeners:
             listener(_snapshot(drive))
+
+
+def _standing(drive: _Watched, usage: verbs.Usage) -> tuple[DriveState, str]:
+    """What a drive is whose check was good, and why it does not serve."""
+    if not usage.formatted:
+        return DriveState.UNFORMATTED, ""
+    if drive.left_out:
+        return DriveState.FOREIGN, "it does not belong here"
+    if not drive.drive_id:
+        return DriveState.STARTING, "the cluster is not known yet"
+    if not usage.vouched:
+        return DriveState.STARTING, "the other nodes say how far it had come"
+    return DriveState.ONLINE, ""
 
 
 def _pinned(
@@ -649,4 +679,5 @@ def _snapshot(drive: _Watched) -> LocalDrive:
         detail=drive.detail,
         usage=drive.usage,
         checked_at=drive.checked_at,
+        fault=drive.fault,
     )

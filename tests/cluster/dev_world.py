@@ -7,6 +7,7 @@ import os
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 import tempfile
 import time
@@ -46,7 +47,15 @@ def free_base_port(nodes: int) -> int:
 class DevWorld:
     """Nodes are numbered from 1. `nodes` are those of one pool; `up` starts the first pool only."""
 
-    def __init__(self, *, nodes: int = 4, drives: int = 4, pools: int = 1, **settings: str) -> None:
+    def __init__(
+        self,
+        *,
+        nodes: int = 4,
+        drives: int = 4,
+        pools: int = 1,
+        credentials: Credentials = CREDENTIALS,
+        **settings: str,
+    ) -> None:
         self.dir = Path(tempfile.mkdtemp(prefix="holdfast-dev-"))
         environ = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
         self.members = plan_members(
@@ -54,12 +63,16 @@ class DevWorld:
             drives=drives,
             directory=self.dir,
             base_port=free_base_port(nodes * pools),
-            credentials=CREDENTIALS,
+            credentials=credentials,
             parity=None,
             durability="strict",
             environ=environ,
         )
-        self.settings = settings
+        self.credentials, self.settings = credentials, settings
+        self.ca = settings.get("HOLDFAST_TLS_CA")
+        self.tls = ssl.create_default_context(cafile=self.ca) if self.ca else None
+        self.programs: dict[int, Path] = {}  # where that of a node lies, if it is not today's
+        self.of_today: dict[int, dict[str, str]] = {}  # by node: settings for today's program alone
         self.pool_size = nodes
         self.listed_pools = 1  # by nodes that start from now on
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
@@ -97,7 +110,7 @@ class DevWorld:
         shutil.rmtree(self.dir, ignore_errors=True)
 
     def start(self, node: int) -> None:
-        member = self.members[node - 1]
+        member, program = self.members[node - 1], self.programs.get(node, ROOT)
         with open(member.log, "ab") as log:
             self.processes[node] = subprocess.Popen(
                 NODE_COMMAND,
@@ -105,8 +118,10 @@ class DevWorld:
                     **member.environment,
                     "HOLDFAST_VOLUMES": self.volumes(),
                     **self.settings,
+                    **(self.of_today.get(node, {}) if program == ROOT else {}),
+                    "PYTHONPATH": str(program),
                 },
-                cwd=ROOT,
+                cwd=program,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,
@@ -127,14 +142,16 @@ class DevWorld:
         return self.processes.pop(node).wait(60)
 
     def ready(self, node: int, what: str = "ready/write") -> bool:
+        url = f"{self.s3_url(node)}/health/{what}"
         try:
-            with urllib.request.urlopen(f"{self.s3_url(node)}/health/{what}", timeout=5) as answer:
+            with urllib.request.urlopen(url, timeout=5, context=self.tls) as answer:
                 return bool(answer.status == 200)
         except OSError:
             return False
 
     def metrics(self, node: int) -> str:
-        with urllib.request.urlopen(f"{self.s3_url(node)}/metrics", timeout=10) as answer:
+        url = f"{self.s3_url(node)}/metrics"
+        with urllib.request.urlopen(url, timeout=10, context=self.tls) as answer:
             return str(answer.read(), "utf-8")
 
     def wait_ready(self, *nodes: int, what: str = "ready/write") -> None:
@@ -159,7 +176,7 @@ class DevWorld:
         """What `holdfast WORDS` prints when it asks this node; it has to end with this exit code."""
         member = self.members[node - 1]
         done = subprocess.run(
-            (*NODE_COMMAND[:-1], *words, "--endpoint", member.s3),
+            (*NODE_COMMAND[:-1], *words, "--endpoint", self.s3_url(node)),
             env={**member.environment, **self.settings},
             cwd=ROOT,
             capture_output=True,
@@ -172,7 +189,8 @@ class DevWorld:
 
     # ---- clients ---------------------------------------------------------------------------------
     def s3_url(self, node: int) -> str:
-        return self.members[node - 1].s3
+        url = self.members[node - 1].s3
+        return url if self.tls is None else url.replace("http:", "https:")
 
     def client(self, node: int = 1, **options: Any) -> Any:
         """boto3, without retries: a failed request must show."""
@@ -187,8 +205,9 @@ class DevWorld:
         return boto3.client(
             "s3",
             endpoint_url=self.s3_url(node),
-            aws_access_key_id=CREDENTIALS.user,
-            aws_secret_access_key=CREDENTIALS.password,
+            aws_access_key_id=self.credentials.user,
+            aws_secret_access_key=self.credentials.password,
             region_name="us-east-1",
+            verify=self.ca,
             config=config,
         )

@@ -148,7 +148,8 @@ def test_nodes_without_power_raise_their_alerts_which_clear_after_their_return(
 
 
 def test_every_command_of_the_runbooks_runs_on_a_cluster(whole: Cluster) -> None:
-    """Refused, with the reason: to rebuild a good drive, to replicate without rules, to release what nobody holds."""
+    """Refused, with the reason: to rebuild a good drive, to replicate without rules, to release what nobody holds,
+    to change pools that there are not."""
     world, said = whole.world, {}
     with root_s3(world, 1) as s3:
         s3.expect("PUT", "/photos")
@@ -159,8 +160,12 @@ def test_every_command_of_the_runbooks_runs_on_a_cluster(whole: Cluster) -> None
         "HOLDFAST_ROOT_PASSWORD": world.credentials.secret_key,
     }
     drive = f"{world.peer(2)}{world.drive(2, 3)}"
-    for words in documents.commands(documents.read("docs/OPERATIONS.md")):
-        command = " ".join(words).replace("NODE:PATH", drive).replace("BUCKET", "photos")
+    tasks = [
+        documents.fenced(documents.read(f"docs/{name}.md")) for name in ("OPERATIONS", "BUCKETS")
+    ]
+    for words in documents.commands("\n".join([documents.read("docs/ALERTS.md"), *tasks])):
+        command = " ".join(words).replace("BUCKET", "photos")
+        command = re.sub(r"NODE:PATH|node2:9002/data/disk3", drive, command)
         if command in said or command.startswith("node "):  # those have test_node_commands.py
             continue
         argv = [sys.executable, "-m", "node.cli", *command.split()]
@@ -169,7 +174,16 @@ def test_every_command_of_the_runbooks_runs_on_a_cluster(whole: Cluster) -> None
         )
         text, _ = process.communicate(timeout=60)
         said[command] = text
-        refused = command.startswith(("drive rebuild", "replication", "locks release"))
+        refused = command.startswith(
+            (
+                "drive rebuild",
+                "replication",
+                "locks release",
+                "pool add",
+                "pool drain",
+                "pool remove",
+            )
+        )
         assert process.returncode == int(refused), f"holdfast {command}: {text}"
         assert text.strip() or command.startswith(("logs", "trace")), command  # nothing went wrong
         assert "Traceback" not in text and "Usage:" not in text, text

@@ -66,6 +66,23 @@ def refuses_to_serve(world: DevWorld, *words: str) -> None:
     assert "Traceback" not in world.log(1)
 
 
+def leaves_out(world: DevWorld, wrong: Path) -> None:
+    """The node serves without this drive, names it, and gives it no data."""
+
+    def data() -> dict[Path, bytes]:
+        files = (wrong / "format.json", *sorted(wrong.glob("shards/*/*")))
+        return {file: file.read_bytes() for file in files}
+
+    before = data()
+    start(world)
+    world.until(lambda: said(world, "drives are left out", wrong.name), "a line that names it")
+    world.wait_ready(1)
+    whole(world)
+    world.client().put_object(Bucket="bucket", Key="meanwhile", Body=bytes(2 * MIB))
+    world.stop(1)
+    assert data() == before
+
+
 def test_swapped_drives_are_refused_and_named(world: DevWorld) -> None:
     world.stop(1)
     one, two, aside = world.drive(1, 1), world.drive(1, 2), world.drive(1, 1).with_name("aside")
@@ -79,7 +96,7 @@ def test_swapped_drives_are_refused_and_named(world: DevWorld) -> None:
     whole(world)
 
 
-def test_a_drive_of_another_cluster_is_refused_and_named(world: DevWorld) -> None:
+def test_a_drive_of_another_cluster_is_left_out_and_named(world: DevWorld) -> None:
     other = DevWorld(nodes=1, drives=4)
     try:
         other.up()
@@ -88,7 +105,7 @@ def test_a_drive_of_another_cluster_is_refused_and_named(world: DevWorld) -> Non
         mine, aside = world.drive(1, 3), world.drive(1, 3).with_name("aside")
         mine.rename(aside)
         other.drive(1, 3).rename(mine)
-        refuses_to_serve(world, "disk3")
+        leaves_out(world, mine)
         mine.rename(other.drive(1, 3))
         aside.rename(mine)
     finally:

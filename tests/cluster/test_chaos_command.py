@@ -49,6 +49,7 @@ def test_a_run_ends_with_a_verdict_a_report_and_an_exit_code(tmp_path: Path) -> 
     assert "<svg" in (tmp_path / "out" / "report.html").read_text()
     (found,) = json.loads((tmp_path / "out" / "results.json").read_text())["results"]
     assert found["figures"]["requests"] > 20 and found["figures"]["lost"] == 0
+    assert found["failures"] == []
     (problem,) = found["problems"]
     assert problem.startswith("requests: ")
 

@@ -16,7 +16,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from node.cli.client import Access, AdminClient, console_of
-from node.options import Secret
+from node.config.options import Secret
 
 from .dev_world import CREDENTIALS, DevWorld
 

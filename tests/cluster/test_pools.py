@@ -7,16 +7,14 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
-import sys
-import urllib.parse
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from .dev_world import CREDENTIALS, ROOT, DevWorld
+from .dev_world import DevWorld
+from .ledger import Ledger
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 OLD = {"HOLDFAST_FEATURE_LEVEL": "1"}
@@ -30,36 +28,6 @@ def world() -> Iterator[DevWorld]:
         yield world
     finally:
         world.down()
-
-
-class Ledger:
-    """chaos.ledger against some nodes, in a process of its own; a request that fails at one goes to the next."""
-
-    def __init__(self, world: DevWorld, journal: Path, *nodes: int) -> None:
-        urls = [urllib.parse.urlsplit(world.s3_url(node)).netloc for node in nodes]
-        self.common = ["--endpoints", ",".join(urls), "--journal", str(journal), "--conns", "4"]
-
-    def run(self, verb: str, *options: str) -> subprocess.Popen[str]:
-        keys = {
-            "AWS_ACCESS_KEY_ID": CREDENTIALS.user,
-            "AWS_SECRET_ACCESS_KEY": CREDENTIALS.password,
-        }
-        return subprocess.Popen(
-            [sys.executable, "-m", "chaos.ledger", verb, *self.common, *options],
-            env={**os.environ, **keys},
-            cwd=ROOT,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-        )
-
-    def write(self) -> subprocess.Popen[str]:
-        return self.run(
-            "write", "--rate", "20", "--failover", "--seconds", "800", "--large", "300000"
-        )
-
-    def verify(self) -> dict[str, Any]:
-        return dict(json.loads(self.run("verify").communicate(timeout=120)[0]))
 
 
 def roll(world: DevWorld, nodes: range) -> None:

@@ -355,7 +355,6 @@ BAD = [
     ("GET", "/{b}?list-type=2&continuation-token=%ff", b"", 400, b"Invalid"),
     ("GET", "/{b}/k?partNumber=0", b"", 400, b"InvalidArgument"),
     ("PUT", "/{b}/k?partNumber=10001&uploadId=x", b"", 400, b"InvalidArgument"),
-    ("PUT", "/metrics", b"", 400, b"InvalidBucketName"),
     ("PUT", "/UPPER", b"", 400, b"InvalidBucketName"),
     ("PUT", "/ab", b"", 400, b"InvalidBucketName"),
     ("GET", "/{b}/k?unknownthing", b"", 501, b"NotImplemented"),

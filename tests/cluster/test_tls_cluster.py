@@ -8,12 +8,11 @@ import urllib.request
 from pathlib import Path
 from urllib.parse import urlsplit
 
-import boto3
 import pytest
 
 from tests.fakes.authority import Authority
 
-from .dev_world import CREDENTIALS, DevWorld
+from .dev_world import DevWorld
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
 
@@ -28,41 +27,15 @@ def test_everything_is_encrypted_on_the_way(tmp_path: Path) -> None:
         HOLDFAST_TLS_KEY=files.key,
         HOLDFAST_TLS_CA=str(authority.ca),
     )
-    context = ssl.create_default_context(cafile=str(authority.ca))
-
-    def url(node: int) -> str:
-        return world.s3_url(node).replace("http:", "https:")
-
-    def ready(node: int) -> bool:
-        try:
-            with urllib.request.urlopen(
-                f"{url(node)}/health/ready/write", timeout=5, context=context
-            ) as answer:
-                return bool(answer.status == 200)
-        except OSError:
-            return False
-
     try:
-        for node in world.numbers:
-            world.start(node)
-        world.until(lambda: all(map(ready, world.numbers)), "the cluster")
-        clients = [
-            boto3.client(
-                "s3",
-                endpoint_url=url(node),
-                aws_access_key_id=CREDENTIALS.user,
-                aws_secret_access_key=CREDENTIALS.password,
-                region_name="us-east-1",
-                verify=str(authority.ca),
-            )
-            for node in (1, 3)
-        ]
+        world.up()
+        clients = [world.client(node) for node in (1, 3)]
         data = bytes(range(256)) * 40_000
         clients[0].create_bucket(Bucket="secure")
         clients[0].put_object(Bucket="secure", Key="k", Body=data)
         assert clients[1].get_object(Bucket="secure", Key="k")["Body"].read() == data
         with pytest.raises(OSError):
-            urllib.request.urlopen(f"{world.s3_url(1)}/health/live", timeout=5)
+            urllib.request.urlopen(f"{world.members[0].s3}/health/live", timeout=5)
         faces = [urlsplit(face) for face in (world.members[0].s3, world.members[0].console)]
 
         def shown() -> set[str]:

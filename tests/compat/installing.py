@@ -66,6 +66,20 @@ def from_npm(name: str, *requirements: str) -> Path:
     return directory
 
 
+def from_go(name: str, source: Path, *modules: str) -> Path:
+    """The program that a Go file with these modules is. They are got for the test alone, and nothing ships them."""
+    if shutil.which("go") is None:
+        pytest.skip("go is not there")
+    directory, complete = _fresh(name)
+    shutil.copy(source, directory / "main.go")
+    if not complete:
+        _run(["go", "mod", "init", "story"], directory)
+        _run(["go", "get", *modules], directory)
+        (directory / "complete").touch()
+    _run(["go", "build", "-o", "story", "main.go"], directory)
+    return directory / "story"
+
+
 def from_debian(name: str, *packages: str) -> Path:
     """The root of a tree with these packages unpacked; nothing is installed on the machine."""
     directory, complete = _fresh(name)
@@ -76,3 +90,11 @@ def from_debian(name: str, *packages: str) -> Path:
             package.unlink()
         (directory / "complete").touch()
     return directory
+
+
+def helm() -> str:
+    """Helm itself, built from its module: minutes at the first time, so scripts/test-setup.sh does that before."""
+    found = TOOLS / "bin/helm"
+    if not found.exists():
+        pytest.skip("no helm: scripts/test-setup.sh builds it where go is")
+    return str(found)

@@ -197,9 +197,9 @@ def test_minio_py(world: DevWorld, files: Path) -> None:
 
 
 def test_rclone(world: DevWorld, files: Path) -> None:
-    program = shutil.which("rclone", path=f"{CLIENTS.parents[1] / 'bin'}:{os.environ['PATH']}")
+    program = shutil.which("rclone", path=f"{CLIENTS}:{os.environ['PATH']}")
     if program is None:
-        pytest.skip("rclone is not there: make test-setup gets it on Debian")
+        pytest.skip("rclone is not there: make test-setup gets it")
     rclone = Tool(
         [program, "--config", os.devnull, "--retries", "1", "--low-level-retries", "1"],
         {

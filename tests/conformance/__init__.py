@@ -1,6 +1,7 @@
-"""What the cases of a public suite (ceph/s3-tests, test_s3.py) expect of any S3 server, checked in words of our own.
+"""Our own cases about what clients expect of any S3 server, written with ceph/s3-tests (test_s3.py) at hand.
 
-The figures are in docs/S3_COMPATIBILITY.md. These cases are left out, by their names there without "test_":
+That they pass says nothing of that suite: what a run of a public one gave is in docs/S3_COMPATIBILITY.md. These of its
+cases have none here in their place, by their names there without "test_":
 
 AWS itself answers otherwise, and so does Holdfast:
     an empty continuation token is an error                 bucket_listv2_continuationtoken_empty
@@ -34,7 +35,7 @@ which AWS answers otherwise (24):
     others                                                   the owner is asked by his own bucket policy, a grant needs
                                                              s3:PutObjectAcl, torrents are gone, ...
 
-Counted as fair, and not held, are five of the six about access logging that the suite does not mark (the sixth is in
+Left out as well are five of the six about access logging that the suite does not mark (the sixth is in
 test_access_logs.py). They want what is not in AWS's documentation:
     a format of names is shown that nobody set              put_bucket_logging
     other error codes, none into the bucket itself          put_bucket_logging_errors

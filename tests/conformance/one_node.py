@@ -16,7 +16,7 @@ from botocore.exceptions import ClientError
 
 from iam import directory, policies
 from iam.model import Directory
-from node.compose import Later
+from node.app.later import Later
 from node.runtime.system import SystemClock
 from tests.fakes.cluster_world import ClusterWorld
 from tests.fakes.s3_world import World, client_of, listening
@@ -28,8 +28,11 @@ MASTER_KEY = "main"  # that clients may name for SSE-KMS
 class OneNode:
     """`owner` and `other` are clients of two accounts, `nobody` signs nothing."""
 
-    def __init__(self, face: World, identities: identity_world.World) -> None:
+    def __init__(
+        self, face: World, identities: identity_world.World, cluster: ClusterWorld
+    ) -> None:
         self.face = face
+        self.cluster = cluster
         self.url = f"http://127.0.0.1:{face.port}"
         self._identities = identities
         self._numbers = itertools.count(1)
@@ -99,12 +102,12 @@ def refused(call: Callable[..., Any], **arguments: Any) -> tuple[int, str]:
 
 
 @contextmanager
-def running() -> Iterator[OneNode]:
+def running(kind: type[ClusterWorld] = ClusterWorld) -> Iterator[OneNode]:
     clock = SystemClock()
-    cluster = ClusterWorld(nodes=1, clock=clock)
+    cluster = kind(nodes=1, clock=clock)
     identities = identity_world.World(nodes=1, clock=clock)
     face = World(
-        store=lambda _: Later(lambda: cluster.node(1).objects),
+        store=lambda _: Later(lambda: cluster.node(1).engine.migration.store),
         identity=identities.identity(),
     )
     with listening(face):
@@ -112,6 +115,6 @@ def running() -> Iterator[OneNode]:
         keeper = cluster.node(1).engine.identity = identities.identity()  # of the master keys
         face.in_loop(keeper.changes.create_master_key(MASTER_KEY, deadline=identities.by(10.0)))
         try:
-            yield OneNode(face, identities)
+            yield OneNode(face, identities, cluster)
         finally:
             face.in_loop(cluster.__aexit__())

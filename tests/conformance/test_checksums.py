@@ -8,9 +8,10 @@ import zlib
 from typing import Any
 
 import pytest
+import xxhash
 from awscrt import checksums as crt
 
-from tests.conformance.one_node import refused
+from tests.conformance.one_node import OneNode, refused
 from tests.conformance.uploads import MIB, PART, Json, Upload, in_parts, noise
 
 ALL = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"]
@@ -20,7 +21,13 @@ SUMS = {
     "CRC64NVME": lambda data: crt.crc64nvme(data).to_bytes(8, "big"),
     "SHA1": lambda data: hashlib.sha1(data).digest(),
     "SHA256": lambda data: hashlib.sha256(data).digest(),
+    "SHA512": lambda data: hashlib.sha512(data).digest(),
+    "MD5": lambda data: hashlib.md5(data).digest(),
+    "XXHASH3": xxhash.xxh3_64_digest,
+    "XXHASH64": xxhash.xxh64_digest,
+    "XXHASH128": xxhash.xxh3_128_digest,
 }
+WHOLE = "FULL_OBJECT"
 
 
 def summed(algorithm: str, data: bytes) -> str:
@@ -42,14 +49,15 @@ def test_checksums_of_whole_objects(s3: Any, bucket: str, algorithm: str) -> Non
     assert (listed["ChecksumAlgorithm"], listed["ChecksumType"]) == ([algorithm], "FULL_OBJECT")
     wrong = summed(algorithm, b"other")
     assert refused(s3.put_object, **name, **{told: wrong}) == (400, "BadDigest")
+    other = name | {"ChecksumAlgorithm": "SHA1" if algorithm != "SHA1" else "SHA256"}
+    assert refused(s3.put_object, **other, **{told: right}) == (400, "BadDigest")
     assert refused(s3.put_object, **name, **{told: "bad"})[0] == 400
 
 
 @pytest.mark.parametrize(
     ("algorithm", "kind"),
     [
-        ("SHA1", "COMPOSITE"),
-        ("SHA256", "COMPOSITE"),
+        *((name, "COMPOSITE") for name in SUMS if not name.startswith("CRC")),
         ("CRC32", "COMPOSITE"),
         ("CRC32", "FULL_OBJECT"),
         ("CRC32C", "FULL_OBJECT"),
@@ -81,11 +89,83 @@ def test_checksums_of_parts(s3: Any, bucket: str, algorithm: str, kind: str) -> 
     (listed,) = s3.list_object_versions(Bucket=bucket)["Versions"]
     assert (listed["ChecksumAlgorithm"], listed["ChecksumType"]) == ([algorithm], kind)
     found = s3.get_object_attributes(**name, ObjectAttributes=ALL)
-    assert found["Checksum"] == {told: whole, "ChecksumType": kind}
+    assert found["Checksum"] == {told: whole.partition("-")[0], "ChecksumType": kind}
     assert [one[told] for one in found["ObjectParts"]["Parts"]] == sums
     for number, right in enumerate(sums, 1):
         got = s3.get_object(**name, PartNumber=number, ChecksumMode="ENABLED")
         assert (got[told], got["ChecksumType"]) == (right, kind)
+
+
+def unsummed(node: OneNode) -> Any:
+    """A client that sends no checksums by itself."""
+    return node.client("owner", request_checksum_calculation="when_required")
+
+
+def kept(s3: Any, bucket: str, key: str = "k") -> Json:
+    """The checksums that an object has, and their kind."""
+    seen = s3.head_object(Bucket=bucket, Key=key, ChecksumMode="ENABLED")
+    return {name: value for name, value in seen.items() if name.startswith("Checksum")}
+
+
+def test_objects_that_come_without_a_checksum(node: OneNode, s3: Any, bucket: str) -> None:
+    plain, parts = unsummed(node), [noise(PART, 1), noise(100, 2)]
+    name = {"Bucket": bucket, "Key": "k"}
+    for data in (b"123456789", b"", noise(3 * MIB)):
+        told = {"ChecksumCRC64NVME": summed("CRC64NVME", data), "ChecksumType": WHOLE}
+        answer = plain.put_object(**name, Body=data)
+        assert {n: answer[n] for n in told} == kept(s3, bucket) == told
+        assert s3.get_object(**name)["Body"].read() == data
+    told = {"ChecksumCRC64NVME": summed("CRC64NVME", b"".join(parts)), "ChecksumType": WHOLE}
+    for client in (plain, s3):  # which sends a CRC32 with each part
+        done = in_parts(client, bucket, "parts", *parts)
+        assert {n: done[n] for n in told} == kept(s3, bucket, "parts") == told
+
+
+@pytest.mark.parametrize("algorithm", SUMS)
+def test_checksums_of_copies(node: OneNode, s3: Any, bucket: str, algorithm: str) -> None:
+    """The one asked for, else of the kind that the source has; always of the whole."""
+    data = [noise(PART, 1), noise(100, 2)]
+    for number, part in enumerate(data):
+        s3.put_object(Bucket=bucket, Key=f"{number}", Body=part)
+    upload = Upload(s3, bucket, "parts", ChecksumAlgorithm=algorithm)
+    for number in range(2):
+        upload.copy(number + 1, {"Bucket": bucket, "Key": f"{number}"})
+    upload.complete()
+    whole = {f"Checksum{algorithm}": summed(algorithm, b"".join(data)), "ChecksumType": WHOLE}
+    other = {"ChecksumSHA1": summed("SHA1", b"".join(data)), "ChecksumType": WHOLE}
+    for asked, told in (({}, whole), ({"ChecksumAlgorithm": "SHA1"}, other)):
+        source = {"Bucket": bucket, "Key": "parts"}
+        answer = s3.copy_object(Bucket=bucket, Key="k", CopySource=source, **asked)
+        assert {n: answer["CopyObjectResult"][n] for n in told} == kept(s3, bucket) == told
+    s3.copy_object(
+        Bucket=bucket, Key="k", CopySource=f"{bucket}/parts", ChecksumAlgorithm=algorithm
+    )
+    assert kept(s3, bucket) == whole
+
+
+def test_an_upload_keeps_to_what_it_was_made_with(node: OneNode, s3: Any, bucket: str) -> None:
+    plain, data = unsummed(node), noise(100)
+    upload = Upload(plain, bucket, ChecksumAlgorithm="SHA256")
+    wrong = {"PartNumber": 1, "Body": data, "ChecksumAlgorithm": "CRC32"}
+    assert refused(plain.upload_part, **upload.name, **wrong) == (400, "InvalidRequest")
+    part = upload.send(1, data, ChecksumAlgorithm="SHA256")
+    for kind, status in (("FULL_OBJECT", 400), ("OTHER", 400)):
+        assert refused(upload.complete, ChecksumType=kind) == (status, "InvalidRequest")
+    bare = {"PartNumber": 1, "ETag": part["ETag"]}
+    for said, code in (
+        ({}, "InvalidRequest"),
+        ({"ChecksumCRC32": summed("CRC32", data)}, "BadDigest"),
+        ({"ChecksumSHA256": summed("SHA256", b"other")}, "InvalidPart"),
+    ):
+        parts = {"Parts": [bare | said]}
+        done = refused(plain.complete_multipart_upload, **upload.name, MultipartUpload=parts)
+        assert done == (400, code)
+    assert refused(upload.complete, ChecksumSHA512=summed("SHA512", data))[0] == 400
+    upload.complete(ChecksumType="COMPOSITE")
+    for made, kind in (("CRC64NVME", "COMPOSITE"), ("XXHASH3", "FULL_OBJECT")):
+        said = {"ChecksumAlgorithm": made, "ChecksumType": kind}
+        begun = refused(s3.create_multipart_upload, Bucket=bucket, Key="k", **said)
+        assert begun == (400, "InvalidRequest")
 
 
 def test_a_checksum_of_the_whole_that_the_upload_was_not_made_for(s3: Any, bucket: str) -> None:

@@ -129,6 +129,16 @@ def test_a_reader_does_not_choose(
     assert refused(call, Bucket=bucket, Key="k")[0] == 400
 
 
+def test_an_end_with_another_key(s3: Any, bucket: str) -> None:
+    upload = Upload(s3, bucket, each=customer_key())
+    upload.send(1, b"secret")
+    assert refused(upload.complete, **customer_key("x")) == (400, "InvalidRequest")
+    upload.complete()
+    plain = Upload(s3, bucket)
+    plain.send(1, b"known")
+    assert refused(plain.complete, **customer_key()) == (400, "InvalidRequest")
+
+
 def test_a_part_with_another_key(s3: Any, bucket: str) -> None:
     upload = Upload(s3, bucket, each=customer_key())
     for wrong in (PLAIN, customer_key("x"), customer_key(SSECustomerKeyMD5="A" * 22 + "==")):

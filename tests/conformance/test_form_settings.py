@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 
 from tests.conformance.one_node import MASTER_KEY, OneNode
+from tests.conformance.test_checksums import SUMS, kept, summed
 from tests.conformance.test_encryption import by_default
 from tests.conformance.test_forms import send, signed, utc
-from tests.conformance.uploads import Json
+from tests.conformance.uploads import PART, Json, noise
 
 SSE = "x-amz-server-side-encryption"
 TAGS = "<Tagging><TagSet><Tag><Key>0</Key><Value>a</Value></Tag></TagSet></Tagging>"
@@ -20,12 +21,13 @@ KEY_MD5 = base64.b64encode(hashlib.md5(b"k" * 32).digest()).decode()
 CUSTOMER = {"algorithm": "AES256", "key": KEY, "key-md5": KEY_MD5}
 
 
-def sent(node: OneNode, bucket: str, fields: dict[str, str]) -> int:
+def sent(node: OneNode, bucket: str, fields: dict[str, str], data: bytes = b"text") -> int:
     """The status of a signed form with these fields, each of which its policy allows."""
     conditions: list[Any] = [{"bucket": "BUCKET"}, ["starts-with", "$key", ""]]
     conditions += [["starts-with", f"${name}", ""] for name in fields]
     policy = {"expiration": utc(), "conditions": conditions}
-    return send(node, bucket, signed(node, bucket, policy, {"key": "k", **fields})).status_code
+    form = signed(node, bucket, policy, {"key": "k", **fields})
+    return send(node, bucket, form, data).status_code
 
 
 @pytest.mark.parametrize(
@@ -76,9 +78,13 @@ def test_tags(node: OneNode, s3: Any, anonymous: bool) -> None:
     assert s3.get_object_tagging(Bucket=bucket, Key="k")["TagSet"] == [{"Key": "0", "Value": "a"}]
 
 
-def test_checksums(node: OneNode, bucket: str) -> None:
-    right, wrong = (
-        base64.b64encode(hashlib.sha256(data).digest()).decode() for data in (b"text", b"other")
-    )
+@pytest.mark.parametrize("algorithm", SUMS)
+@pytest.mark.parametrize("data", [b"text", noise(PART + 1)], ids=["small", "large"])
+def test_checksums(node: OneNode, s3: Any, bucket: str, algorithm: str, data: bytes) -> None:
+    header = f"x-amz-checksum-{algorithm.lower()}"
+    right, wrong = summed(algorithm, data), summed(algorithm, b"other")
     for value, status in ((right, 204), (wrong, 400), ("none", 400)):
-        assert sent(node, bucket, {"x-amz-checksum-sha256": value}) == status
+        assert sent(node, bucket, {header: value}, data) == status
+    told = {f"Checksum{algorithm}": right, "ChecksumType": "FULL_OBJECT"}
+    assert kept(s3, bucket) == told
+    assert "Uploads" not in s3.list_multipart_uploads(Bucket=bucket)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import time
+from email.header import decode_header
 from typing import Any
 from xml.etree import ElementTree as ET
 
@@ -12,6 +13,7 @@ import httpx
 import pytest
 
 from iam.canonical import ALGORITHM, sign_string, signing_key
+from iam.signer import sign_headers
 from node.limits import MIB
 from tests.conformance.one_node import OneNode
 
@@ -83,6 +85,63 @@ def test_forms_that_are_taken(node: OneNode, conditions: list[Any], fields: Json
     got = node.owner.get_object(Bucket=bucket, Key=key)
     assert got["Body"].read() == b"text"
     assert got["Metadata"] == ({"colour": "blue"} if "x-amz-meta-colour" in fields else {})
+
+
+@pytest.mark.parametrize(
+    ("text", "told"),
+    [
+        ("Öl", "=?UTF-8?Q?=C3=96l?="),
+        ("a_b c=d?é", "=?UTF-8?Q?a=5Fb=20c=3Dd=3F=C3=A9?="),
+        ("包", "=?UTF-8?B?5YyF?="),
+        ("=?UTF-8?Q?=C3=96l?=", "=?UTF-8?Q?=C3=96l?="),
+    ],
+)
+def test_metadata_outside_ascii(node: OneNode, s3: Any, bucket: str, text: str, told: str) -> None:
+    """However it came, it is told as RFC 2047 has it: some clients read no object with other headers."""
+    conditions = [{"bucket": "BUCKET"}, NOTES, ["starts-with", "$x-amz-meta-title", ""]]
+    fields = {"key": "notes.txt", "x-amz-meta-title": text}
+    form = signed(node, bucket, {"expiration": utc(), "conditions": conditions}, fields)
+    assert send(node, bucket, form).status_code == 204
+    sent = {"host": node.url.partition("//")[2], "x-amz-meta-title": text}
+    about = (f"/{bucket}/put", [], sent, *node.keys["owner"], "us-east-1", time.time())
+    sent |= sign_headers("PUT", *about, "UNSIGNED-PAYLOAD")
+    raw = {name: value.encode() for name, value in sent.items()}
+    assert httpx.put(f"{node.url}/{bucket}/put", content=b"text", headers=raw).status_code == 200
+    s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/notes.txt")
+    for key in ("notes.txt", "put", "copy"):
+        for call in ("head_object", "get_object"):
+            link = s3.generate_presigned_url(call, Params={"Bucket": bucket, "Key": key})
+            answer = httpx.request(call[:4].strip("_"), link)
+            headers = dict(answer.headers.raw)
+            assert headers[b"x-amz-meta-title"] == told.encode()
+    words = [(word, charset or "ascii") for word, charset in decode_header(told)]
+    assert "".join(w.decode(c) if isinstance(w, bytes) else w for w, c in words) in (text, "Öl")
+
+
+def test_names_that_no_header_can_have(node: OneNode, bucket: str) -> None:
+    for name in ("x-amz-meta-ö", "x-amz-meta-a b", "x-amz-meta-a:b"):
+        conditions = [{"bucket": "BUCKET"}, NOTES, ["starts-with", f"${name}", ""]]
+        policy = {"expiration": utc(), "conditions": conditions}
+        form = signed(node, bucket, policy, {"key": "notes.txt", name: "a"})
+        assert send(node, bucket, form).status_code == 400
+
+
+@pytest.mark.parametrize(
+    ("types", "status"),
+    [
+        ("image/png", 204),
+        ("image/png,image/gif", 204),
+        ("image/png, image/gif", 204),
+        ("image/png,text/html", 403),
+        ("text/html,image/png", 403),
+        ("image/png,", 403),
+    ],
+)
+def test_a_list_of_content_types(node: OneNode, bucket: str, types: str, status: int) -> None:
+    conditions = [{"bucket": "BUCKET"}, NOTES, ["starts-with", "$Content-Type", "image/"]]
+    policy = {"expiration": utc(), "conditions": conditions}
+    form = signed(node, bucket, policy, {"key": "notes.txt", "Content-Type": types})
+    assert send(node, bucket, form).status_code == status
 
 
 GOOD = {"conditions": [{"bucket": "BUCKET"}, NOTES, WORDS, SMALL]}

@@ -77,6 +77,31 @@ def test_an_upload_that_is_given_up(s3: Any, bucket: str) -> None:
     assert refused(s3.abort_multipart_upload, **unknown) == (404, "NoSuchUpload")
 
 
+def test_uploads_in_a_bucket_that_is_not_there(s3: Any, node: OneNode, bucket: str) -> None:
+    upload = Upload(s3, bucket)
+    upload.send(1, b"1")
+    name = {**upload.name, "Bucket": node.new_name()}
+    parts = {"Parts": [upload.parts[1]]}
+    for call, said in (
+        (s3.complete_multipart_upload, {"MultipartUpload": parts}),
+        (s3.abort_multipart_upload, {}),
+        (s3.list_parts, {}),
+        (s3.upload_part, {"PartNumber": 1, "Body": b""}),
+    ):
+        assert refused(call, **name, **said) == (404, "NoSuchBucket")
+
+
+def test_uploads_of_a_key_are_listed_as_they_began(s3: Any, bucket: str) -> None:
+    began = [Upload(s3, bucket, key).name["UploadId"] for key in ("k", "k", "j", "k", "k", "k")]
+    wanted = [("j", began.pop(2)), *(("k", upload_id) for upload_id in began)]
+    listed: list[tuple[str, str]] = []
+    for page in s3.get_paginator("list_multipart_uploads").paginate(
+        Bucket=bucket, PaginationConfig={"PageSize": 2}
+    ):
+        listed += [(one["Key"], one["UploadId"]) for one in page["Uploads"]]
+    assert listed == wanted
+
+
 def test_uploads_under_way_are_listed_with_who_began_them(node: OneNode, s3: Any) -> None:
     bucket = node.bucket_with_lists("public-read-write")
     begun = [("a", Upload(s3, bucket, "a")), ("a", Upload(s3, bucket, "a"))]

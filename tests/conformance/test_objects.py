@@ -13,8 +13,8 @@ import httpx
 import pytest
 from botocore.exceptions import ClientError
 
-from node.objects.api import NewObject
-from node.objects.bodies import BytesBody
+from node.model.objects import NewObject
+from node.shards.bodies import BytesBody
 from tests.conformance.one_node import OneNode, refused
 
 

@@ -30,6 +30,17 @@ def test_ranges(s3: Any, bucket: str, size: int, asked: str, start: int, end: in
     assert got["ResponseMetadata"]["HTTPStatusCode"] == 206
 
 
+def test_the_last_bytes_of_an_empty_object(s3: Any, bucket: str) -> None:
+    """Those who read a file's footer ask for them."""
+    s3.put_object(Bucket=bucket, Key="k", Body=b"")
+    asked = {"Bucket": bucket, "Key": "k", "Range": "bytes=-8"}
+    for call in (s3.get_object, s3.head_object):
+        got = call(**asked)
+        assert (got["ResponseMetadata"]["HTTPStatusCode"], got["ContentLength"]) == (200, 0)
+        assert "ContentRange" not in got
+        assert refused(call, **{**asked, "Range": "bytes=-0"})[0] == 416
+
+
 @pytest.mark.parametrize("size", [0, 11])
 def test_ranges_behind_the_end(s3: Any, bucket: str, size: int) -> None:
     s3.put_object(Bucket=bucket, Key="k", Body=bytes(size))

@@ -39,15 +39,31 @@ def test_tags_of_an_object(s3: Any, bucket: str) -> None:
     assert s3.get_object_tagging(**name)["TagSet"] == []
 
 
+def test_tags_of_versions(s3: Any, bucket: str) -> None:
+    """The answers name the version, which may not be the one that a client had in mind."""
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    name = {"Bucket": bucket, "Key": "k"}
+    older, newer = (s3.put_object(**name, Body=b"")["VersionId"] for _ in range(2))
+    for said, version in (({}, newer), ({"VersionId": older}, older)):
+        tags = {"TagSet": numbered(1)}
+        assert s3.put_object_tagging(**name, **said, Tagging=tags)["VersionId"] == version
+        assert s3.get_object_tagging(**name, **said)["VersionId"] == version
+        assert s3.delete_object_tagging(**name, **said)["VersionId"] == version
+
+
 @pytest.mark.parametrize(
-    "them",
-    [numbered(11), numbered(10, 129, 256), numbered(10, 128, 257)],
+    ("them", "code"),
+    [
+        (numbered(11), "BadRequest"),
+        (numbered(10, 129, 256), "InvalidTag"),
+        (numbered(10, 128, 257), "InvalidTag"),
+    ],
     ids=["11", "name", "value"],
 )
-def test_tags_that_are_refused(s3: Any, bucket: str, them: list[dict[str, str]]) -> None:
+def test_tags_that_are_refused(s3: Any, bucket: str, them: list[dict[str, str]], code: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, Body=b"")
-    assert refused(s3.put_object_tagging, **name, Tagging={"TagSet": them}) == (400, "InvalidTag")
+    assert refused(s3.put_object_tagging, **name, Tagging={"TagSet": them}) == (400, code)
     assert s3.get_object_tagging(**name)["TagSet"] == []
 
 

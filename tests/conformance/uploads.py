@@ -70,8 +70,9 @@ def in_parts(
 ) -> Json:
     """The answer to the completion of an upload of these parts."""
     upload = Upload(client, bucket, key, **settings)
+    summed = {n: value for n, value in settings.items() if n == "ChecksumAlgorithm"}
     for number, data in enumerate(parts, 1):
-        upload.send(number, data)
+        upload.send(number, data, **summed)
     return upload.complete(**(on_completion or {}))
 
 

@@ -9,10 +9,10 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from node.config.reserve import Reserve
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol import verbs
-from node.reserve import Reserve
 from node.runtime.arena import Arena
 from node.runtime.drive_client import DriveProcess, DriveSettings
 
@@ -73,6 +73,11 @@ class World:
 
     async def format(self) -> None:
         assert await self.ask(verbs.FormatWrite(FORMAT), NO_DRIVE) == verbs.Done()
+        await self.vouch()
+
+    async def vouch(self, *watermarks: verbs.Watermark) -> verbs.Reply:
+        """What its node does once it has heard the others, and what they remember."""
+        return await self.ask(verbs.Remember(watermarks, vouch=True))
 
     async def stage(self, data_id: bytes, content: bytes) -> list[verbs.Reply]:
         slab = await self.arena.alloc(len(content), deadline=asyncio.get_running_loop().time() + 9)

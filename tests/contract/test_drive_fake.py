@@ -168,7 +168,7 @@ async def test_the_verbs_of_the_protocol_answer_alike(kind: str, tmp_path: Path)
         assert isinstance(state, verbs.State) and state.entries[0].shard == b"shard"
         fenced = new_epoch(9)
         state = await ask(verbs.Fence(key, fenced))
-        assert isinstance(state, verbs.State) and state.top == fenced
+        assert isinstance(state, verbs.State) and state.highest == fenced
         assert await ask(verbs.Commit(key, two)) == verbs.Committed(False, fenced)
         await ask(verbs.Enqueue(key, first, (1, 5)))
         await ask(verbs.Repaired(key, first, (5, 7)))

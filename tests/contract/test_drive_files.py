@@ -90,7 +90,7 @@ async def test_a_file_stays_while_any_record_names_it(tmp_path: Path) -> None:
         deleted = new_epoch(3)
         state = await world.ask(verbs.Read(KEY))
         assert isinstance(state, verbs.State)
-        await world.ask(verbs.Commit(KEY, tombstone(deleted, state.top)))
+        await world.ask(verbs.Commit(KEY, tombstone(deleted, state.highest)))
         await world.ask(verbs.Decided(KEY, deleted))
         await world.gone(part)
         await world.gone(more)

@@ -11,6 +11,7 @@ from node.protocol import epoch as ep
 from node.protocol import verbs
 from node.protocol.register import Repaired
 from node.protocol.verbs import DriveFault
+from node.runtime.mounts import may_be_taken
 from tests.contract.drive_world import (
     DRIVE,
     FORMAT,
@@ -42,15 +43,15 @@ async def test_a_replaced_drive_is_silent_about_what_it_lacks_until_it_is_filled
             assert fault(await world.ask(verb)) == DriveFault.FILLING
         for half in (
             verbs.Repair(HAD, record, b"shard"),
-            verbs.Repair(HAD, record, b"shard", top=later),  # not by the one that fills it
+            verbs.Repair(HAD, record, b"shard", highest=later),  # not by the one that fills it
         ):
             assert fault(await world.ask(half)) == DriveFault.FILLING
-        whole = verbs.Repair(HAD, record, b"shard", top=later, refill=True)
+        whole = verbs.Repair(HAD, record, b"shard", highest=later, refill=True)
         repaired = await world.ask(whole)
         assert repaired == verbs.RepairDone(Repaired.ADDED)
         state = await world.ask(verbs.Read(HAD, True))
         assert isinstance(state, verbs.State) and state.entries[0].shard == b"shard"
-        assert state.top == later, "what the lost drive may have promised"
+        assert state.highest == later, "what the lost drive may have promised"
 
         await world.crash()  # what it lacks is not forgotten with the process
         usage = await world.ask(verbs.Check())
@@ -60,7 +61,7 @@ async def test_a_replaced_drive_is_silent_about_what_it_lacks_until_it_is_filled
         assert await world.ask(verbs.Filled()) == verbs.Done()
         await world.crash()
         state = await world.ask(verbs.Read(NEW))
-        assert isinstance(state, verbs.State) and state.top == ep.ZERO and not state.entries
+        assert isinstance(state, verbs.State) and state.highest == ep.ZERO and not state.entries
         committed = await world.ask(verbs.Commit(NEW, object_record(later), b"shard"))
         assert isinstance(committed, verbs.Committed) and committed.accepted
 
@@ -83,20 +84,20 @@ async def test_promises_without_a_version_and_the_floor_come_back_too(tmp_path: 
         assert fault(await world.ask(verbs.Read(HAD))) == DriveFault.FILLING, "until it is filled"
         assert await world.ask(verbs.Filled(middle)) == verbs.Done()
         await world.crash()
-        for key, top in ((HAD, high), (NEW, middle)):
+        for key, highest in ((HAD, high), (NEW, middle)):
             state = await world.ask(verbs.Read(key))
-            assert isinstance(state, verbs.State) and state.top == top and not state.entries
+            assert isinstance(state, verbs.State) and state.highest == highest and not state.entries
             refused = await world.ask(verbs.Commit(key, object_record(new_epoch(2), low), b"s"))
             assert isinstance(refused, verbs.Committed)
-            assert not refused.accepted and refused.top == top
-        page = await world.ask(verbs.Entries(tops=True))
+            assert not refused.accepted and refused.highest == highest
+        page = await world.ask(verbs.Entries(epochs=True))
         assert isinstance(page, verbs.RawPage)
-        assert [(e.key, e.top, e.newest) for e in page.entries] == [(HAD, high, b"")]
+        assert [(e.key, e.highest, e.newest) for e in page.entries] == [(HAD, high, b"")]
         page = await world.ask(verbs.Entries())
         assert isinstance(page, verbs.RawPage) and not page.entries
         assert await world.ask(verbs.Promise(NEW, high)) == verbs.Done()
         state = await world.ask(verbs.Read(NEW))
-        assert isinstance(state, verbs.State) and state.top == middle, "it knows by itself now"
+        assert isinstance(state, verbs.State) and state.highest == middle, "it knows by itself now"
 
 
 async def test_commits_of_an_older_view_are_refused_for_good(tmp_path: Path) -> None:
@@ -129,10 +130,13 @@ async def test_a_catalog_that_lost_its_rows_is_refused_until_it_is_retired(tmp_p
             failed = await world.ask(verbs.Check())
             assert isinstance(failed, verbs.Failed) and failed.fault == DriveFault.CORRUPT
             assert "holdfast drive rebuild" in failed.detail
+        assert not may_be_taken(str(tmp_path))
         assert await world.ask(verbs.Retire(), NO_DRIVE) == verbs.Done()
         assert (tmp_path / "retired" / "format.json").read_bytes() == FORMED
         assert await world.ask(verbs.FormatRead(), NO_DRIVE) == verbs.Blob(b"")
+        assert may_be_taken(str(tmp_path)), "also where its node ends now"
         assert await world.ask(verbs.FormatWrite(FORMED), NO_DRIVE) == verbs.Done()
+        assert not may_be_taken(str(tmp_path))
         assert fault(await world.ask(verbs.Read(HAD))) == DriveFault.FILLING
 
 

@@ -26,10 +26,7 @@ from tests.unit.test_drive_gate import Metrics
 async def test_a_stopped_drive_fails_fast_and_comes_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    rows = {
-        n: replace(r, attempt_s=r.attempt_s / 6, total_s=r.total_s / 6)
-        for n, r in DRIVE_OPERATIONS.items()
-    }
+    rows = {n: replace(r, attempt_s=r.attempt_s / 6) for n, r in DRIVE_OPERATIONS.items()}
     monkeypatch.setattr(drive_gate, "DRIVE_OPERATIONS", rows)
     monkeypatch.setattr(drive_gate, "DRIVE_STATE_CHECK_S", 0.5)
     clock, arena, metrics = SystemClock(), Arena(1 << 20), Metrics()

@@ -6,16 +6,21 @@ import asyncio
 import errno
 import os
 import random
+import shutil
 import socket
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
+from node.config.reserve import Reserve
 from node.errors import TargetFailed
 from node.protocol import epoch as ep
+from node.protocol import record as rec
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
-from node.reserve import Reserve
+from node.runtime.drive.engine import Engine
+from node.runtime.drive.faults import DriveError
 from node.runtime.drive_client import DriveSettings
 from tests.contract.drive_world import (
     DRIVE,
@@ -158,18 +163,59 @@ async def test_a_full_drive_takes_no_data_but_lets_go(tmp_path: Path) -> None:
         assert usage.reserve_bytes == usage.total_bytes
 
 
-async def test_a_rotten_catalog_is_reported_and_left_alone(tmp_path: Path) -> None:
+async def test_deletes_of_versions_find_room_on_a_full_drive(tmp_path: Path) -> None:
+    """They write a marker, and what it hides as a version beside it."""
+    kept = rec.catalog_key(rec.SYSTEM_BUCKET, f"{rec.VERSION_PREFIX}bucket/key\0place")
+    deleted = rec.tombstone(new_epoch(2), ep.ZERO, 1, 0)
+    marker = rec.encode(rec.replace(deleted, kind=rec.Kind.MARKER))
+    full = DriveSettings(reserve=Reserve(fraction=1.0))
+    async with drive_world(tmp_path, settings=full) as world:
+        for key, record, shard in ((kept, object_record(new_epoch()), b"x"), (KEY, marker, b"")):
+            reply = await world.ask(verbs.Commit(key, record, shard))
+            assert isinstance(reply, verbs.Committed) and reply.accepted
+        # The data of this one would have found its room when it was staged.
+        large = verbs.Commit(b"bucket\0large", object_record(new_epoch(), data=(b"d" * 16,)))
+        assert fault(await world.ask(large)) == DriveFault.NOT_FOUND
+
+
+def _cut(file: Path) -> None:
+    file.write_bytes(b"{")
+
+
+@pytest.mark.parametrize(
+    ("pattern", "damage"),
+    [
+        ("catalog/CURRENT", _cut),
+        ("catalog/MANIFEST-*", _cut),
+        ("catalog/MANIFEST-*", Path.unlink),
+        ("format.json", _cut),
+    ],
+)
+async def test_a_damaged_drive_is_left_alone_and_names_what_helps(
+    tmp_path: Path, pattern: str, damage: Callable[[Path], None]
+) -> None:
     async with drive_world(tmp_path) as world:
         await world.ask(verbs.Commit(KEY, object_record(new_epoch())))
-    (tmp_path / "catalog" / "CURRENT").write_text("MANIFEST-999999\n")
+    for file in tmp_path.glob(pattern):  # noqa: ASYNC240
+        damage(file)
     files = sorted(os.listdir(tmp_path / "catalog"))
     async with drive_world(tmp_path, formatted=False) as world:
-        reply = await world.ask(verbs.Read(KEY))
-        assert fault(reply) in (DriveFault.CORRUPT, DriveFault.IO)
-        assert isinstance(reply, verbs.Failed) and "catalog" in reply.detail
-        assert isinstance(await world.ask(verbs.Check()), verbs.Failed)
-        assert await world.ask(verbs.FormatRead(), NO_DRIVE) == verbs.Blob(FORMAT)
+        for verb in (verbs.Read(KEY), verbs.Check()):
+            reply = await world.ask(verb)
+            assert fault(reply) == DriveFault.CORRUPT
+            assert isinstance(reply, verbs.Failed) and "`holdfast drive rebuild`" in reply.detail
     assert set(files) <= set(os.listdir(tmp_path / "catalog"))
+
+
+def test_a_catalog_that_is_taken_away_is_no_damaged_one(tmp_path: Path) -> None:
+    """The device may come back with all that is on it."""
+    engine = Engine(str(tmp_path / "catalog"))
+    shutil.rmtree(tmp_path / "catalog")
+    with pytest.raises(DriveError) as failed:
+        for number in range(1000):
+            engine.write({b"r%d" % number: bytes(100_000)}, {})
+    assert failed.value.fault == DriveFault.IO and failed.value.condemns
+    assert not engine.damage
 
 
 async def test_a_drive_swapped_under_the_process_is_noticed(tmp_path: Path) -> None:

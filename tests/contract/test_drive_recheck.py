@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import mmap
+import os
 import shutil
 import socket
 import threading
@@ -13,7 +15,7 @@ import pytest
 
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
-from node.runtime.drive import layout, recheck
+from node.runtime.drive import layout, lost_tail, recheck
 from node.runtime.drive.engine import Engine
 from node.runtime.drive.faults import DriveError
 from node.runtime.drive.serve import HEAD, Server
@@ -177,11 +179,11 @@ async def test_a_device_that_lost_synced_writes_never_votes_again(tmp_path: Path
         shutil.copytree(older, catalog)
         world.drive.start()
         reply = await world.ask(verbs.Read(KEY))
-        assert isinstance(reply, verbs.Failed) and reply.fault == DriveFault.CORRUPT
-        assert "lost writes" in reply.detail and "holdfast drive rebuild" in reply.detail
+        assert isinstance(reply, verbs.Failed) and reply.fault == DriveFault.FORGETFUL
+        assert "forgotten" in reply.detail and "made a new drive" in reply.detail
     async with drive_world(tmp_path / "drive", formatted=False) as world:
         reply = await world.ask(verbs.Read(KEY))
-        assert isinstance(reply, verbs.Failed) and "lost writes" in reply.detail, (
+        assert isinstance(reply, verbs.Failed) and "forgotten" in reply.detail, (
             "nor at the next start"
         )
 
@@ -212,3 +214,24 @@ def test_a_drive_that_fails_once_more_while_it_is_read_back_is_tried_again(
     assert isinstance(life.ask(verbs.Check()), verbs.Usage)
     assert isinstance(life.ask(verbs.Read(KEY)), verbs.State) and not witness.doubted
     life.end()
+
+
+@pytest.mark.parametrize("name", ["000013.log", "MANIFEST-000010"])
+@pytest.mark.parametrize("on_the_device", [False, True])
+def test_an_unreadable_end_of_a_log_goes_only_where_no_device_has_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, on_the_device: bool
+) -> None:
+    synced, tail = b"s" * 8192, b"t" * 5000
+    (tmp_path / name).write_bytes(synced + tail)
+    pread = os.pread
+
+    def failing(descriptor: int, count: int, offset: int) -> bytes:
+        if offset >= len(synced):
+            raise OSError(errno.EIO, "Input/output error")
+        return pread(descriptor, min(count, len(synced) - offset), offset)
+
+    monkeypatch.setattr(os, "pread", failing)
+    if not on_the_device:
+        monkeypatch.setattr(lost_tail, "is_unallocated", lambda _, offset: offset >= len(synced))
+    recheck.drop_cached(str(tmp_path))
+    assert (tmp_path / name).read_bytes() == (synced + tail if on_the_device else synced)

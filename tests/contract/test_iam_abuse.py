@@ -18,7 +18,7 @@ import pytest
 from iam.signer import sign_headers
 from node import limits
 from node.guard.policy import ADMIN
-from node.query import face
+from node.query import api as face
 from node.query.actions import ACTIONS, VERSIONS
 from node.query.shapes import Action
 from tests.contract.test_iam_botocore import ACCOUNT, document, trust

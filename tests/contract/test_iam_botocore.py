@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import botocore.session
 import pytest
 from botocore.exceptions import ClientError
 
-from iam.model import canonical_id
 from node.query import answers
+from node.query import api as face
 from node.query.actions import ACTIONS, VERSIONS
 from node.query.answers import Entries
+from node.query.errors import Refused
 from node.query.parameters import READERS
 from tests.fakes.query_world import QueryWorld
 from tests.fakes.s3_world import listening
@@ -23,6 +26,12 @@ from tests.unit.identity_world import REGION
 
 MODELS = {name: botocore.session.get_session().get_service_model(name) for name in VERSIONS}
 ACCOUNT = "000000000000"
+
+
+# Parameters that choose among what nobody has.
+_OF_NOTHING = {
+    "ListServiceSpecificCredentials": {"ServiceName", "AllUsers"},
+}
 
 
 def document(action: str | list[str], resource: str = "*", effect: str = "Allow") -> str:
@@ -101,10 +110,45 @@ def test_every_row_is_an_operation_of_aws_with_its_parameters() -> None:
         assert model.api_version == VERSIONS[row.service]
         shape = model.operation_model(row.name).input_shape
         members = dict(shape.members) if shape is not None else {}
-        assert set(row.parameters) <= set(members), row.name
+        # A parameter that a new SDK brings is to be carried out, or to be named among those that are not.
+        assert set(row.parameters) | row.undone == set(members), row.name
+        assert not set(row.parameters) & row.undone, row.name
         required = {name for name, needed in row.parameters.items() if needed}
         assert required == set(shape.required_members if shape is not None else ()), row.name
         assert set(row.parameters) <= set(READERS), row.name
+
+
+def _example(shape: Any) -> Any:
+    """A value with all that the model has inside, as the form has it."""
+    if shape.type_name == "structure":
+        return {name: _example(inner) for name, inner in shape.members.items()}
+    if shape.type_name == "list":
+        return {"member": {"1": _example(shape.member)}}
+    return {"integer": "3600", "boolean": "true"}.get(shape.type_name, "arn:aws:iam::1:user/ann")
+
+
+def test_what_is_inside_parameters_is_known_as_well() -> None:
+    seen = set()
+    for row in ACTIONS.values():
+        shape = MODELS[row.service].operation_model(row.name).input_shape
+        for name in row.parameters:
+            member = shape.members[name]
+            if member.type_name not in ("list", "structure"):
+                continue
+            seen.add(name)
+            try:
+                READERS[name](name, _example(member))
+            except Refused as error:  # the example is no document, code or fingerprint
+                assert not re.search("no such|write|it has [A-Z]", str(error)), error
+    assert {"Tags", "ContextEntries", "PolicyArns"} <= seen
+
+
+def test_handlers_read_each_parameter_of_their_rows() -> None:
+    places = Path(face.__file__).parent.rglob("*.py")
+    source = "".join(p.read_text() for p in places if p.name not in ("actions.py", "parameters.py"))
+    for row in ACTIONS.values():
+        unread = {name for name in row.parameters if f'"{name}"' not in source}
+        assert unread <= _OF_NOTHING.get(row.name, set()), row.name
 
 
 # ---- stories ----------------------------------------------------------------------------------------
@@ -224,7 +268,10 @@ def test_a_renamed_user_keeps_what_it_has(world: QueryWorld, iam: Any) -> None:
     assert [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]] == ["of-mary"]
     iam.delete_user_policy(UserName="maria", PolicyName="s3")
     s3.put_object(Bucket="of-mary", Key="k")  # by the bucket's list alone
-    assert code_of(iam.create_user, UserName="mary")[0] == "EntityAlreadyExists", "that owns things"
+    other = iam.create_user(UserName="mary")["User"]  # the name is free, what it owned is not
+    assert other["UserId"] != made["UserId"]
+    assert code_of(iam.update_user, UserName="maria", NewUserName="mary")[1] == 409
+    iam.delete_user(UserName="mary")
     assert (
         code_of(iam.update_user, UserName="maria", NewUserName="root")[0] == "EntityAlreadyExists"
     )
@@ -358,7 +405,7 @@ def test_a_boundary_holds_whatever_else_is_allowed(world: QueryWorld, iam: Any) 
     key = iam.create_access_key(UserName="boris")["AccessKey"]
     keys = key["AccessKeyId"], key["SecretAccessKey"]
     s3 = world.client("s3", *keys)
-    s3.list_buckets()
+    boris = s3.list_buckets()["Owner"]["ID"]
     assert code_of(s3.create_bucket, Bucket="beyond") == ("AccessDenied", 403)
     asked = {"ActionNames": ["s3:PutObject"], "PolicySourceArn": made["Arn"]}
     (found,) = iam.simulate_principal_policy(**asked)["EvaluationResults"]
@@ -395,7 +442,7 @@ def test_a_boundary_holds_whatever_else_is_allowed(world: QueryWorld, iam: Any) 
     iam.put_user_permissions_boundary(UserName="boris", PermissionsBoundary=limit)
     root = world.client("s3")
     root.create_bucket(Bucket="by-list", ObjectOwnership="ObjectWriter")
-    root.put_bucket_acl(Bucket="by-list", GrantWrite=f'id="{canonical_id("boris")}"')
+    root.put_bucket_acl(Bucket="by-list", GrantWrite=f'id="{boris}"')
     assert code_of(s3.put_object, Bucket="by-list", Key="k") == ("AccessDenied", 403)
     iam.delete_user_permissions_boundary(UserName="boris")
     s3.put_object(Bucket="by-list", Key="k")
@@ -552,9 +599,11 @@ def test_what_is_not_there_is_refused_by_name(iam: Any) -> None:
     with pytest.raises(ClientError, match="CreateSAMLProvider") as caught:
         iam.create_saml_provider(SAMLMetadataDocument="x" * 1000, Name="saml")
     assert caught.value.response["Error"]["Code"] == "InvalidAction"
-    with pytest.raises(ClientError, match="ResourceHandlingOption"):
+    with pytest.raises(ClientError, match="ResourceHandlingOption") as caught:
         iam.simulate_custom_policy(
             PolicyInputList=[document("*")],
             ActionNames=["s3:PutObject"],
             ResourceHandlingOption="x",
         )
+    assert caught.value.response["Error"]["Code"] == "NotImplemented"
+    assert caught.value.response["ResponseMetadata"]["HTTPStatusCode"] == 501

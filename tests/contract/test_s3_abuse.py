@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from node.s3.headers import CHECKSUM_BYTES
+from node.model.checksums import ALGORITHMS
 from node.s3.shapes import Operation
 from tests.fakes.memory_store import checksum
 from tests.fakes.s3_abuse import BUCKET, Asker, Case, checksum_cases, ids, odd_paths, rows
@@ -44,7 +44,7 @@ def test_odd_paths_and_methods(asker: Asker) -> None:
     assert not asker.wrong, "\n".join(asker.wrong[:20])
 
 
-@pytest.mark.parametrize("algorithm", CHECKSUM_BYTES)
+@pytest.mark.parametrize("algorithm", ALGORITHMS)
 def test_every_checksum_in_headers_and_trailers(algorithm: str, asker: Asker) -> None:
     asker.prepare()
     right = checksum(algorithm, b"content")

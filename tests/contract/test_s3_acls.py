@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from iam.model import canonical_id
-from node.s3.acl import ALL_USERS, AUTHENTICATED_USERS
+from node.s3.authorization.acl import ALL_USERS, AUTHENTICATED_USERS
 from tests.contract.test_s3_configuration import refused
 from tests.contract.test_s3_policies import DENIED, put, statement
 

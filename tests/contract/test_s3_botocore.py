@@ -24,8 +24,8 @@ from botocore.exceptions import ClientError
 from iam.sigv4 import presign, sign_headers
 from node import limits
 from node.errors import QuorumLost
-from node.s3.codec import XML_DECLARATION
-from node.s3.operations import IMPLEMENTED, OPERATIONS
+from node.s3.messages.codec import XML_DECLARATION
+from node.s3.operations.table import IMPLEMENTED, OPERATIONS
 from node.s3.shapes import Level
 from tests.contract import encryption_story, versioning_story
 from tests.fakes.memory_store import checksum

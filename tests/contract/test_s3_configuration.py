@@ -15,7 +15,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from iam.model import canonical_id
-from node.objects.access_log import TARGET, Dates, Target
+from node.buckets.access_log import TARGET, Dates, Target
 from tests.contract import object_lock_story
 from tests.contract.test_s3_botocore import client_of, code_of
 from tests.fakes.s3_world import GUEST, GUEST_SECRET, ROOT, ROOT_SECRET, World
@@ -59,8 +59,9 @@ def test_tags_of_an_object(s3: Any, bucket: str) -> None:
 def test_tags_that_are_refused_change_nothing(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, Body=b"", Tagging="a=1")
+    tags = tag_set(**{f"t{n}": "" for n in range(11)})
+    assert refused(s3.put_object_tagging, **name, Tagging=tags) == ("BadRequest", 400)
     for tags in (
-        tag_set(**{f"t{n}": "" for n in range(11)}),
         tag_set(**{"k" * 129: ""}),
         tag_set(k="v" * 257),
         tag_set(**{"aws:mine": ""}),
@@ -106,7 +107,7 @@ def test_tags_of_a_bucket_by_s3_control(s3: Any, bucket: str, world: World) -> N
     client.untag_resource(**name, TagKeys=["c"])
     assert refused(s3.get_bucket_tagging, Bucket=bucket) == ("NoSuchTagSet", 404)
     many = tag_set(**{f"t{n}": "" for n in range(51)})["TagSet"]
-    assert refused(client.tag_resource, **name, Tags=many) == ("InvalidTag", 400)
+    assert refused(client.tag_resource, **name, Tags=many) == ("BadRequest", 400)
     guest = control_of(world, GUEST, GUEST_SECRET)
     for call, more in (
         (guest.list_tags_for_resource, {}),
@@ -130,7 +131,7 @@ def test_tags_of_a_bucket(s3: Any, bucket: str) -> None:
     s3.put_bucket_tagging(Bucket=bucket, Tagging=tags)
     assert s3.get_bucket_tagging(Bucket=bucket)["TagSet"] == tags["TagSet"]
     tags = tag_set(**{f"t{n}": "" for n in range(51)})
-    assert refused(s3.put_bucket_tagging, Bucket=bucket, Tagging=tags) == ("InvalidTag", 400)
+    assert refused(s3.put_bucket_tagging, Bucket=bucket, Tagging=tags) == ("BadRequest", 400)
     for _ in range(2):
         s3.delete_bucket_tagging(Bucket=bucket)
     assert refused(s3.get_bucket_tagging, Bucket=bucket) == ("NoSuchTagSet", 404)
@@ -334,7 +335,7 @@ def test_requests_to_a_bucket_with_an_access_log(s3: Any, bucket: str, world: Wo
     put, get, none = [
         re.findall(r'\[[^]]*\]|"[^"]*"|\S+', line) for line in world.store.access_lines
     ]
-    assert [len(fields) for fields in (put, get, none)] == [26, 26, 26]
+    assert [len(fields) for fields in (put, get, none)] == [27, 27, 27]
     assert put[1] == bucket and put[4] == put[0] == canonical_id("root")
     assert put[6:8] == ["REST.PUT.OBJECT", "a%20%22b%22%20%C3%BC"]
     assert (put[9], put[12], put[19], put[21]) == ("200", "5", "SigV4", "AuthHeader")

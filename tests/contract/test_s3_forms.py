@@ -12,7 +12,7 @@ import httpx
 import pytest
 
 from node.limits import MIB
-from node.s3.acl import ALL_USERS
+from node.s3.authorization.acl import ALL_USERS
 from tests.contract.test_s3_configuration import refused
 from tests.contract.test_s3_policies import put, statement
 from tests.fakes.memory_store import checksum

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.objects.notifications import Event
+from node.model.notifications import Event
 from tests.contract.test_s3_configuration import refused
 from tests.fakes.s3_world import FakeSettings, World, client_of, listening
 
@@ -65,7 +65,7 @@ def test_each_kind_of_write_has_its_event(world: World) -> None:
         ("hook", "ObjectRemoved:Delete", "a b"),
     ]
     (event,) = json.loads(world.store.events[0].message)["Records"]
-    assert (event["eventVersion"], event["eventSource"]) == ("2.1", "aws:s3")
+    assert (event["eventVersion"], event["eventSource"]) == ("2.5", "aws:s3")
     assert event["eventTime"].endswith("Z") and event["requestParameters"]["sourceIPAddress"]
     about = event["s3"]
     assert (about["configurationId"], about["bucket"]["arn"]) == ("hook-2", "arn:aws:s3:::told")

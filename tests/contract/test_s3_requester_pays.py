@@ -15,8 +15,8 @@ from botocore import UNSIGNED
 from botocore.config import Config
 
 from iam.signer import presign
-from node.s3 import requester_pays
-from node.s3.operations import IMPLEMENTED
+from node.s3.authorization import requester_pays
+from node.s3.operations.table import IMPLEMENTED
 from node.s3.shapes import Level
 from tests.contract.test_iam_botocore import document
 from tests.contract.test_s3_configuration import refused

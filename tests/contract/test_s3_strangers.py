@@ -11,7 +11,7 @@ from urllib.parse import quote
 import pytest
 
 from iam.signer import presign, sign_headers
-from node.s3.operations import IMPLEMENTED
+from node.s3.operations.table import IMPLEMENTED
 from node.s3.shapes import Operation
 from tests.fakes.query_world import QueryWorld
 from tests.fakes.s3_abuse import BUCKET, KEY, Asker, Case, good, ids

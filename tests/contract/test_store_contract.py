@@ -26,17 +26,11 @@ from node.errors import (
     PreconditionFailed,
 )
 from node.limits import MIN_PART_BYTES
-from node.objects.api import (
-    BodyResult,
-    ByteRange,
-    CompletedPart,
-    Conditions,
-    NewObject,
-    ObjectStore,
-    Reading,
-)
-from node.objects.bodies import BytesBody
+from node.model.listings import CompletedPart
+from node.model.objects import BodyResult, ByteRange, Conditions, NewObject, Reading
+from node.objects.api import ObjectStore
 from node.protocol.record import Record
+from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import simulate
 from tests.fakes.memory_store import MemoryStore, checksum
 from tests.fakes.virtual_time import LoopClock, run_virtual
@@ -166,7 +160,8 @@ def test_ranges(tell: Callable[[Story], None]) -> None:
         for first, last in ((200, None), (500, 600), (None, 0)):
             with pytest.raises(InvalidRange):
                 await store.read("k", byte_range=ByteRange(first=first, last=last))
-        for first, last in ((0, None), (0, 0), (None, 5)):
+        assert await store.read("empty", byte_range=ByteRange(first=None, last=5)) == b""
+        for first, last in ((0, None), (0, 0), (None, 0)):
             with pytest.raises(InvalidRange):
                 await store.read("empty", byte_range=ByteRange(first=first, last=last))
         assert await store.read("k", part_number=1) == data

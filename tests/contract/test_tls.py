@@ -4,18 +4,24 @@ from __future__ import annotations
 
 import datetime
 import hashlib
+import os
 import socket
 import ssl
+import threading
 import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import boto3
 import pytest
 from botocore.config import Config
 
+from node.config.tls import TlsFiles
 from node.errors import ConfigError, TargetFailed
+from node.runtime import files
 from node.runtime.grpc_wire import GrpcServer, GrpcWire
-from node.runtime.tls import Certificates, TlsFiles
+from node.runtime.tls import Certificates
 from tests.fakes.authority import Authority
 from tests.fakes.s3_world import ROOT, ROOT_SECRET, World, listening
 
@@ -47,19 +53,47 @@ def test_clients_get_the_same_bytes(tmp_path: Path) -> None:
             assert not plain.recv(100).startswith(b"HTTP")
 
 
-def test_a_renewed_certificate_needs_no_restart(tmp_path: Path) -> None:
+async def test_a_renewed_certificate_needs_no_restart(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     files = authority.files()
     certificates = Certificates(files)
     before = certificates.material
-    assert not certificates.renew()
+    assert not await certificates.renew()
     authority.files(lasts=datetime.timedelta(days=9))
-    assert certificates.renew()
+    assert await certificates.renew()
     assert certificates.material.expires_s > before.expires_s + 7 * 86400
-    Path(files.key).write_text("no key")
+    authority.spoil(files.key)
     with pytest.raises(ConfigError, match="does not fit"):
-        certificates.renew()
+        await certificates.renew()
     assert certificates.material.key.startswith(b"-----BEGIN")
+
+
+async def test_a_mount_that_does_not_answer_holds_one_read_and_no_certificate(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(files, "FILES_ANSWER_S", 0.05)
+    certificates = Certificates(Authority(tmp_path).files())
+    used = certificates.material
+    threads = []
+    with hung(certificates.files.certificate) as answer:
+        for _ in range(3):
+            with pytest.raises(ConfigError, match="no answer"):
+                await certificates.renew()
+            threads.append(threading.active_count())
+        assert len(set(threads)) == 1, "each look holds another thread"
+        answer(used.certificate)
+    monkeypatch.undo()
+    assert not await certificates.renew(), "the same read has ended, and nothing is new"
+    assert certificates.material is used
+
+
+@contextmanager
+def hung(path: str) -> Iterator[Callable[[bytes], object]]:
+    """In place of a file one whose readers wait until it gives its answer."""
+    os.unlink(path)
+    os.mkfifo(path)
+    with open(path, "r+b", buffering=0) as pipe:
+        yield pipe.write
 
 
 def test_files_that_cannot_be_used_are_named(tmp_path: Path) -> None:
@@ -70,6 +104,20 @@ def test_files_that_cannot_be_used_are_named(tmp_path: Path) -> None:
     ):
         with pytest.raises(ConfigError, match=r"none|node\.key"):
             Certificates(wrong)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_files_may_be_saved_by_any_editor(tmp_path: Path, encoding: str) -> None:
+    files = Authority(tmp_path).files()
+    plain = Certificates(files).material
+    for path in (files.certificate, files.key, files.ca or ""):
+        text = Path(path).read_text()
+        Path(path).write_bytes(text.replace("\n", "\r\n").encode(encoding))
+    assert Certificates(files).material == plain
+    Path(files.key).write_bytes(
+        "für uns\n".encode("latin-1") + plain.key
+    )  # remarks are nobody's business
+    Certificates(files)
 
 
 async def test_only_nodes_with_a_certificate_of_the_authority_get_a_link(tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import os
 import signal
+import socket
 import sys
 from collections.abc import AsyncIterator
 
@@ -434,3 +435,18 @@ def test_a_server_that_stops_tells_its_peers_and_leaves_nothing_to_the_end_of_th
     asyncio.run(story())
     out, err = capfd.readouterr()
     assert "Traceback" not in out + err
+
+
+async def test_an_abort_ends_a_first_send_that_waits_for_its_connection() -> None:
+    """Else a link that is dialled anew, as at each start, sits out the whole bound of its handshake."""
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        connection = GrpcWire().dial("{}:{}".format(*silent.getsockname()), Lane.FAST)
+        stream = connection.open("frames")
+        sending = asyncio.ensure_future(stream.send(b"hello"))
+        await asyncio.sleep(0)
+        stream.abort()
+        try:
+            with pytest.raises(TargetFailed):
+                await asyncio.wait_for(sending, 10)
+        finally:
+            connection.close()

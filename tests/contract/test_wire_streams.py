@@ -1,11 +1,12 @@
-"""Uploads and downloads over real gRPC: whole, refused, stalled, cut off."""
+"""Uploads and downloads, over gRPC and past it: whole, refused, stalled, cut off."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import hashlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 
 import pytest
 
@@ -14,10 +15,29 @@ from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS
 from node.peer.inbound import PeerContext
+from node.rpc.client import Peers
 from node.rpc.methods import Lane
-from tests.contract.wire_world import CLOCK, RNG, Callee, caller, listening, until, within
+from node.runtime import grpc_wire
+from tests.contract import wire_world
+from tests.contract.wire_world import CLOCK, RNG, Callee, listening, until, within
 
 MIB = 1 << 20
+
+Caller = Callable[..., contextlib.AbstractAsyncContextManager[Peers]]
+
+
+@pytest.fixture(params=["over gRPC", "past gRPC"])
+def caller(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Caller:
+    @contextlib.asynccontextmanager
+    async def connected(name: str, **options: object) -> AsyncIterator[Peers]:
+        async with wire_world.caller(name, **options) as peers:
+            if request.param == "past gRPC":
+                await wire_world.find_way_past_grpc(peers, name)
+            yield peers
+
+    if request.param == "over gRPC":  # as with a node that does not know the question
+        monkeypatch.setattr(grpc_wire, "BYTES", grpc_wire.SERVICE + "unheard-of")
+    return connected
 
 
 async def take_all(context: PeerContext, header: bytes, data: AsyncIterator[bytes]) -> bytes:
@@ -40,7 +60,7 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setitem(PEER_METHODS, name, row)
 
 
-async def test_an_upload_of_8_mib_arrives_whole_and_brings_the_reply() -> None:
+async def test_an_upload_of_8_mib_arrives_whole_and_brings_the_reply(caller: Caller) -> None:
     parts = [RNG.bytes(MIB) for _ in range(8)]
     async with listening(Callee(upload=take_all)) as callee, caller(callee.name) as peers:
         upload = await peers.open_upload(callee.name, b"header", deadline=within(60))
@@ -52,7 +72,7 @@ async def test_an_upload_of_8_mib_arrives_whole_and_brings_the_reply() -> None:
             await upload.send(b"more")
 
 
-async def test_uploads_run_beside_each_other() -> None:
+async def test_uploads_run_beside_each_other(caller: Caller) -> None:
     async with listening(Callee(upload=take_all)) as callee, caller(callee.name) as peers:
 
         async def one(number: int) -> None:
@@ -66,13 +86,13 @@ async def test_uploads_run_beside_each_other() -> None:
         assert peers._streams.running == {"upload": 0, "download": 0}
 
 
-async def test_an_empty_upload_has_a_reply_too() -> None:
+async def test_an_empty_upload_has_a_reply_too(caller: Caller) -> None:
     async with listening(Callee(upload=take_all)) as callee, caller(callee.name) as peers:
         upload = await peers.open_upload(callee.name, b"h", deadline=within(60))
         assert await upload.finish() == hashlib.sha256(b"h").digest()
 
 
-async def test_a_receiver_that_gives_up_in_mid_upload_says_why() -> None:
+async def test_a_receiver_that_gives_up_in_mid_upload_says_why(caller: Caller) -> None:
     async def full(_context: PeerContext, _header: bytes, data: AsyncIterator[bytes]) -> bytes:
         await anext(data)
         raise DriveFailed("no_space", "disk1")
@@ -89,7 +109,7 @@ async def test_a_receiver_that_gives_up_in_mid_upload_says_why() -> None:
 
 
 @pytest.mark.usefixtures("impatient")
-async def test_a_receiver_that_stops_reading_fails_the_upload() -> None:
+async def test_a_receiver_that_stops_reading_fails_the_upload(caller: Caller) -> None:
     async with listening(Callee(upload=stuck)) as callee, caller(callee.name) as peers:
         upload = await peers.open_upload(callee.name, b"", deadline=within(60))
         with pytest.raises(TargetFailed, match="no progress"):
@@ -99,7 +119,7 @@ async def test_a_receiver_that_stops_reading_fails_the_upload() -> None:
 
 
 @pytest.mark.parametrize("reading", [False, True])
-async def test_an_abort_ends_the_receivers_handler(reading: bool) -> None:
+async def test_an_abort_ends_the_receivers_handler(caller: Caller, reading: bool) -> None:
     """Also when the handler sits in a read: to gRPC's server a cancelled stream looks like a finished one."""
     began = asyncio.Event()
     ended = asyncio.Event()
@@ -124,7 +144,9 @@ async def test_an_abort_ends_the_receivers_handler(reading: bool) -> None:
         await asyncio.wait_for(ended.wait(), 20)
 
 
-async def test_a_dead_verdict_cuts_a_transfer_that_stands_still_and_no_other() -> None:
+async def test_a_dead_verdict_cuts_a_transfer_that_stands_still_and_no_other(
+    caller: Caller,
+) -> None:
     async with listening(Callee(upload=take_all)) as callee, caller(callee.name) as peers:
         still = await peers.open_upload(callee.name, b"", deadline=within(60))
         busy = await peers.open_upload(callee.name, b"", deadline=within(60))
@@ -138,8 +160,10 @@ async def test_a_dead_verdict_cuts_a_transfer_that_stands_still_and_no_other() -
             await peers.open_upload(callee.name, b"", deadline=within(60))
 
 
-async def test_more_uploads_than_allowed_are_shed(monkeypatch: pytest.MonkeyPatch) -> None:
-    row = dataclasses.replace(PEER_METHODS["upload"], max_running=1, max_waiting=1)
+async def test_more_uploads_than_allowed_are_shed(
+    caller: Caller, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    row = dataclasses.replace(PEER_METHODS["upload"], most=2)
     monkeypatch.setitem(PEER_METHODS, "upload", row)
     async with listening(Callee(upload=take_all)) as callee, caller(callee.name) as peers:
         uploads = [await peers.open_upload(callee.name, b"", deadline=within(60)) for _ in range(2)]
@@ -151,7 +175,7 @@ async def test_more_uploads_than_allowed_are_shed(monkeypatch: pytest.MonkeyPatc
 
 
 # ---- downloads ----------------------------------------------------------------------------------------------
-async def test_a_download_of_8_mib_arrives_whole() -> None:
+async def test_a_download_of_8_mib_arrives_whole(caller: Caller) -> None:
     parts = [RNG.bytes(MIB) for _ in range(8)]
 
     async def give(_context: PeerContext, header: bytes) -> AsyncIterator[bytes]:
@@ -165,7 +189,9 @@ async def test_a_download_of_8_mib_arrives_whole() -> None:
         assert peers._streams.running["download"] == 0
 
 
-async def test_a_refused_download_keeps_its_class_and_one_that_breaks_is_never_short() -> None:
+async def test_a_refused_download_keeps_its_class_and_one_that_breaks_is_never_short(
+    caller: Caller,
+) -> None:
     async def refuse(_context: PeerContext, _header: bytes) -> AsyncIterator[bytes]:
         raise DriveFailed("not_found", "shard")
         yield b""
@@ -188,7 +214,7 @@ async def test_a_refused_download_keeps_its_class_and_one_that_breaks_is_never_s
 
 
 @pytest.mark.usefixtures("impatient")
-async def test_a_sender_that_stalls_fails_the_download() -> None:
+async def test_a_sender_that_stalls_fails_the_download(caller: Caller) -> None:
     async def stall(_context: PeerContext, _header: bytes) -> AsyncIterator[bytes]:
         yield b"first"
         await asyncio.Event().wait()
@@ -200,7 +226,7 @@ async def test_a_sender_that_stalls_fails_the_download() -> None:
             await anext(download)
 
 
-async def test_closing_a_download_early_stops_the_sender() -> None:
+async def test_closing_a_download_early_stops_the_sender(caller: Caller) -> None:
     stopped = asyncio.Event()
 
     async def endless(_context: PeerContext, _header: bytes) -> AsyncIterator[bytes]:

@@ -12,8 +12,8 @@ from node.peer.inbound import Answer, Handler, Inbound, PeerContext
 from node.rpc.auth import ClusterKeys, Roster
 from node.rpc.client import Peers
 from node.rpc.link import Identity
-from node.rpc.methods import LINK_LANES, Method
-from node.runtime.grpc_wire import GrpcServer, GrpcWire
+from node.rpc.methods import LINK_LANES, Lane, Method
+from node.runtime.grpc_wire import GrpcConnection, GrpcServer, GrpcWire
 from node.runtime.ports import Wire
 from node.runtime.system import SystemClock, SystemRng
 
@@ -115,6 +115,14 @@ async def caller(*names: str, linked: bool = True, **options: object) -> AsyncIt
         yield peers
     finally:
         await peers.stop()
+
+
+async def find_way_past_grpc(peers: Peers, name: str) -> None:
+    """Uploads and downloads take it from here on, not only after the first one."""
+    session = await peers._links[name, Lane.BULK].ready()
+    assert isinstance(session.connection, GrpcConnection)
+    await session.connection._look()
+    assert session.connection._bytes.stands
 
 
 @contextlib.asynccontextmanager

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from node.errors import NoSuchBucket
-from node.objects.api import Conditions, NewObject
-from node.objects.bodies import BytesBody
+from node.model.objects import Conditions, NewObject
 from node.protocol.record import replace
+from node.shards.bodies import BytesBody
 from tests.crash.story import (
     KEY,
     LARGE_NEW,

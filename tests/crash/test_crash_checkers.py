@@ -10,10 +10,8 @@ from typing import Any
 import pytest
 
 from locks.messages import LockMode
+from node.buckets.listing import Lister
 from node.errors import OutcomeUnknown, Undecided
-from node.objects.heal import Healed, Healer
-from node.objects.listing import Lister
-from node.objects.lookup import Lookup
 from node.objects.upload_records import UploadRecords
 from node.peer.storage import ShardReceiver
 from node.protocol import register as reg
@@ -21,6 +19,8 @@ from node.protocol import verbs
 from node.protocol.judge import Outcome, Verdict, judge
 from node.protocol.record import Kind
 from node.protocol.verbs import DriveFault
+from node.quorum.lookup import Lookup
+from node.repair.heal import Healed, Healer
 from node.runtime.drive.catalog import Catalog
 from node.runtime.drive.keys import Keys
 from tests.crash import checkers
@@ -120,7 +120,7 @@ def _accept_anything(
     register: reg.Register, floor: bytes, base: bytes, entry: reg.Entry
 ) -> tuple[reg.Register, bool]:
     entries = tuple(sorted((*register.entries, entry), key=lambda e: e.epoch))
-    return reg.Register(max(register.top, entry.epoch), entries), True
+    return reg.Register(max(register.highest, entry.epoch), entries), True
 
 
 async def _half_deleted(world: CrashWorld) -> None:
@@ -154,7 +154,7 @@ def test_without_the_decided_check_of_readers(monkeypatch: pytest.MonkeyPatch) -
             return replace(verdict, outcome=Outcome.VERSION)
         return verdict
 
-    monkeypatch.setattr("node.objects.lookup.judge", believe)
+    monkeypatch.setattr("node.quorum.lookup.judge", believe)
     assert "shows old, not one of ['new']" in complaint(HALF_DELETED, None)
 
 

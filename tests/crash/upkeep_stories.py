@@ -8,10 +8,10 @@ from collections.abc import Hashable
 
 from node.errors import OutcomeUnknown, Unavailable
 from node.limits import COLLECT_AFTER_S, COLLECT_SETTLE_S, COLLECT_STRAY_S
-from node.objects.pending import turn_of
 from node.protocol import record as records
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
+from node.repair.pending import turn_of
 from node.runtime.drive import rows
 from tests.crash.story import (
     KEY,
@@ -130,7 +130,7 @@ async def _settle(world: CrashWorld) -> str:
     """The job at a node that holds the write, until it is this node's turn and done."""
     node = world.node(COORDINATOR)
     for _ in range(30):
-        await world.on(COORDINATOR, lambda o, d: node.engine.settler.round())
+        await world.on(COORDINATOR, lambda o, d: node.engine.resolver.round())
         await asyncio.sleep(2.0)
         if not any(drive.catalog.undecided for drive in node.drives):
             break
@@ -155,11 +155,11 @@ async def _replace_a_drive(world: CrashWorld) -> None:
 async def _fill(world: CrashWorld) -> None:
     node = world.node(COORDINATOR)
     for _ in range(15):  # a turn that fails is followed by another one
-        await world.on(COORDINATOR, lambda o, d: node.engine.filler.turn())
+        await world.on(COORDINATOR, lambda o, d: node.engine.rebuilder.turn())
         if not node.drives[1].catalog.filling:
             return
         await asyncio.sleep(3.0)
-    raise AssertionError(f"the drive is not filled: {node.engine.filler.walks}")
+    raise AssertionError(f"the drive is not filled: {node.engine.rebuilder.walks}")
 
 
 async def _filled_seen(world: CrashWorld, at: int) -> Hashable:

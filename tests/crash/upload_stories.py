@@ -6,8 +6,9 @@ import asyncio
 from collections.abc import Hashable
 
 from node.errors import NoSuchUpload
-from node.objects.api import CompletedPart, NewObject
-from node.objects.bodies import BytesBody
+from node.model.listings import CompletedPart
+from node.model.objects import NewObject
+from node.shards.bodies import BytesBody
 from tests.crash.story import KEY, PART_BYTES, SMALL_OLD, Story, etag_of, object_seen, there
 from tests.crash.world import COORDINATOR, CrashWorld, settled
 from tests.unit.test_objects_everyday import content

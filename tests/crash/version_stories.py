@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-from node.objects.api import NewObject
-from node.objects.bodies import BytesBody
+from node.model.objects import NewObject
+from node.shards.bodies import BytesBody
 from tests.crash.story import KEY, LARGE_NEW, LARGE_OLD, SMALL_OLD, Step, Story, object_seen, there
 from tests.crash.world import COORDINATOR, CrashWorld, settled
 
 
-def _versions(*contents: bytes) -> Step:
+def versions(*contents: bytes) -> Step:
     async def prepare(world: CrashWorld) -> None:
         await there(None)(world)
 
@@ -53,9 +53,11 @@ async def _read(world: CrashWorld, at: int, version: str) -> bytes:
     return await world.on(at, read)
 
 
-async def _seen(world: CrashWorld, at: int) -> Hashable:
+async def versions_seen(world: CrashWorld, at: int) -> Hashable:
     """(what a plain GET shows, every version's bytes from the newest on, None for a marker)."""
-    page = await settled(lambda: world.on(at, lambda o, d: o.list_versions("bucket", deadline=d)))
+    page = await settled(
+        lambda: world.on(at, lambda o, d: o.list_versions("bucket", prefix=KEY, deadline=d))
+    )
     found = [
         None if listed.is_marker else await settled(lambda v=listed.version_id: _read(world, at, v))
         for listed in page.versions
@@ -66,23 +68,23 @@ async def _seen(world: CrashWorld, at: int) -> Hashable:
 VERSION_STORIES = [
     Story(
         name="overwrite-versioned",
-        prepare=_versions(LARGE_OLD),
+        prepare=versions(LARGE_OLD),
         act=_put,
-        look=_seen,
+        look=versions_seen,
         states={"old": (LARGE_OLD, LARGE_OLD), "new": (LARGE_NEW, LARGE_NEW, LARGE_OLD)},
     ),
     Story(
         name="delete-versioned",
-        prepare=_versions(SMALL_OLD),
+        prepare=versions(SMALL_OLD),
         act=_delete,
-        look=_seen,
+        look=versions_seen,
         states={"old": (SMALL_OLD, SMALL_OLD), "new": (None, None, SMALL_OLD)},
     ),
     Story(
         name="delete-version",
-        prepare=_versions(SMALL_OLD, LARGE_OLD),
+        prepare=versions(SMALL_OLD, LARGE_OLD),
         act=_delete_version,
-        look=_seen,
+        look=versions_seen,
         states={"old": (LARGE_OLD, LARGE_OLD, SMALL_OLD), "new": (SMALL_OLD, SMALL_OLD)},
     ),
 ]

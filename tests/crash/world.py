@@ -212,15 +212,15 @@ class CrashWorld(ClusterWorld):
         """Repair on every node until no queue has anything; AssertionError with what is left."""
         for _ in range(rounds):
             for node in self.up():
-                await self.spawn(node.life, node.engine.settler.round())
+                await self.spawn(node.life, node.engine.resolver.round())
                 await self.spawn(node.life, node.engine.repairs.round())
-                await self.spawn(node.life, node.engine.filler.turn())
+                await self.spawn(node.life, node.engine.rebuilder.turn())
             if not any(self.pending()) and not self.filling():
                 return
             await asyncio.sleep(2.0)
         errors = {
             node.name: (
-                node.engine.settler.status.last_error,
+                node.engine.resolver.status.last_error,
                 node.engine.repairs.status.last_error,
             )
             for node in self.up()

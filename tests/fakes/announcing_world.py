@@ -8,12 +8,12 @@ from contextlib import suppress
 from typing import Any
 
 from node import limits
-from node.engine import Engine
+from node.app.engine import Engine
 from node.errors import HoldfastError
-from node.objects.api import NewObject
-from node.objects.bodies import BytesBody
-from node.objects.notifications import Origin, removal
+from node.model.notifications import Origin, removal
+from node.model.objects import NewObject
 from node.protocol.record import Record
+from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, Dark
 
 

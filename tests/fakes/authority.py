@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import ipaddress
+from collections.abc import Sequence
 from pathlib import Path
 
 from cryptography import x509
@@ -11,7 +12,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from node.runtime.tls import TlsFiles
+from node.config.tls import TlsFiles
 
 DAY = datetime.timedelta(days=1)
 
@@ -24,12 +25,23 @@ class Authority:
         self.ca = directory / f"{name.replace(' ', '-')}.pem"
         self.ca.write_bytes(_pem(self._sign(self._name, self._key, DAY, authority=True)))
 
-    def files(self, name: str = "node", *, lasts: datetime.timedelta = DAY) -> TlsFiles:
-        """A certificate for 127.0.0.1 and its key; written again for the same name, a renewed one."""
+    def files(
+        self,
+        name: str = "node",
+        *,
+        lasts: datetime.timedelta = DAY,
+        address: str = "127.0.0.1",
+        uses: Sequence[x509.ObjectIdentifier] = (),
+    ) -> TlsFiles:
+        """A certificate for `address` and its key; written again for the same name, a renewed one.
+
+        `uses`: what it may be used for (the extended key usage); none given: for everything.
+        """
         key = ec.generate_private_key(ec.SECP256R1())
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         paths = self._directory / f"{name}.crt", self._directory / f"{name}.key"
-        paths[0].write_bytes(_pem(self._sign(subject, key, lasts, authority=False)))
+        signed = self._sign(subject, key, lasts, authority=False, address=address, uses=uses)
+        paths[0].write_bytes(_pem(signed))
         paths[1].write_bytes(
             key.private_bytes(
                 serialization.Encoding.PEM,
@@ -39,6 +51,9 @@ class Authority:
         )
         return TlsFiles(certificate=str(paths[0]), key=str(paths[1]), ca=str(self.ca))
 
+    def spoil(self, path: str) -> None:
+        Path(path).write_text("no key")
+
     def _sign(
         self,
         subject: x509.Name,
@@ -46,21 +61,25 @@ class Authority:
         lasts: datetime.timedelta,
         *,
         authority: bool,
+        address: str = "127.0.0.1",
+        uses: Sequence[x509.ObjectIdentifier] = (),
     ) -> x509.Certificate:
         now = datetime.datetime.now(datetime.UTC)
-        address = x509.IPAddress(ipaddress.ip_address("127.0.0.1"))
-        return (
+        owner = x509.IPAddress(ipaddress.ip_address(address))
+        builder = (
             x509.CertificateBuilder()
             .subject_name(subject)
             .issuer_name(self._name)
             .public_key(key.public_key())
             .serial_number(x509.random_serial_number())
-            .not_valid_before(now - DAY)
+            .not_valid_before(now - 2 * DAY)
             .not_valid_after(now + lasts)
             .add_extension(x509.BasicConstraints(ca=authority, path_length=None), critical=True)
-            .add_extension(x509.SubjectAlternativeName([address]), critical=False)
-            .sign(self._key, hashes.SHA256())
+            .add_extension(x509.SubjectAlternativeName([owner]), critical=False)
         )
+        if uses:
+            builder = builder.add_extension(x509.ExtendedKeyUsage(uses), critical=False)
+        return builder.sign(self._key, hashes.SHA256())
 
 
 def _pem(certificate: x509.Certificate) -> bytes:

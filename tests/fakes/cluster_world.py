@@ -1,7 +1,7 @@
 """A cluster in one process: four nodes of four drives, real object layer, real locks, no socket, no file.
 
 Time is virtual, messages take a moment, and any node can lose power at any message. Everything from
-node.engine down to the drive's catalog is the product's; in place of gRPC there is a call on the other
+node.app.engine down to the drive's catalog is the product's; in place of gRPC there is a call on the other
 node's handlers, in place of the heartbeats a verdict DEAD_AFTER_S after the cut.
 """
 
@@ -24,9 +24,12 @@ from types import SimpleNamespace
 from typing import Any, TypeVar
 
 from erasure.geometry import Geometry, default_parity, layout
+from node.app.engine import Engine
 from node.cluster.membership import Status
+from node.cluster.pools import LEVEL
 from node.cluster.topology import ErasureSet, Slot, Topology
-from node.engine import Engine
+from node.config.levels import NEWEST
+from node.config.options import Remote
 from node.errors import HoldfastError, TargetDown, TargetFailed
 from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS
@@ -37,18 +40,18 @@ from node.limits import (
     QUIET_AFTER_S,
     SUSPECT_AFTER_S,
 )
-from node.objects.api import NewObject
-from node.objects.bodies import BytesBody
-from node.objects.census import Census
+from node.model.objects import NewObject
 from node.objects.service import Objects
-from node.objects.sets import DRIVES_ONLINE, VIEW
 from node.observe.condition import Step
-from node.options import Remote
 from node.peer.inbound import PeerContext
+from node.quorum.epochs import KnownEpochs
+from node.quorum.sets import DRIVES_ONLINE, VIEW
+from node.repair.census import Census
 from node.rpc.methods import Method
 from node.runtime.arena import Arena
 from node.runtime.http import Answer
 from node.runtime.ports import Clock
+from node.shards.bodies import BytesBody
 from node.store.drive_gate import DriveGate
 from tests.fakes.memory_drive import Disk, MemoryDrive
 from tests.fakes.virtual_time import LoopClock, SeededRng, run_virtual
@@ -118,7 +121,8 @@ class FakeMembership:
         self._me = me
         self._status = {name: Status.UP for name in world.names if name != me}
         self._changed_at = dict.fromkeys(self._status, world.clock.monotonic())
-        self.published: dict[str, int] = {}  # as the others have heard it
+        self._said: dict[str, int] = {}
+        self.heard: dict[str, int] = {}  # of it, by the others
         self._callbacks: list[Callable[[str, Status, Status], None]] = []
 
     @property
@@ -148,21 +152,25 @@ class FakeMembership:
             status=self._status[peer],
             incarnation=node.life.incarnation,
             since_s=self._world.clock.monotonic() - self._changed_at[peer],
-            versions=node.membership.published,
+            versions=node.membership.heard,
         )
 
     def states(self) -> tuple[Any, ...]:
         return tuple(map(self.state, self._status))
 
     def said(self, peer: str, name: str) -> int:
-        return int(self._world.nodes[peer].membership.published.get(name, 0))
+        return int(self._world.nodes[peer].membership.heard.get(name, 0))
 
     def on_change(self, callback: Callable[[str, Status, Status], None]) -> None:
         self._callbacks.append(callback)
 
+    def published(self, name: str) -> int:
+        return self._said.get(name, 0)
+
     def publish(self, name: str, version: int) -> None:
+        self._said[name] = version
         asyncio.get_running_loop().call_later(
-            BEAT_S / 2, lambda: self.published.__setitem__(name, version)
+            BEAT_S / 2, lambda: self.heard.__setitem__(name, version)
         )
 
     def verdict(self, peer: str, status: Status) -> None:
@@ -305,8 +313,8 @@ class FakeUpload(_Pipe):
         else:
             await self.bounded(asyncio.Event().wait())
 
-    async def send(self, data: bytes) -> None:
-        await self._put(data)
+    async def send(self, data: bytes | memoryview) -> None:
+        await self._put(bytes(data))  # its buffer is used again
 
     async def finish(self) -> bytes:
         await self._put(None)
@@ -369,7 +377,7 @@ class FakeDownload(_Pipe):
 
 
 class FakeNode:
-    """One life of a node, over disks that outlive it. What node.engine needs of node.compose.Node."""
+    """One life of a node, over disks that outlive it. What node.app.engine needs of node.app.compose.Node."""
 
     def __init__(self, world: ClusterWorld, name: str, incarnation: int) -> None:
         self.name = name
@@ -384,13 +392,21 @@ class FakeNode:
             lifecycle_day_s=world.day_s,
             webhooks=world.webhooks,
             replication_targets=world.replication_targets,
+            storage_classes=world.storage_classes,
+            vault=None,
+            vault_token_file=None,
         )
         self.machine: Any = SimpleNamespace(
             post=lambda url, data: world.post(name, url, data), request=world.request
         )
+        self.number, self.epochs = 0, KnownEpochs()
+        self.tell_of_bucket = self.tell_of_identities = None
+        self.workers_go_by = lambda: (1 << 62, 1 << 62)
         self.forming: Any = SimpleNamespace(end_of_move=world.end_of_move, is_stored=True)
+        self.handshake: Any = SimpleNamespace(vouching=None)
         self.facts: Any = Notes()  # what nodes tell each other
         self.guard = Guard(self.clock, self.rng, self.metrics)
+        self.activity = self.guard.requests.activity
         self.arena = Arena(world.arena_bytes)
         self.membership: Any = FakeMembership(world, name)
         self.peers: Any = FakePeers(world, self)
@@ -410,7 +426,8 @@ class FakeNode:
         self.engine._bind(self.engine.topology)
         self.engine.locks.start()
         self.membership.publish(DRIVES_ONLINE, (1 << len(self.drives)) - 1)
-        self.membership.published[DRIVES_ONLINE] = (1 << len(self.drives)) - 1
+        self.membership.publish(LEVEL, NEWEST)
+        self.membership.heard[DRIVES_ONLINE] = (1 << len(self.drives)) - 1
         self.membership.publish(VIEW, self.engine.cluster.view_number)
 
     @property
@@ -427,6 +444,7 @@ class ClusterWorld:
     webhooks: Mapping[str, Any] = {}
 
     replication_targets: Mapping[str, Remote] = {}
+    storage_classes: Mapping[str, str] = {}
 
     async def request(self, *_: Any, **__: Any) -> Answer:
         """The answer of another S3 endpoint."""
@@ -480,8 +498,8 @@ class ClusterWorld:
         for name in self.names:
             self.nodes[name] = self._new_life(name)
         for name in self.names:
-            self._in_life(self.nodes[name].life, self.nodes[name].start)
-        await self._until(lambda: all(not n.engine.locks.table.recovering for n in self.up()))
+            self.in_life(self.nodes[name].life, self.nodes[name].start)
+        await self.until(lambda: all(not n.engine.locks.table.recovering for n in self.up()))
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -556,8 +574,8 @@ class ClusterWorld:
     def tell(self, only: Iterable[int] = ()) -> None:
         """The topology as it is now, to nodes by number, or to all."""
         for node in [self.node(number) for number in only] or self.up():
-            self._in_life(node.life, lambda n=node: n.engine.adopt(self.topology(n.name), ()))
-            self._in_life(node.life, node.engine._gauge)
+            self.in_life(node.life, lambda n=node: n.engine.adopt(self.topology(n.name), ()))
+            self.in_life(node.life, node.engine.gauge)
 
     def up(self) -> list[FakeNode]:
         return [node for node in self.nodes.values() if node.life.alive]
@@ -578,7 +596,7 @@ class ClusterWorld:
         context.run(_life.set, life)
         return asyncio.get_running_loop().create_task(work, context=context)
 
-    def _in_life(self, life: Life, work: Callable[[], None]) -> None:
+    def in_life(self, life: Life, work: Callable[[], None]) -> None:
         context = contextvars.copy_context()
         context.run(_life.set, life)
         context.run(work)
@@ -600,7 +618,7 @@ class ClusterWorld:
             task.cancel()
             raise
 
-    async def _until(self, condition: Callable[[], bool], bound_s: float = 60.0) -> None:
+    async def until(self, condition: Callable[[], bool], bound_s: float = 60.0) -> None:
         async with asyncio.timeout(bound_s):
             while not condition():  # noqa: ASYNC110 - of virtual time
                 await asyncio.sleep(0.05)
@@ -681,7 +699,7 @@ class ClusterWorld:
             return
         for other in self.up():
             if other.name != life.name:
-                self._in_life(other.life, lambda o=other: o.membership.verdict(life.name, status))
+                self.in_life(other.life, lambda o=other: o.membership.verdict(life.name, status))
 
     async def power_on(self, number: int) -> None:
         name = self.names[number - 1]
@@ -691,16 +709,16 @@ class ClusterWorld:
         for other in self.nodes.values():
             if not other.life.alive:
                 node.membership.verdict(other.name, Status.DEAD)
-        self._in_life(node.life, node.start)
+        self.in_life(node.life, node.start)
         await asyncio.sleep(BEAT_S)
         for other in self.up():
             if other.name != name:
                 # A new incarnation: the old one is dead, whatever was known of it until now.
                 for status in (Status.DEAD, Status.UP):
-                    self._in_life(
+                    self.in_life(
                         other.life, lambda o=other, s=status: o.membership.verdict(name, s)
                     )
-        await self._until(lambda: not node.engine.locks.table.recovering)
+        await self.until(lambda: not node.engine.locks.table.recovering)
 
     async def replace(self, number: int, drive: int) -> Disk:
         """A node without power gets an empty drive, starts, and every node hears of it."""
@@ -710,11 +728,11 @@ class ClusterWorld:
         fresh = self.disks[name][drive] = Disk(self.rng.bytes(16), replaced=True)
         await self.power_on(number)
         for node in self.up():
-            self._in_life(node.life, lambda n=node: n.engine.adopt(self.topology(n.name), ()))
-            self._in_life(node.life, node.engine._gauge)
+            self.in_life(node.life, lambda n=node: n.engine.adopt(self.topology(n.name), ()))
+            self.in_life(node.life, node.engine.gauge)
         await asyncio.sleep(BEAT_S + 3.5)  # heard by all, and checked once
         for node in self.up():
-            self._in_life(node.life, node.engine._gauge)
+            self.in_life(node.life, node.engine.gauge)
         await asyncio.sleep(BEAT_S)
         return fresh
 
@@ -727,7 +745,7 @@ class ClusterWorld:
         """Rounds of the repair job on every node until no queue has anything; AssertionError if one stays."""
         for _ in range(rounds):
             for node in self.up():
-                await self.spawn(node.life, node.engine.settler.round())
+                await self.spawn(node.life, node.engine.resolver.round())
                 await self.spawn(node.life, node.engine.repairs.round())
             await asyncio.sleep(2.0)
             if not any(self.pending()):
@@ -735,7 +753,7 @@ class ClusterWorld:
                 return
         raise AssertionError(
             [
-                (n.engine.repairs.status.last_error, n.engine.settler.status.last_error)
+                (n.engine.repairs.status.last_error, n.engine.resolver.status.last_error)
                 for n in self.up()
             ],
             [d.catalog.undecided for n in self.up() for d in n.drives],

@@ -16,7 +16,13 @@ from node.console import models
 from node.console.app import create_console
 from node.errors import CodedError
 from node.guard.guard import Guard
+from node.identity.openid import Issuers
+from node.query.inside import Inside
+from node.runtime.http import fetch
+from node.s3.app import create_app
 from tests.fakes.memory_store import MemoryStore
+from tests.fakes.s3_world import FakeHealth, FakeMetrics
+from tests.fakes.s3_world import FakeSettings as S3Settings
 from tests.fakes.virtual_time import LoopClock, SeededRng
 from tests.unit.identity_world import REGION, ROOT_PASSWORD, ROOT_USER
 from tests.unit.identity_world import World as Identities
@@ -115,6 +121,10 @@ class FakeView:
     asked: list[tuple[object, object]] = field(default_factory=list)  # changes of pools and nodes
     failure: BaseException | None = None
     counting: bool = False
+    past: models.History = field(
+        default_factory=lambda: models.History(step_s=10, nodes=("node1:9002",))
+    )
+    active: models.Alerts = field(default_factory=models.Alerts)
 
     def cluster(self) -> models.Cluster:
         if self.failure is not None:
@@ -146,6 +156,9 @@ class FakeView:
     async def standing(self, node: str, *, deadline: float) -> models.Standing:
         return models.Standing(node=node, incarnation=7, takes_writes=True)
 
+    async def diagnosis(self, node: str, *, deadline: float) -> models.Diagnosis:
+        return models.Diagnosis(node=node, files={"config.json": "[]"})
+
     async def end_node(
         self, node: str, *, anew: bool, force: bool, deadline: float
     ) -> models.Standing:
@@ -165,6 +178,12 @@ class FakeView:
     def start_census(self) -> models.Census:
         self.counting = True
         return self.own_census()
+
+    async def start_scrub(self, *, deadline: float) -> models.Scrub:
+        return self.scrub()
+
+    def scrub(self) -> models.Scrub:
+        return models.Scrub(drives=(models.ScrubbedDrive(drive="node1:9002/data/disk1", keys=3),))
 
     def own_census(self) -> models.Census:
         return models.Census(
@@ -205,6 +224,13 @@ class FakeView:
         self.asked.append(("trace", (node, after, failed, slow)))
         return models.Trace(node=node or "node1:9002", requests=(), next_after=7)
 
+    async def history(self, node: str, *, coarse: bool, deadline: float) -> models.History:
+        self.asked.append(("history", (node, coarse)))
+        return self.past
+
+    def alerts(self) -> models.Alerts:
+        return self.active
+
     async def release_lock(self, resource: str, *, deadline: float) -> bool:
         return self.held.pop(resource, None) is not None
 
@@ -219,10 +245,55 @@ class FakeView:
         return (models.ConfigValue(name="root_password", value="********", origin="environment"),)
 
 
+@dataclass
+class FakeMigrations:
+    """node.console.ports.Migrations. `asked`: what, of which bucket."""
+
+    asked: list[tuple[str, str]] = field(default_factory=list)
+
+    def _move(self, what: str, bucket: str) -> models.Migration:
+        self.asked.append((what, bucket))
+        return models.Migration(
+            bucket=bucket, source=f"minio/{bucket}", begun_s=0.0, state="working", task="copy"
+        )
+
+    async def buckets_there(self, target: str) -> tuple[str, ...]:
+        return ("docs", "photos")
+
+    async def plan(
+        self, scope: Any, caller: Any, wanted: models.NewMigration, *, deadline: float
+    ) -> Any:
+        place = f"{wanted.target}/{wanted.bucket}"
+        return models.MigrationPlan(bucket=wanted.bucket, source=place, versioned=True)
+
+    async def begin(
+        self, scope: Any, caller: Any, wanted: models.NewMigration, *, deadline: float
+    ) -> models.Migration:
+        return self._move(f"begin for {caller.owner}", wanted.bucket)
+
+    async def migrations(self, *, deadline: float) -> tuple[models.Migration, ...]:
+        return (self._move("moves", "photos"),)
+
+    async def migration(self, bucket: str, *, deadline: float) -> models.Migration:
+        return self._move("move", bucket)
+
+    async def pause(self, bucket: str, paused: bool, *, deadline: float) -> models.Migration:
+        return self._move("pause" if paused else "resume", bucket)
+
+    async def ask(self, bucket: str, task: str, *, deadline: float) -> models.Migration:
+        return self._move(task, bucket)
+
+    async def finish(self, bucket: str, force: bool, *, deadline: float) -> models.Migration:
+        return self._move("force" if force else "finish", bucket)
+
+
 @dataclass(frozen=True)
 class FakeSettings:
     node: str = "node1:9002"
     trusted_proxies: tuple[str, ...] = ("10.0.0.0/8",)
+    s3_url: str | None = None
+    s3_listen: tuple[str, int] = ("0.0.0.0", 9000)
+    region: str = REGION
 
 
 class Sheds:
@@ -250,13 +321,30 @@ class Console:
         self.clock = ShiftedClock()
         self.store = MemoryStore(self.clock.now)
         self.view = FakeView()
+        self.migrations = FakeMigrations()
         self.metrics = Sheds()
         self.logged: list[dict[str, Any]] = []
         self.guard = Guard(self.clock, SeededRng())
+        identity, proxies = self.identities.identity(number), FakeSettings.trusted_proxies
+        issuers = Issuers(fetch, self.guard, self.clock)
+        self.s3 = create_app(
+            self.store,
+            identity,
+            FakeMetrics(),
+            self.clock,
+            SeededRng(number),
+            S3Settings(trusted_proxies=proxies),
+            FakeHealth(),
+            self.guard,
+        )
         self.app = create_console(
             self.store,
-            self.identities.identity(number),
+            identity,
+            self.s3.inside,
+            Inside(identity, issuers, self.clock, proxies),
+            self.identities.store,
             self.view,
+            self.migrations,
             self.metrics,
             self.clock,
             SeededRng(number),

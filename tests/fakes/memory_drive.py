@@ -27,6 +27,7 @@ from node.runtime.drive.keys import Keys
 from node.runtime.drive.remains import Remains
 from node.runtime.drive.scans import Scans
 from node.runtime.drive.scrub import Scrubs
+from node.runtime.drive.several import several
 
 DELAY_S = 0.0005
 
@@ -271,14 +272,19 @@ class MemoryDrive:
         try:
             if drive_id != self.disk.drive_id and not isinstance(verb, verbs.Check):
                 raise DriveError(DriveFault.WRONG_DRIVE, "another drive")
-            self.disk.seen(verb)
-            fault = self.disk.refuse(verb)
-            if fault is not None:
-                raise DriveError(fault, "refused, for the test")
-            small = self._small.get(type(verb))
-            return self._large(verb) if small is None else small(verb)
+            if isinstance(verb, verbs.Several):
+                return several(self._done, verb)
+            return self._done(verb)
         except DriveError as error:
             return error.reply(), False
+
+    def _done(self, verb: verbs.Verb) -> tuple[verbs.Reply, bool]:
+        self.disk.seen(verb)
+        fault = self.disk.refuse(verb)
+        if fault is not None:
+            raise DriveError(fault, "refused, for the test")
+        small = self._small.get(type(verb))
+        return self._large(verb) if small is None else small(verb)
 
     def _end_batch(self, waits: bool) -> None:
         catalog = self.catalog

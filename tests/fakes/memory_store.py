@@ -1,4 +1,4 @@
-"""An object store in memory: a fake of node.objects.api.ObjectStore for tests of the faces.
+"""An object store in memory: a fake of node.model.objects.ObjectStore for tests of the faces.
 
 tests/contract/test_s3_botocore.py says through a real client what a store has to do; it runs over this one.
 """
@@ -14,42 +14,45 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from dataclasses import dataclass, field, replace
 
 import msgspec
+import xxhash
 from awscrt import checksums as crt
 
 from node import errors, limits
-from node.objects.access_log import TARGET
-from node.objects.api import (
-    NO_CONDITIONS,
-    NO_SETTINGS,
-    Aspect,
-    Body,
-    BodyResult,
-    BucketInfo,
-    BucketUsage,
-    ByteRange,
+from node.buckets.access_log import TARGET
+from node.buckets.encryption import Encrypter, check_customer_key
+from node.model.buckets import NO_SETTINGS, BucketInfo, BucketUsage
+from node.model.checksums import DEFAULT, check_algorithm, check_completion, unknown_checksum
+from node.model.encryption import Encryption
+from node.model.listings import (
     CompletedPart,
-    Conditions,
-    Encryption,
     ListedObject,
     ListedVersion,
     Listing,
-    NewObject,
     PartInfo,
     PartListing,
-    Room,
     UploadInfo,
     UploadListing,
     VersionListing,
 )
-from node.objects.encryption import Encrypter, check_customer_key
+from node.model.notifications import NOTIFICATION, Event, Origin, events_of
+from node.model.objects import (
+    NO_CONDITIONS,
+    Aspect,
+    Body,
+    BodyResult,
+    ByteRange,
+    Conditions,
+    Deletion,
+    Gone,
+    NewObject,
+    Room,
+)
+from node.model.protection import Protection, at_birth, with_default
+from node.model.replication import Walk, arrived, begun, replica_of
 from node.objects.multipart import check_size
-from node.objects.notifications import NOTIFICATION, Event, Origin, events_of
-from node.objects.protection import Protection, at_birth, with_default
-from node.objects.replication import arrived, begun, replica_of
-from node.objects.walks import Walk
 from node.protocol import epoch as ep
 from node.protocol.record import Kind, Part, Record
-from node.s3.codec import http_date
+from node.s3.messages.codec import http_date
 from tests.fakes.virtual_time import SeededRng
 
 CHUNK_BYTES = 64 * limits.KIB
@@ -144,7 +147,7 @@ class MemoryReading:
 
 
 class PlainRing:
-    """node.objects.encryption.KeyRing with one key, and a name that nobody knows: missing."""
+    """node.buckets.encryption.KeyRing with one key, and a name that nobody knows: missing."""
 
     async def wrap(self, key_id: str, key: bytes, context: str) -> tuple[str, bytes]:
         if key_id == "missing":
@@ -294,11 +297,25 @@ class MemoryStore:
         return self._bucket(bucket).info
 
     async def announce(
-        self, bucket: str, key: str, event: str, record: Record, origin: Origin
+        self,
+        bucket: str,
+        key: str,
+        event: str,
+        record: Record,
+        origin: Origin,
+        *,
+        known: BucketInfo | None = None,
     ) -> None:
         info = self._bucket(bucket).info
         if NOTIFICATION in info.settings:
             self.events += events_of(info, key, event, record, origin, self._stamp_ns() / 1e9)
+
+    async def announce_all(
+        self, bucket: str, written: Mapping[int, tuple[str, str, Record]], origin: Origin
+    ) -> dict[int, errors.HoldfastError]:
+        for key, event, record in written.values():
+            await self.announce(bucket, key, event, record, origin)
+        return {}
 
     async def resync(self, bucket: str, *, deadline: float) -> Walk:
         self._bucket(bucket)
@@ -336,10 +353,12 @@ class MemoryStore:
         body: Body,
         new: NewObject,
         *,
+        known: BucketInfo | None = None,
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
         found = self._bucket(bucket)
+        body.want(body.checksum or DEFAULT)
         data, result = await self._read(body)
         _check_write(found.latest(key), conditions)
         system = await self._system(found.info, new.encryption)
@@ -360,6 +379,13 @@ class MemoryStore:
         found = self._object(bucket, key, version)
         _check_read(found.record, conditions)
         return found.record
+
+    async def restore(
+        self, bucket: str, key: str, version: str, until_s: float, *, deadline: float
+    ) -> bool:
+        """As if every object lay at another endpoint, with a copy here."""
+        self._object(bucket, key, version)
+        return True
 
     async def get(
         self,
@@ -420,6 +446,26 @@ class MemoryStore:
         record = msgspec.structs.replace(self._record(0, "", about), kind=Kind.MARKER)
         return found.store(key, _Object(record, b""))
 
+    async def delete_all(
+        self, bucket: str, deletions: Sequence[Deletion], *, deadline: float
+    ) -> list[Gone]:
+        outcomes: list[Gone] = []
+        for one in deletions:
+            try:
+                gone = await self.delete(
+                    bucket,
+                    one.key,
+                    version=one.version,
+                    conditions=one.conditions,
+                    bypass_governance=one.bypass_governance,
+                    deadline=deadline,
+                )
+            except errors.HoldfastError as error:
+                outcomes.append(error)
+            else:
+                outcomes.append(gone)
+        return outcomes
+
     async def copy(
         self,
         source_bucket: str,
@@ -446,7 +492,8 @@ class MemoryStore:
         else:
             new = await describe(old)
         etag = hashlib.md5(source.data).hexdigest()
-        checksums = {name: checksum(name, source.data) for name in old.checksums}
+        asked = (new.checksum_algorithm,) if new.checksum_algorithm else old.checksums
+        checksums = {name: checksum(name, source.data) for name in asked or (DEFAULT,)}
         system = await self._system(target.info, encryption)
         record = self._record(len(source.data), etag, new, checksums=checksums, system=system)
         return target.store(key, _Object(record, source.data))
@@ -601,14 +648,15 @@ class MemoryStore:
         deadline: float,
     ) -> PartInfo:
         upload = self._upload(bucket, key, upload_id)
+        check_algorithm(upload.info.checksum_algorithm, body.checksum)
         data, result = await self._read(body)
         return self._keep_part(upload, number, data, result.checksums)
 
     def _keep_part(
         self, upload: _Upload, number: int, data: bytes, checksums: dict[str, str]
     ) -> PartInfo:
-        algorithm = upload.info.checksum_algorithm
-        if algorithm and algorithm not in checksums:
+        algorithm = upload.info.checksum_algorithm or DEFAULT
+        if algorithm not in checksums:
             checksums = {**checksums, algorithm: checksum(algorithm, data)}
         info = PartInfo(
             number=number,
@@ -654,18 +702,24 @@ class MemoryStore:
         parts: tuple[CompletedPart, ...],
         *,
         checksums: dict[str, str],
+        kind: str = "",
         size: int | None = None,
+        customer_key: bytes = b"",
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
         upload = self._upload(bucket, key, upload_id)
+        asked, made_for = upload.info.checksum_algorithm, upload.info.checksum_type
+        check_completion(asked, made_for, kind, ((p.number, p.checksums) for p in parts))
         chosen: list[_Part] = []
         for wanted in parts:
             part = upload.parts.get(wanted.number)
             if part is None or part.info.etag != wanted.etag:
                 raise errors.InvalidPart(PartNumber=str(wanted.number))
             for name, value in wanted.checksums.items():
-                if part.info.checksums.get(name, value) != value:
+                if name not in part.info.checksums:
+                    raise unknown_checksum(name, wanted.number)
+                if part.info.checksums[name] != value:
                     raise errors.InvalidPart(PartNumber=str(wanted.number))
             if wanted is not parts[-1] and part.info.size < limits.MIN_PART_BYTES:
                 raise errors.EntityTooSmall(PartNumber=str(wanted.number))
@@ -792,7 +846,7 @@ def _resolve(wanted: ByteRange, size: int) -> tuple[int, int]:
     else:
         start = wanted.first
         end = size if wanted.last is None else min(size, wanted.last + 1)
-    if start >= end:
+    if start >= end and not (wanted.first is None and wanted.last):
         raise errors.InvalidRange(ActualObjectSize=str(size))
     return start, end
 
@@ -868,6 +922,12 @@ def raw_checksum(algorithm: str, data: bytes) -> bytes:
             return int(crt.crc32c(data)).to_bytes(4, "big")
         case "CRC64NVME":
             return int(crt.crc64nvme(data)).to_bytes(8, "big")
+        case "XXHASH3" | "XXHASH64" | "XXHASH128":
+            return {
+                "XXHASH3": xxhash.xxh3_64_digest,
+                "XXHASH64": xxhash.xxh64_digest,
+                "XXHASH128": xxhash.xxh3_128_digest,
+            }[algorithm](data)
         case _:
             return hashlib.new(algorithm, data).digest()
 
@@ -877,10 +937,10 @@ def checksum(algorithm: str, data: bytes) -> str:
 
 
 def _upload_checksums(upload: _Upload, parts: list[_Part], data: bytes) -> dict[str, str]:
-    algorithm = upload.info.checksum_algorithm
-    if not algorithm:
-        return {}
-    if upload.info.checksum_type == "FULL_OBJECT":
+    algorithm = upload.info.checksum_algorithm or DEFAULT
+    if upload.new.checksums:
+        return upload.new.checksums
+    if algorithm == DEFAULT or upload.info.checksum_type == "FULL_OBJECT":
         return {algorithm: checksum(algorithm, data)}
     joined = b"".join(raw_checksum(algorithm, part.data) for part in parts)
     return {algorithm: f"{checksum(algorithm, joined)}-{len(parts)}"}

@@ -13,10 +13,10 @@ from node.identity.replica import Replica
 from node.identity.service import Identity
 from node.identity.uses import KeyUses
 from node.identity.vault import Vault
-from node.query.face import QueryFace
+from node.query.api import QueryApi
 from node.runtime.http import fetch
 from node.runtime.system import SystemClock, SystemRng
-from tests.fakes.s3_world import ROOT, ROOT_SECRET, World
+from tests.fakes.s3_world import ROOT, ROOT_SECRET, FakeSettings, World
 from tests.unit.identity_world import CLUSTER_ID, KEKS, REGION, Drives, Seen, Store
 
 _CONFIG = Config(retries={"max_attempts": 0}, connect_timeout=10, read_timeout=30)
@@ -39,9 +39,10 @@ class Alone:
 
 
 class QueryWorld(World):
-    def __init__(self) -> None:
+    def __init__(self, settings: FakeSettings | None = None) -> None:
         clock, rng = ShiftedClock(), SystemRng()
         self.documents = Store()
+        self.old: list[str] = []  # nodes of an older program
         guard = Guard(clock, rng)
         replica = Replica(
             1,
@@ -55,12 +56,13 @@ class QueryWorld(World):
             Seen(),
             lambda name, version: None,
             lambda: 0,
+            lambda level: tuple(self.old),
         )
         uses = KeyUses(self.documents, clock)
         self.identities = Identity(ROOT, ROOT_SECRET, REGION, replica, KEKS, clock, rng, uses)
-        super().__init__(identity=self.identities)
+        super().__init__(settings, identity=self.identities)
         self.shifted = clock
-        self.app.query = QueryFace(
+        self.app.query = QueryApi(
             self.identities,
             Issuers(fetch, guard, clock),
             guard,

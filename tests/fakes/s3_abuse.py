@@ -23,7 +23,7 @@ from botocore.serialize import create_serializer
 from iam.model import canonical_id
 from iam.signer import encode_pairs, sign_headers
 from node.s3.errors import known_codes, status_of
-from node.s3.operations import OPERATIONS
+from node.s3.operations.table import OPERATIONS
 from node.s3.shapes import BodyKind, Level, Operation
 
 BUCKET, EMPTY_BUCKET, KEY = "abused-bucket", "empty-bucket", "abused-key"
@@ -116,6 +116,7 @@ GOOD_DOCUMENTS = {
     "PutObjectRetention": b"<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>2090-01-01T00:00:00Z"
     b"</RetainUntilDate></Retention>",
     "PutObjectLegalHold": b"<LegalHold><Status>OFF</Status></LegalHold>",
+    "RestoreObject": b"<RestoreRequest><Days>1</Days></RestoreRequest>",
     "PutBucketLogging": b"<BucketLoggingStatus/>",
     "PutBucketWebsite": b"<WebsiteConfiguration><IndexDocument><Suffix>index.html</Suffix></IndexDocument>"
     b"<ErrorDocument><Key>error.html</Key></ErrorDocument><RoutingRules><RoutingRule><Condition>"
@@ -138,7 +139,7 @@ GOOD_DOCUMENTS = {
     "DeleteObjects": b"<Delete><Quiet>false</Quiet><Object><Key>k</Key><VersionId>null</VersionId>"
     b"<ETag>&quot;e&quot;</ETag></Object></Delete>",
     "CompleteMultipartUpload": b"<CompleteMultipartUpload><Part><PartNumber>1</PartNumber>"
-    b"<ETag>&quot;0cc175b9c0f1b6a831c399e269772661&quot;</ETag><ChecksumCRC32>6Le+Qw==</ChecksumCRC32>"
+    b"<ETag>&quot;0cc175b9c0f1b6a831c399e269772661&quot;</ETag><ChecksumCRC64NVME>jC+ERbTL/Dw=</ChecksumCRC64NVME>"
     b"</Part></CompleteMultipartUpload>",
 }
 GOOD_DOCUMENTS["PutBucketPolicy"] = json.dumps(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 from xml.etree import ElementTree as ET
 
-from node.s3.documents import local
+from node.s3.messages.documents import local
 
 _COMMON_HEADERS = {"x-amz-request-id", "x-amz-id-2"}
 # That a client's own key is in use is said here as well, as by other servers.

@@ -18,14 +18,17 @@ import uvloop
 from botocore.config import Config
 
 from iam import sigv4
+from iam.document import Document
 from iam.errors import AuthError
 from iam.evaluate import CompiledPolicy, Decision, Request, evaluate, load
-from iam.model import canonical_id
+from iam.ids import Named
+from iam.model import Ids, canonical_id
 from node.guard.guard import Guard
+from node.http.server import HttpServer
 from node.observe.recent import Ring, TracedRequest
 from node.runtime.system import SystemClock, SystemRng
 from node.s3.app import S3App, create_app
-from node.s3.server import HttpServer
+from node.s3.errors import refusal
 from tests.fakes.memory_store import MemoryStore
 from tests.fakes.s3_model import check_answer
 
@@ -54,6 +57,16 @@ class FakeAuthenticated:
     caller: FakeCaller
     verification: sigv4.Verified | None
     auth: sigv4.Authentication
+
+
+class FakeServiceRoles:
+    """There are no roles."""
+
+    async def find(self, arn: str, *, deadline: float) -> str:
+        return ""
+
+    async def take_on(self, identifier: str, *, deadline: float) -> Any:
+        return None
 
 
 @dataclass
@@ -125,6 +138,16 @@ class FakeIdentity:
             ),
         )
 
+    @property
+    def service_roles(self) -> FakeServiceRoles:
+        return FakeServiceRoles()
+
+    async def principals_of(self, document: Document, *, deadline: float) -> Named:
+        return Named((), ())
+
+    def policy_shown(self, text: str, principals: Ids) -> str:
+        return text
+
     async def name_of(self, wanted: str, *, deadline: float) -> str:
         return {canonical_id(name): name for name in ("root", "guest")}.get(wanted, "")
 
@@ -144,6 +167,12 @@ class FakeMetrics:
         self, operation: str, status: int, seconds: float, first_byte_s: float | None = None
     ) -> None:
         self.requests.append((operation, status))
+
+    def received(self, size_bytes: int) -> int:
+        return size_bytes
+
+    def sent(self, size_bytes: int) -> int:
+        return size_bytes
 
     def in_flight(self, operation: str, delta: int) -> None:
         self.running[operation] = self.running.get(operation, 0) + delta
@@ -189,6 +218,7 @@ class FakeSettings:
     website_domain: str | None = None
     webhooks: Mapping[str, object] = field(default_factory=dict)
     replication_targets: Mapping[str, object] = field(default_factory=dict)
+    storage_classes: Mapping[str, object] = field(default_factory=dict)
     lifecycle_day_s: float = 86400.0
     trusted_proxies: tuple[str, ...] = ()
     memory_limit_bytes: int = 512 << 20
@@ -242,7 +272,7 @@ class World:
 def listening(world: World, tls: ssl.SSLContext | None = None) -> Iterator[World]:
     """`world` on a port of the loopback, its loop (uvloop, as in production) in a thread of its own."""
     loop = world.loop = uvloop.new_event_loop()
-    server = HttpServer(world.app, "127.0.0.1", 0, tls=tls)
+    server = HttpServer(world.app, "127.0.0.1", 0, refusal=refusal, tls=tls)
     thread = threading.Thread(target=loop.run_forever, daemon=True)
     thread.start()
     asyncio.run_coroutine_threadsafe(server.start(), loop).result(10)

@@ -201,6 +201,12 @@ def states(one: Drive) -> dict[bytes, verbs.Reply]:
     return {key: one.keys.read(verbs.Read(key, True))[0] for key in KEYS}
 
 
+def buried(one: Drive) -> int:
+    """Keys of which a tombstone is held."""
+    held = [one.catalog.load(key).entries for key in KEYS]
+    return sum(any(rec.is_tombstone(e.payload.record) for e in entries) for entries in held)
+
+
 batches = st.lists(st.lists(messages(), min_size=1, max_size=5), min_size=1, max_size=14)
 QUIET = settings(
     max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow], database=None
@@ -217,7 +223,7 @@ def step(one: Drive, oracle: Oracle, verb: verbs.Verb) -> None:
     if isinstance(verb, verbs.Commit):
         assert isinstance(reply, verbs.Committed)
         assert reply.accepted == expected
-        assert reply.top == oracle.answer(verb.key).top
+        assert reply.highest == oracle.answer(verb.key).highest
     elif isinstance(verb, verbs.Repair):
         assert reply == verbs.RepairDone(expected)  # type: ignore[arg-type]
 
@@ -231,6 +237,7 @@ def test_it_is_the_register(script: list[list[verbs.Verb]], reopen: set[int]) ->
             for verb in batch:
                 step(one, oracle, verb)
                 assert states(one) == {key: oracle.answer(key) for key in KEYS}
+                assert one.catalog.tombstones == buried(one)
             one.catalog.write_out()
             if index in reopen:
                 one.catalog.close(clean=True)
@@ -240,7 +247,7 @@ def test_it_is_the_register(script: list[list[verbs.Verb]], reopen: set[int]) ->
 
 
 def _twice_around_a_collection() -> list[list[verbs.Verb]]:
-    """A delete comes again after its tombstone has gone: yes, and the top is the floor that it left."""
+    """A delete comes again after its tombstone has gone: yes, and the highest epoch is the floor that it left."""
     key, of = KEYS[0], epoch(2, 2)
     commit = verbs.Commit(key, record(of, epoch(1, 1), tombstone=True, shard=b""))
     return [[commit, verbs.Decided(key, of), verbs.Collect(key, of), commit]]
@@ -291,7 +298,7 @@ def test_an_answer_waits_exactly_while_what_it_names_could_be_forgotten(
                 before = durable.answer(key)
                 known = {e.epoch for e in before.entries}
                 new = {e.epoch for e in reply.entries} - known
-                if new or reply.top > before.top:
+                if new or reply.highest > before.highest:
                     assert waits
             one.catalog.write_out()
             one.flush()
@@ -344,12 +351,12 @@ def test_a_file_lives_as_long_as_any_record_names_it(steps: list[tuple[str, byte
                     verb = verbs.Decided(key, of)
                 case _:
                     verb = verbs.Discard(key, of)
-            held = {e.epoch for e in one.catalog.load(key)[0].entries}
+            held = {e.epoch for e in one.catalog.load(key).entries}
             try:
                 one.verbs[type(verb)](verb)
             except DriveError:
                 assert what == "discard" or not there
-            named = [rec.decode(e.payload[0]) for e in one.catalog.load(key)[0].entries]
+            named = [rec.decode(e.payload.record) for e in one.catalog.load(key).entries]
             new = {record.epoch for record in named} - held
             assert there or not new, "a record came whose data is not here"
             for each in FILES:

@@ -22,12 +22,12 @@ from iam.errors import AuthError, MalformedPolicy
 from iam.evaluate import compiled
 from iam.sigv4 import PayloadKind
 from node.errors import CodedError
-from node.objects.bodies import BytesBody
 from node.protocol.record import RecordError, decode
-from node.s3 import documents, grammar
-from node.s3.forms import Form
 from node.s3.handlers import configuration, website
 from node.s3.handlers.configuration import Configuration
+from node.s3.messages import documents, grammar
+from node.s3.messages.forms import Form
+from node.shards.bodies import BytesBody
 from tests.fakes.s3_abuse import GOOD_DOCUMENTS
 from tests.unit.test_iam_chunked import CHUNKS, CRC, SIGNED_TRAILER, decoder, encode
 from tests.unit.test_iam_post_policy import form, signed, verify

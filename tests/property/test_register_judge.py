@@ -26,20 +26,20 @@ class Pair:
     """One drive, twice."""
 
     model: Model
-    top: int = 0
+    highest: int = 0
     floor: int = 0
     recs: tuple[int, ...] = ()  # epoch * 2 + decided
     register: Register = field(default_factory=Register)
     our_floor: bytes = ep.ZERO
 
     def commit(self, epoch: int, base: int) -> None:
-        self.top, self.recs, answer = self.model.accept(self.top, self.recs, epoch, base)
+        self.highest, self.recs, answer = self.model.accept(self.highest, self.recs, epoch, base)
         entry = Entry(ours(epoch), False, (b"", b""))
         self.register, yes = reg.commit(self.register, self.our_floor, ours(base), entry)
         assert yes == (answer == YES)
 
     def fence(self, epoch: int) -> None:
-        self.top = max(self.top, epoch)
+        self.highest = max(self.highest, epoch)
         self.register = reg.fence(self.register, ours(epoch))
 
     def decided(self, epoch: int) -> None:
@@ -54,9 +54,9 @@ class Pair:
 
     def discard(self, epoch: int) -> None:
         if epoch * 2 in self.recs:
-            self.top, self.recs = self.model.discard(self.top, self.recs, epoch)
+            self.highest, self.recs = self.model.discard(self.highest, self.recs, epoch)
             if not self.recs:
-                self.top = max(self.top, self.floor)
+                self.highest = max(self.highest, self.floor)
             self.register, gone = reg.discard(self.register, ours(epoch))
             assert [e.epoch for e in gone] == [ours(epoch)]
 
@@ -67,7 +67,7 @@ class Pair:
             if any(x >> 1 == epoch for x in self.recs):
                 self.recs = self.model.decide(self.recs, epoch)
             else:
-                self.top = max(self.top, epoch)
+                self.highest = max(self.highest, epoch)
                 recs = sorted((*self.recs, epoch * 2 + 1))
                 self.recs = tuple(x for x in recs if x >> 1 >= epoch)
         entry = Entry(ours(epoch), True, (b"", b""))
@@ -79,8 +79,8 @@ class Pair:
         alone = self.recs == (epoch * 2 + 1,)
         if alone:
             # The promise goes into the floor.
-            self.floor = max(self.floor, self.top)
-            self.recs, self.top = (), self.floor
+            self.floor = max(self.floor, self.highest)
+            self.recs, self.highest = (), self.floor
         after, self.our_floor = reg.collect(self.register, self.our_floor, ours(epoch))
         assert (after is None) == alone
         self.register = Register() if after is None else after
@@ -90,10 +90,10 @@ class Pair:
         self.floor = max(self.floor, epoch)
         self.our_floor = max(self.our_floor, ours(epoch))
         if not self.recs:
-            self.top = max(self.top, self.floor)
+            self.highest = max(self.highest, self.floor)
 
     def check(self) -> None:
-        assert reg.effective_top(self.register, self.our_floor) == ours(self.top)
+        assert reg.effective_top(self.register, self.our_floor) == ours(self.highest)
         assert [(e.epoch, e.decided) for e in self.register.entries] == [
             (ours(x >> 1), bool(x & 1)) for x in self.recs
         ]
@@ -119,7 +119,7 @@ class Cluster:
     def compare(self, chosen: list[int], cleared: dict[int, int]) -> None:
         """What a set of answers says, by both. `cleared`: by drive, up to where its floor is another key's."""
         snaps = [
-            (d.top, d.recs, d.floor, cleared.get(i, 0))
+            (d.highest, d.recs, d.floor, cleared.get(i, 0))
             for i, d in ((i, self.drives[i]) for i in chosen)
         ]
         attempts = tuple(self.attempts) + ((0, 0, 0),) * (16 - len(self.attempts))
@@ -127,7 +127,7 @@ class Cluster:
         bases = {epoch: base for epoch, base, _ in self.attempts}
         answers = {
             i: Answer(
-                ours(d.top),
+                ours(d.highest),
                 ours(d.floor),
                 tuple(
                     Held(ours(x >> 1), ours(bases[x >> 1]), bool(x & 1), self.model.w)
@@ -229,6 +229,6 @@ def test_verdicts_agree_on_any_answers(n: int, data: st.DataObject) -> None:
         held = sorted(data.draw(st.sets(st.sampled_from(above), max_size=3))) if above else []
         decided = data.draw(st.booleans())  # of the oldest; a newer decided one would have ended it
         drive.recs = tuple(epoch * 2 + (decided and not i) for i, epoch in enumerate(held))
-        drive.top = max(drive.floor, *held, data.draw(st.sampled_from([0, 0, *epochs])))
+        drive.highest = max(drive.floor, *held, data.draw(st.sampled_from([0, 0, *epochs])))
     for size in range(n - n // 2, n + 1):
         cluster.compare(list(range(size)), data.draw(_cleared(n, cluster)))

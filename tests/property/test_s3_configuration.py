@@ -12,9 +12,9 @@ from botocore.serialize import create_serializer
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.s3 import grammar
 from node.s3.handlers import configuration, inventory, object_lock, website
 from node.s3.handlers.configuration import Configuration
+from node.s3.messages import grammar
 
 MODEL = botocore.session.get_session().get_service_model("s3")
 KEPT = {

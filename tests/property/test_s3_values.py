@@ -17,11 +17,13 @@ from hypothesis import strategies as st
 
 from iam.sigv4 import Authentication, AuthKind, PayloadKind
 from node.errors import ClientError, CodedError
-from node.objects.api import ByteRange
-from node.s3 import codec, documents, routing
-from node.s3 import headers as wire
-from node.s3.body import open_body
-from node.s3.operations import IMPLEMENTED, OPERATIONS
+from node.model import names
+from node.model.objects import ByteRange
+from node.s3 import routing
+from node.s3.messages import codec, documents
+from node.s3.messages import headers as wire
+from node.s3.messages.body import open_body
+from node.s3.operations.table import IMPLEMENTED, OPERATIONS
 from node.s3.shapes import Operation, Request
 
 KEYS = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\0"), min_size=1)
@@ -115,7 +117,7 @@ def test_ranges_are_slices(size: int, first: int, last: int) -> None:
             assert found is None
             continue
         assert isinstance(found, ByteRange)
-        if not slice_:
+        if not slice_ and (found.first is not None or not last):  # else the last bytes of nothing
             with pytest.raises(CodedError):
                 wire.resolve_range(found, size)
             continue
@@ -219,10 +221,10 @@ def test_keys_come_through_routing_unchanged(key: str) -> None:
 
 @given(st.text(max_size=70))
 def test_bucket_names_hold_nothing_that_could_lead_elsewhere(name: str) -> None:
-    if routing.is_bucket_name(name):
+    if names.is_bucket_name(name):
         assert 3 <= len(name) <= 63
         assert set(name) <= set("abcdefghijklmnopqrstuvwxyz0123456789.-")
-        assert name[0] not in ".-" and name not in routing.RESERVED_BUCKETS
+        assert name[0] not in ".-"
 
 
 # ---- bodies -------------------------------------------------------------------------------------------

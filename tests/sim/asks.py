@@ -1,6 +1,6 @@
 """One request for each thing that a client, the console or the command line may ask, made from the tables.
 
-A new operation of node/s3/operations.py and a new route of the console are asked without being named here:
+A new operation of node/s3/operations/table.py and a new route of the console are asked without being named here:
 its row says method, level, query and headers. Only what a document must say stands below; without
 one the operation answers what it answers to an empty body.
 """
@@ -18,7 +18,7 @@ from pydantic import BaseModel
 from node import limits
 from node.console.edge import row_of
 from node.guard.policy import ADMIN, S3_OPERATIONS
-from node.s3.operations import IMPLEMENTED
+from node.s3.operations.table import IMPLEMENTED
 from node.s3.shapes import BodyKind, Level, Operation
 
 S3_PORT, CONSOLE_PORT = 9000, 9001
@@ -80,7 +80,7 @@ def _s3_ask(row: Operation, upload_id: str, etag: str, *, large: bool) -> Ask:
     pairs = (item.partition("=") for item in row.query)
     path = _OTHER_PATHS.get(row.name, _PATHS[row.level])
     body = _DOCUMENTS.get(row.name, "").format(etag=etag).encode()
-    bound_s = S3_OPERATIONS[row.policy].total_s
+    bound_s = S3_OPERATIONS[row.policy]
     if row.body is BodyKind.PAYLOAD:
         body = bytes(LARGE_BYTES if large else 1000)
         bound_s = min(bound_s, limits.TRANSFER_BASE_S + len(body) / limits.MIN_CLIENT_BYTES_PER_S)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from iam.signer import encode_pairs, sign_headers
-from node.s3.pipeline import ABORT
+from node.http.asgi import ABORT
 
 if TYPE_CHECKING:
     from tests.sim.world import World
@@ -111,12 +111,12 @@ class Client:
     ) -> Answer:
         """A request to the node with this number, answered, broken or given up after `timeout_s`.
 
-        `trickles`: the body comes at a byte a second. `service`: what it is signed for.
+        `trickles`: the body comes at a byte a second. `service`: what it is signed for; "": not at all.
         """
         self.requests += 1
         box = self._world.boxes[number]
         await asyncio.sleep(self._world.rng.uniform(0.0001, 0.001))
-        served = box.apps.get(port)
+        served = box.served(port)
         if not box.powered:
             await asyncio.sleep(min(timeout_s, 3.0))  # a connect that nobody answers
             return Answer(status=0, error="unreachable")
@@ -166,7 +166,7 @@ class Client:
         now_s = self._world.true_wall_s()
         digest = hashlib.sha256(body).hexdigest()
         key, secret = self._access_key, self._secret
-        signed = sign_headers(
+        signed = service and sign_headers(
             method, raw, query, named, key, secret, REGION, now_s, digest, service=service
         )
         return {
@@ -180,7 +180,7 @@ class Client:
             "query_string": encode_pairs(query).encode("ascii"),
             "headers": [
                 (name.encode("latin-1"), value.encode("latin-1"))
-                for name, value in {**named, **signed}.items()
+                for name, value in {**named, **(signed or {})}.items()
             ],
             "client": ("10.0.0.9", 40000),
             "server": (host, S3_PORT),

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 import functools
 import posixpath
 import random
@@ -23,7 +24,7 @@ from node import limits
 from node.errors import HoldfastError, Shed, TargetFailed
 from node.protocol.verbs import DriveFault
 from node.runtime.arena import Arena
-from node.runtime.drive import files, layout, remains, serve, store, sweep, whole
+from node.runtime.drive import files, layout, remains, serve, store, sweep, watermarks, whole
 from node.runtime.drive.catalog import Catalog
 from node.runtime.drive.faults import DriveError
 from node.runtime.drive.serve import HEAD, Server
@@ -98,14 +99,15 @@ class SimEngine:
     def __init__(self, path: str) -> None:
         drive = _here().drive_at(posixpath.dirname(path))
         self._drive = drive
-        self._log = log = drive.log
         if "catalog" not in drive.disk.root.names:
+            drive.log = Log()  # what lay there went with the directory
             _here().os.makedirs(path)
             drive.disk.sync_directory(drive.disk.root)
             descriptor = _here().os.open(posixpath.join(path, "CURRENT"), SimOs.O_CREAT)
             _here().os.fsync(descriptor)
             _here().os.close(descriptor)
             drive.disk.sync_directory(drive.disk.directory(path))
+        self._log = log = drive.log
         self.get, self.get_shard = log.get, log.get_shard
         self.scan, self.cursor, self.keys_estimate = log.scan, log.cursor, log.keys_estimate
 
@@ -155,6 +157,7 @@ class SimSyncer:
         witness: Witness,
     ) -> None:
         self._catalog, self._send, self._fail = catalog, send, fail
+        self._witness = witness
         self._drive = _here().current()
         self._answers: list[Encoded] = []
         self._afterwards: list[Callable[[], None]] = []
@@ -206,6 +209,7 @@ class SimSyncer:
             return
         self._catalog.durable = written
         if answers:
+            self._witness.acknowledged = batch
             self._send(answers)
         for action in afterwards:
             action()
@@ -286,6 +290,17 @@ class SimDrive:
         self.disk = _here().files.mount(self.path, random.Random(self.rng.randbytes(16)))
         self.log = Log()
 
+    def image(self) -> object:
+        """A copy of all that lies on it now."""
+        log, root = copy.deepcopy((self.log, self.disk.root))
+        log.flush()
+        return log, root
+
+    def put_back(self, image: object) -> None:
+        """An older copy in its place; only while no process has it open."""
+        assert self.process is None
+        self.log, self.disk.root = copy.deepcopy(image)  # type: ignore[misc]
+
     def power_off(self) -> None:
         if self.process is not None:
             self.process.life.end()
@@ -307,6 +322,7 @@ class SimDriveProcess:
         self._arena = arena
         self._owner = owner
         self._unlink_after_s = unlink_after_s
+        self._witness = Witness()  # it outlives the drive's processes, not the node's
         self._calls: dict[int, Answered] = {}
         self._next_call = 0
         self._pause_s = limits.DRIVE_RESPAWN_MIN_S
@@ -315,6 +331,13 @@ class SimDriveProcess:
         self.life = Life(drive.path)
         self._server: Server | None = None
         self._inbox: list[bytes] = []
+        self.shared: dict[int, Any] = {}  # workers' ends (tests.sim.crew), by their numbers
+
+    def _tell(self, up: bool) -> None:
+        if self.on_change is not None:
+            self.on_change(up)
+        for each in self.shared.values():
+            each.changed(up)
 
     # ---- life ------------------------------------------------------------------------------------
     def start(self) -> None:
@@ -334,14 +357,13 @@ class SimDriveProcess:
         self._inbox = []
         self._server = None
         self.life.after(self.drive.rng.uniform(0.05, 0.5), self._open, self.life)
-        if self.on_change is not None:
-            self.on_change(True)
+        self._tell(True)
 
     def _open(self, life: Life) -> None:
         options = DriveOptions(path=self.drive.path, unlink_after_s=self._unlink_after_s)
         socket: Any = _Socket(lambda data: self._from_process(life, data))
         arena: Any = self._arena.memory
-        self._server = server = Server(options, socket, arena)
+        self._server = server = Server(options, socket, arena, self._witness)
         server._try_open()
         self._take()
 
@@ -367,8 +389,7 @@ class SimDriveProcess:
         calls, self._calls = self._calls, {}
         for answered in calls.values():
             answered(TargetFailed(f"{self.drive.path}: {why}"))
-        if self.on_change is not None:
-            self.on_change(False)
+        self._tell(False)
 
     def _close(self, server: Server, life: Life) -> None:
         if server._store is not None and server._condemned is None:
@@ -379,6 +400,7 @@ class SimDriveProcess:
         """The node's process was killed: the socket is closed, and nobody hears what comes."""
         self._stopped = True
         self.on_change = self.on_failed = None
+        self.shared.clear()
         self._calls.clear()
         self._end("the node's process is gone")
 
@@ -427,6 +449,9 @@ class SimDriveProcess:
             return
         frames, self._inbox = self._inbox, []
         self.drive.operations += len(frames)
+        if self.shared and self._server._store is not None:
+            arenas = {number: each.arena for number, each in self.shared.items()}
+            self._server._store.files.arenas = arenas
         self._server._take(b"".join(frames))
 
     def _from_process(self, life: Life, data: bytes) -> None:
@@ -506,7 +531,7 @@ def installed(room: DriveRoom) -> Iterator[DriveRoom]:
     kept: Any = functools.partial(remains.Remains, monotonic=monotonic)
     lock: Any = SimpleNamespace(flock=lambda *_: None, LOCK_EX=0, LOCK_NB=0)
     with contextlib.ExitStack() as stack:
-        for module in (files, layout, store, sweep, whole):
+        for module in (files, layout, store, sweep, watermarks, whole):
             stack.enter_context(mock.patch.object(module, "os", room.os))
         for module in (files, layout, store):
             stack.enter_context(mock.patch.object(module, "time", clock))

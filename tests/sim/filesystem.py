@@ -475,7 +475,9 @@ class _Scan:
 
 def _stat(what: Inode | Directory) -> Any:
     if isinstance(what, Directory):
-        return SimpleNamespace(st_dev=1, st_ino=what.number, st_size=0, st_mode=_DIRECTORY)
+        return SimpleNamespace(
+            st_dev=1, st_ino=what.number, st_size=0, st_mode=_DIRECTORY, st_mtime=0.0
+        )
     return SimpleNamespace(
         st_dev=1, st_ino=what.number, st_size=len(what.data), st_mode=_FILE, st_mtime=what.mtime_s
     )

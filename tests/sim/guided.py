@@ -77,6 +77,7 @@ async def late_behind_fence(work: Workload) -> None:
 
 async def late_repair(work: Workload) -> None:
     world = work.world
+    await asyncio.sleep(2)  # the bucket is decided everywhere
     world.power_off(4)
     await asyncio.sleep(4)
     await work.write("first", 1, KEY)

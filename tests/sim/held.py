@@ -29,8 +29,12 @@ def _of(box: Box) -> Counter[str]:
     found["waiting for stripe buffers"] = running.arena.waiting
     for (path, name), row in running.guard._rows.items():
         if path not in _OWN_BUSINESS:
-            found[f"calls {path} {name}"] = row.running + row.bulkhead.running
+            found[f"runs {path} {name}"] = row.bulkhead.running
             found[f"waiting {path} {name}"] = row.bulkhead.waiting
+    for (path, name), calls in running.guard._calls.items():
+        if path not in _OWN_BUSINESS:
+            found[f"calls {path} {name}"] = calls.running
+    found["requests"] = running.guard.requests.running
     for kind, count in running.peers._streams.running.items():
         found[f"{kind}s under way"] = count
     if running.engine is not None:

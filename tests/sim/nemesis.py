@@ -150,6 +150,13 @@ async def killed(harm: Harm) -> None:
 
 
 # ---- processes ------------------------------------------------------------------------------------------
+async def killed_workers(harm: Harm) -> None:
+    """Of nodes whose clients several processes serve."""
+    for _ in range(harm.rng.randrange(1, 6)):
+        harm.world.kill_worker(harm.node())
+        await harm.pause(0, 2)
+
+
 async def frozen(harm: Harm) -> None:
     number = harm.node()
     harm.world.freeze(number)
@@ -381,6 +388,25 @@ async def wiped_drive(harm: Harm) -> None:
     await harm.pause(3, 10)
 
 
+async def older_copy(harm: Harm) -> None:
+    """A drive, or all of a node, is put back as it was some seconds before. Only on a whole cluster, only once."""
+    if harm.destroyed or harm.world.unrest():
+        return
+    number = harm.node()
+    drives = harm.world.boxes[number].drives
+    chosen = drives if harm.rng.random() < 0.3 else [harm.rng.choice(drives)]
+    harm.destroyed = True
+    images = [drive.image() for drive in chosen]
+    await harm.pause(1, 8)
+    harm.cut_power(number)
+    await harm.pause(0.1, 4)
+    harm.note("older copy", " ".join(drive.path for drive in chosen))
+    for drive, image in zip(chosen, images, strict=True):
+        drive.put_back(image)
+    harm.give_power(number)
+    await harm.pause(3, 10)
+
+
 async def rotten_bytes(harm: Harm) -> None:
     """Bits flip in one drive's shard files and inline shards. Only on a whole cluster, only once."""
     if harm.destroyed or harm.world.unrest():
@@ -429,6 +455,8 @@ NEMESES: dict[str, tuple[Nemesis, int]] = {
     "failing drive": (failing_drive, 2),
     "full drive": (full_drive, 1),
     "wiped drive": (wiped_drive, 1),
+    "older copy": (older_copy, 1),
     "rotten bytes": (rotten_bytes, 1),
     "late commits": (late_commits, 2),
 }
+OF_WORKERS: dict[str, tuple[Nemesis, int]] = {"killed workers": (killed_workers, 12)}

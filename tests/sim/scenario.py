@@ -33,7 +33,7 @@ from tests.sim.history import (
     value_of,
 )
 from tests.sim.loop import START_S
-from tests.sim.nemesis import NEMESES, Harm
+from tests.sim.nemesis import NEMESES, OF_WORKERS, Harm
 from tests.sim.switches import off
 from tests.sim.watch import LeaseWatch, collect_tombstones
 from tests.sim.world import World, simulate
@@ -76,6 +76,7 @@ class Plan:
     without: str = ""  # a rule of tests.sim.switches that does not hold during the storm
     collect: bool = False  # let tombstones go as early as the protocol allows
     guided: str = ""  # one of tests.sim.guided.GUIDED in place of the storm
+    workers: int = 1  # processes of each node that serve its clients
     calm: bool = True  # hold it to full redundancy afterwards
     calm_s: float = CALM_S  # which has to be there by then
 
@@ -156,9 +157,10 @@ class Workload:
         world = self.world
         box = world.boxes[node]
         life, frozen, began = box.life, world.faults["freeze"], world.now
+        ran = life is not None and life.running
         answer = await world.client.request(node, method, f"/{BUCKET}{path}", **options)  # type: ignore[arg-type]
         took_s = world.now - began
-        well = life is not None and life.running and world.faults["freeze"] == frozen
+        well = ran and life is not None and life.running and world.faults["freeze"] == frozen
         if well and took_s > BOUND_S[kind]:
             world.wrong(f"{kind} {path} at {box.name} took {took_s:.1f} s")
         if answer.status == 500:
@@ -366,9 +368,10 @@ async def storm(world: World, plan: Plan) -> None:
     rng = Random(f"{world.seed}/nemesis")
     harm = Harm(world, rng)
     await harm.pause(1, 3)  # some acknowledged writes to lose
-    names = plan.nemeses if plan.nemeses is not None else tuple(NEMESES)
+    every = NEMESES if plan.workers == 1 else NEMESES | OF_WORKERS
+    names = plan.nemeses if plan.nemeses is not None else tuple(every)
     if names:
-        weights = [NEMESES[name][1] for name in names]
+        weights = [every[name][1] for name in names]
         until = world.now + plan.storm_s
         running: list[asyncio.Task[None]] = []
         while world.now < until:
@@ -388,7 +391,7 @@ async def storm(world: World, plan: Plan) -> None:
 
 
 async def _work(harm: Harm, name: str) -> None:
-    await NEMESES[name][0](harm)
+    await (NEMESES | OF_WORKERS)[name][0](harm)
 
 
 async def scenario(world: World, plan: Plan, result: Result) -> None:
@@ -446,7 +449,7 @@ async def census(world: World) -> None:
 
 def run_seed(seed: int, plan: Plan | None = None) -> Result:
     """Runs one seed; what breaks the run itself is an anomaly, too."""
-    plan = plan or Plan()
+    plan = plan or Plan(workers=2 if seed % 4 == 3 else 1)
     result = Result(seed=seed, anomalies=[], story=[])
     kept: list[World] = []
 
@@ -456,7 +459,7 @@ def run_seed(seed: int, plan: Plan | None = None) -> Result:
 
     began = time.perf_counter()
     try:
-        simulate(whole, seed=seed)
+        simulate(whole, seed=seed, workers=plan.workers)
     except Exception as error:
         result.anomalies.append(f"the run broke: {type(error).__name__}: {error}")
     result.real_s = time.perf_counter() - began

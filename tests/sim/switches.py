@@ -12,11 +12,11 @@ from typing import Any
 from unittest import mock
 
 from locks.driver import HeldLock
-from node.objects import lookup
 from node.protocol import judge as judging
 from node.protocol import register as registers
 from node.protocol.judge import Answer, Outcome, Verdict
 from node.protocol.register import Entry, Register
+from node.quorum import lookup
 from node.runtime.drive.catalog import Catalog
 from node.runtime.drive.keys import Keys
 from node.runtime.drive.let_go import LetGo
@@ -31,7 +31,7 @@ def _commit_unchecked(
     if register.find(entry.epoch) is not None:
         return register, True
     entries = tuple(sorted((*register.entries, entry), key=lambda e: e.epoch))
-    return Register(max(register.top, entry.epoch), entries), True
+    return Register(max(register.highest, entry.epoch), entries), True
 
 
 def _commit_alone(
@@ -41,7 +41,7 @@ def _commit_alone(
     after, accepted = _rules_commit(register, floor, base, entry)
     if accepted and register.find(entry.epoch) is None:
         kept = tuple(e for e in after.entries if e.epoch >= entry.epoch)
-        after = replace(after, entries=kept)
+        after = Register(after.highest, kept)
     return after, accepted
 
 
@@ -55,17 +55,15 @@ class _Word(Register):
 def _fence_in_words(register: Register, epoch: bytes) -> Register:
     """Answers as if it had promised, and forgets it."""
     after = _rules_fence(register, epoch)
-    return after if after is register else _Word(after.top, after.entries)
+    return after if after is register else _Word(after.highest, after.entries)
 
 
 _rules_fence = registers.fence
 
 
-def _store_no_word(
-    self: Catalog, key: bytes, register: Register, bases: dict[bytes, bytes]
-) -> None:
+def _store_no_word(self: Catalog, key: bytes, register: Register) -> None:
     if not isinstance(register, _Word):
-        _rules_store(self, key, register, bases)
+        _rules_store(self, key, register)
 
 
 _rules_store = Catalog.store

@@ -46,7 +46,7 @@ def test_every_console_answer_comes_within_a_second_of_a_cut() -> None:
         for path in ("/bucket", "/bucket/small"):
             assert (await world.client.request(HERE, "PUT", path)).status == 200
         await world.settled(60)
-        app = await world.boxes[HERE].apps[CONSOLE_PORT][1].application()
+        app = await world.boxes[HERE].served(CONSOLE_PORT)[1].application()
         asks = [ask for ask in console_asks(app) if ask.name not in TAKES_LONGER]
         looks = [ask for ask in asks if ask.method == "GET"]
         found = await branch(cut(world, *looks))

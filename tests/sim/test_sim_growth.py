@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
-import node.engine
+import node.app.engine
 from tests.sim.world import World, simulate
 
 
 def test_a_majority_is_of_all_nodes_though_some_came_while_this_one_started(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    create = node.engine.create_identity
+    create = node.app.engine.create_identity
 
     async def scenario(world: World) -> None:
         async def created(*arguments: Any, **named: Any) -> Any:
@@ -29,7 +29,7 @@ def test_a_majority_is_of_all_nodes_though_some_came_while_this_one_started(
             engine.adopt(grown, ())
             return identity
 
-        monkeypatch.setattr(node.engine, "create_identity", created)
+        monkeypatch.setattr(node.app.engine, "create_identity", created)
         world.network.start(world.life)
         for number in world.boxes:
             world.power_on(number)

@@ -108,7 +108,7 @@ def test_the_last_use_of_a_key_outlives_the_power_off_of_every_node() -> None:
             for name in ("AccessKeyId", "SecretAccessKey")
         )
         await post(world, 2, "GetCallerIdentity", Client(world, key, secret))
-        await asyncio.sleep(KEY_USE_PAUSE_S + 5.0)
+        await asyncio.sleep(1.2 * KEY_USE_PAUSE_S + 5.0)  # the longest pause between two turns
         for number in world.boxes:
             world.power_off(number)
         for number in world.boxes:

@@ -184,7 +184,7 @@ class Case:
 async def cases(stage: Stage) -> list[Case]:
     """Every request with every silence of what it calls."""
     found = []
-    app = await stage.world.boxes[HERE].apps[CONSOLE_PORT][1].application()
+    app = await stage.world.boxes[HERE].served(CONSOLE_PORT)[1].application()
     for ask in (*s3_asks(stage.upload_id, stage.etag), *console_asks(app)):
         (answer, _), heard = await branch(stage.listen(partial(stage.ask, ask)))
         assert answer.status not in (0, 500, 503), (ask, answer)
@@ -267,7 +267,7 @@ async def look_around(running: Any) -> None:
     runner = running.engine.runner
     for peer in running.peers.peers:
         deadline = running.clock.monotonic() + 5.0
-        await running.acquaintance.greet(peer, running.peers, deadline=deadline)
+        await running.handshake.shake_hands(peer, running.peers, deadline=deadline)
     for job in runner.jobs:
         if job.name in ("pause", "drive_review", "gauges"):
             await runner.once(job)
@@ -349,9 +349,9 @@ async def starts(stage: Stage) -> list[Verdict]:
         await come_back(stage)
         await asyncio.sleep(20.0)
         wrong = []
-        for path in ("/bucket/small", "/health/ready"):
+        for path, service in (("/bucket/small", "s3"), ("/health/ready", "")):
             began = world.now
-            answer = await world.client.request(BACK, "GET", path)
+            answer = await world.client.request(BACK, "GET", path, service=service)
             took_s = world.now - began
             if answer.status not in (200, 503):
                 wrong.append(f"GET {path}: {answer.status} {answer.error} {answer.body[:160]!r}")

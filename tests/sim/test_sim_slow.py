@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 import pytest
 
-from node.cluster_view import ClusterView
+from node.status.cluster_view import ClusterView
 from tests.sim.branch import branch
 from tests.sim.world import World, simulate
 
@@ -93,7 +93,7 @@ def test_who_is_ten_times_slower_costs_at_most_twice_the_healthy_p99(
         await load(world, KNOWN_AFTER_S)
         shown = world.boxes[HERE].node
         assert shown is not None
-        assert sum(node.slow for node in ClusterView(shown).cluster().nodes) == 1
+        assert sum(node.slow for node in ClusterView(shown, shown.facts).cluster().nodes) == 1
         return await load(world, MEASURED_S)
 
     async def scenario(world: World) -> None:

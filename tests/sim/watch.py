@@ -9,10 +9,10 @@ from locks.errors import LockError
 from locks.messages import LockMode
 from node.errors import HoldfastError
 from node.limits import LOCK_LEASE_S
-from node.objects.sets import SetView
 from node.protocol import record as records
 from node.protocol import verbs
 from node.protocol.record import Kind
+from node.quorum.sets import SetView
 
 if TYPE_CHECKING:
     from tests.sim.world import Box, World
@@ -127,11 +127,11 @@ def _ripe(world: World) -> list[tuple[bytes, bytes]]:
         if catalog is None or drive.log.ends:
             return []
         for row, _ in catalog._all(b"r"):
-            register, _bases = catalog.load(row[1:])
+            register = catalog.load(row[1:])
             if len(register.entries) != 1 or not register.entries[0].decided:
                 continue
             entry = register.entries[0]
-            if records.decode(entry.payload[0]).kind == Kind.TOMBSTONE:
+            if records.decode(entry.payload.record).kind == Kind.TOMBSTONE:
                 place = (row[1:], entry.epoch)
                 counts[place] = counts.get(place, 0) + 1
     return [place for place, count in counts.items() if count == len(world.room.drives)]

@@ -404,7 +404,7 @@ class SimWire:
 
 
 class SimPeerServer:
-    """node.machine.PeerServer."""
+    """node.app.machine.PeerServer."""
 
     def __init__(self, network: Network, life: Life, name: str, accept: Accept, beat: Beat) -> None:
         self._host = network.hosts[name]

@@ -1,6 +1,6 @@
 """A cluster of whole nodes in one process and in virtual time.
 
-Everything above the ports is the product's, composed by its own node.compose: forming, membership, peer
+Everything above the ports is the product's, composed by its own node.app.compose: forming, membership, peer
 links with their authentication, locks, the object layer, identity, jobs, the S3 application called through
 ASGI with real signatures, and below it the drive process's server, store, catalog and files. Simulated are
 the clock, randomness, the wire (tests.sim.wire), the disks (tests.sim.drive) and the CPU's threads.
@@ -36,24 +36,26 @@ import warnings
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, TypeVar
 from unittest import mock
 
 import structlog
 
 import iam.secrets
-import node.compose
-from node.compose import Node, Superseded
-from node.config import Settings
-from node.ending import Ending
+import node.app.compose
+from node.app.compose import Node, Superseded
+from node.app.machine import Machine
+from node.config.options import Secret
+from node.config.settings import Settings
+from node.config.volumes import Volume
 from node.guard.breaker import BreakerState
 from node.limits import MIB
-from node.machine import Machine
-from node.options import Secret
+from node.runtime.shutdown import Ending
 from node.store.drive_gate import DriveState
-from node.volumes import Volume
 from tests.fakes.virtual_time import SeededRng
 from tests.sim.client import Client
+from tests.sim.crew import SimLine, SimWorkplace
 from tests.sim.drive import DriveRoom, SimDrive, SimDriveProcess, installed
 from tests.sim.loop import Life, SimLoop, current_life, run
 from tests.sim.wire import Network, SimPeerServer, SimPulse, SimWire
@@ -94,17 +96,16 @@ class SimCpu:
 
 
 class SimWeb:
-    """node.machine.WebServer: the application, found by its port."""
+    """node.app.machine.WebServer: the application, found by its port."""
 
     def __init__(self, box: Box, life: Life, app: Any, port: int) -> None:
         self._box, self._life, self._app, self._port = box, life, app, port
 
     async def start(self) -> None:
-        self._box.apps[self._port] = (self._life, self._app)
+        self._box.apps.setdefault(self._port, {})[self._life] = self._app
 
     async def stop(self, _grace_s: float) -> None:
-        if self._box.apps.get(self._port, (None,))[0] is self._life:
-            del self._box.apps[self._port]
+        self._box.apps.get(self._port, {}).pop(self._life, None)
 
 
 class SimEnding(Ending):
@@ -137,7 +138,15 @@ class Box:
     cuts: int = 0
 
     def __post_init__(self) -> None:
-        self.apps: dict[int, tuple[Life, Any]] = {}
+        self.apps: dict[int, dict[Life, Any]] = {}  # by port; each worker has one
+        self.workers: dict[Life, SimLine] = {}  # and its node's end of the line to it
+
+    def served(self, port: int) -> tuple[Life, Any] | None:
+        """Whom a client meets who connects now."""
+        there = [(life, app) for life, app in self.apps.get(port, {}).items() if life.alive]
+        if len(there) > 1:
+            return self.world.rng.choice(there)
+        return there[0] if there else None
 
     def wall_s(self) -> float:
         return NOW_S + asyncio.get_running_loop().time() + self.wall_offset_s
@@ -153,9 +162,16 @@ class World:
     """See the module. Made by `simulate`."""
 
     def __init__(
-        self, seed: int, *, nodes: int = 4, drives: int = 4, sites: Sequence[str] = ()
+        self,
+        seed: int,
+        *,
+        nodes: int = 4,
+        drives: int = 4,
+        sites: Sequence[str] = (),
+        workers: int = 1,
     ) -> None:
         self.seed = seed
+        self.workers = workers
         self.rng = random.Random(f"{seed}/world")
         self.names = tuple(f"node{n}:9002" for n in range(1, nodes + 1))
         self.network = Network(self.names, random.Random(f"{seed}/wire"))
@@ -254,8 +270,10 @@ class World:
         host = self.network.hosts[box.name]
         host.life = host.accept = host.beat = None
         box.cuts += 1
+        ended = (life, *box.workers)
         self._end(box)
-        self.network.process_ended(life)
+        for each in ended:
+            self.network.process_ended(each)
         for drive in box.drives:
             if drive.process is not None:
                 drive.process.owner_gone()
@@ -264,23 +282,41 @@ class World:
         if restart_after_s is not None:
             self.life.after(restart_after_s, self._boot, number, box.cuts)
 
+    def kill_worker(self, number: int) -> None:
+        """One of those that serve the node's clients, any of them; its node hears of it."""
+        box = self.boxes[number]
+        alive = [life for life in box.workers if life.alive]
+        if alive:
+            life = self.rng.choice(alive)
+            life.end()
+            line = box.workers.pop(life)
+            line.life.after(0.0001, line.drop)
+            self.network.process_ended(life)
+            self.faults["killed worker"] += 1
+            self.tell(life.name, "worker killed")
+
     def freeze(self, number: int) -> None:
         """The node's process gets no CPU; its drives' processes do."""
         box = self.boxes[number]
         if box.life is not None and box.life.running:
-            box.life.freeze()
+            for life in (box.life, *box.workers):
+                life.freeze()
             self.faults["freeze"] += 1
             self.tell(box.name, "frozen")
 
     def thaw(self, number: int) -> None:
         box = self.boxes[number]
         if box.life is not None and box.life.frozen and box.life.alive:
-            box.life.thaw()
+            for life in (box.life, *box.workers):
+                life.thaw()
             self.tell(box.name, "goes on")
 
     def _end(self, box: Box) -> None:
         if box.life is not None:
             box.life.end()
+        for life in box.workers:
+            life.end()
+        box.workers.clear()
         box.life = box.node = None
         box.apps.clear()
 
@@ -297,15 +333,16 @@ class World:
         above = 0
         while True:
             made = box.node = Node(
-                self._settings(box),
-                self._machine(box, life),
+                self.settings(box),
+                self.machine(box, life),
                 above=above,
                 ending=self._ending(box, life),
+                workplace=partial(SimWorkplace, self, box, life) if self.workers > 1 else None,
             )
             await made.start()
             try:
                 await made.until_failed()
-            except Superseded as error:  # as node.compose.run does
+            except Superseded as error:  # as node.app.process.run does
                 above = error.current
                 self.tell(box.name, "starts again under a later incarnation")
                 await made.stop()
@@ -322,7 +359,7 @@ class World:
         ending = SimEnding(lambda: life.spawn(end()))
         return ending
 
-    def _settings(self, box: Box) -> Settings:
+    def settings(self, box: Box) -> Settings:
         return Settings(
             volumes=self.volumes,
             node=box.name,
@@ -330,9 +367,10 @@ class World:
             root_password=Secret(ROOT_SECRET),
             cluster_secret=Secret("a secret of the simulated cluster"),
             memory_limit_bytes=512 * MIB,
+            workers=self.workers,
         )
 
-    def _machine(self, box: Box, life: Life) -> Machine:
+    def machine(self, box: Box, life: Life) -> Machine:
         box.starts += 1
         by_path = {drive.path: drive for drive in box.drives}
         keep_s = self.unlink_after_s
@@ -349,7 +387,7 @@ class World:
                 self.network, life, box.name, accept, beat
             ),
             web_server=lambda app, _host, port: SimWeb(box, life, app, port),
-            own_mount=lambda _path: True,
+            may_be_taken=lambda _path: True,
         )
 
     def _verb(self, drive: SimDrive, frame: bytes) -> None:
@@ -456,7 +494,7 @@ def _cheap(console: bool) -> Iterator[None]:
     with contextlib.ExitStack() as stack:
         stack.enter_context(mock.patch.object(iam.secrets, "_SCRYPT_N", 2))
         if not console:
-            none = mock.patch.object(node.compose.Node, "_make_console", lambda _: None)
+            none = mock.patch.object(node.app.compose.Node, "_make_console", lambda _: None)
             stack.enter_context(none)
         yield
 
@@ -499,15 +537,16 @@ def simulate(
     drives: int = 4,
     sites: Sequence[str] = (),
     console: bool = False,
+    workers: int = 1,
 ) -> World:
     """Runs the scenario on a fresh world; -> the world. What nobody looked at is an anomaly of it.
 
-    `sites`: the one of each node, or none at all.
+    `sites`: the one of each node, or none at all. `workers`: processes of each node that serve its clients.
     """
     made: list[World] = []
 
     async def main() -> str:
-        world = World(seed, nodes=nodes, drives=drives, sites=sites)
+        world = World(seed, nodes=nodes, drives=drives, sites=sites, workers=workers)
         made.append(world)
         with installed(world.room), _logged(world), _cheap(console):
             try:

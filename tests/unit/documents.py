@@ -6,14 +6,16 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from textwrap import dedent
 
 from erasure.geometry import Tolerance, tolerance
-from node.config import WrongConfig, build
-from node.config_sources import resolve
-from node.options import OPTIONS
+from node.config.options import OPTIONS
+from node.config.settings import WrongConfig, build
+from node.config.sources import resolve
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCUMENTS = sorted([ROOT / "README.md", ROOT / "CHANGELOG.md", *ROOT.glob("docs/**/*.md")])
+_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)  # in a list, too
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,13 +31,17 @@ def read(name: str) -> str:
 
 
 def blocks(text: str) -> list[Block]:
-    found = re.findall(r"^```(\w*)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
-    return [Block(language, body) for language, body in found]
+    return [Block(language, dedent(body)) for _, language, body in _BLOCK.findall(text)]
 
 
 def prose(text: str) -> str:
     """Without fenced blocks."""
-    return re.sub(r"^```\w*\n.*?^```$", "", text, flags=re.MULTILINE | re.DOTALL)
+    return _BLOCK.sub("", text)
+
+
+def fenced(text: str) -> str:
+    """The fenced blocks alone, as they stand."""
+    return "\n".join(match[0] for match in _BLOCK.finditer(text))
 
 
 def code_spans(text: str) -> list[str]:
@@ -76,7 +82,9 @@ def commands(text: str) -> Iterator[list[str]]:
 
 # ---- what tables should say ------------------------------------------------------------------------
 SETTINGS_HEADER = "| setting | default | meaning |"
-GEOMETRIES_HEADER = "| nodes x drives | stripe | usable | readable with (worst case) | writable with (worst case) | |"
+GEOMETRIES_HEADER = (
+    "| nodes x drives | stripe | usable | reads survive losing | writes survive losing | parity |"
+)
 # nodes, drives of each, parity (None: the default)
 GEOMETRIES = (
     (4, 4, None), (4, 4, 6), (4, 4, 4), (4, 1, None), (3, 4, None),
@@ -85,7 +93,7 @@ GEOMETRIES = (
 
 
 def settings_rows() -> list[str]:
-    """A row for each of node.options.OPTIONS."""
+    """A row for each of node.config.options.OPTIONS."""
     try:
         build(resolve({}, {}))
         problems: tuple[str, ...] = ()
@@ -113,17 +121,17 @@ def _geometry_row(found: Tolerance, parity: int | None) -> str:
         f"| {found.nodes} x {found.drives_per_node} "
         f"| {found.geometry.k}+{found.geometry.m}{sets} "
         f"| {found.usable_fraction:.0%} "
-        f"| {_dark(found.read_nodes_dark, found.read_spare_drives, found.read_drives_dark)} "
-        f"| {_dark(found.write_nodes_dark, found.write_spare_drives, found.write_drives_dark)} "
+        f"| {_lost(found.read_nodes_dark, found.read_spare_drives, found.read_drives_dark)} "
+        f"| {_lost(found.write_nodes_dark, found.write_spare_drives, found.write_drives_dark)} "
         f"| {choice} |"
     )
 
 
-def _dark(nodes: int, spare: int, drives: int) -> str:
+def _lost(nodes: int, spare: int, drives: int) -> str:
     if not nodes:
-        return f"{_many(drives, 'drive')} dark"
+        return _many(drives, "drive")
     more = f" and {_many(spare, 'drive')}" if spare else ""
-    return f"{_many(nodes, 'node')}{more} dark, or {_many(drives, 'drive')}"
+    return f"{_many(nodes, 'node')}{more}, or {_many(drives, 'drive')}"
 
 
 def _many(count: int, what: str) -> str:

@@ -9,11 +9,11 @@ from typing import Any, TypeVar
 import msgspec
 
 from node.cluster.forming import Forming
-from node.config import Settings
+from node.config.options import Secret
+from node.config.settings import Settings
+from node.config.volumes import node_names, parse_volumes
 from node.errors import DriveFailed, HoldfastError
-from node.options import Secret
 from node.store.format import Format, decode_format
-from node.volumes import node_names, parse_volumes
 from tests.fakes.virtual_time import SeededRng
 
 T = TypeVar("T")
@@ -59,6 +59,12 @@ class KeptLog:
         self.lines.append((event, fields))
 
     warning = info
+
+    def awaited(self) -> list[list[str]]:
+        """What each line about waiting names."""
+        return [
+            fields["awaited"] for event, fields in self.lines if event == "waiting for the cluster"
+        ]
 
 
 class World:
@@ -123,7 +129,7 @@ class World:
         self.seed += 1
         clock, log = SteppedClock(), KeptLog()
 
-        async def own_mount(path: str) -> bool:
+        async def may_be_taken(path: str) -> bool:
             return path in self.mounts
 
         forming = Forming(
@@ -131,7 +137,7 @@ class World:
             access=self,
             clock=clock,
             rng=SeededRng(self.seed),
-            own_mount=own_mount,
+            may_be_taken=may_be_taken,
             log=log,
         )
         return forming, clock, log

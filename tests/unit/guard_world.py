@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any, TypeVar
 
 from node.guard.guard import Guard
-from node.guard.policy import Policy
+from node.guard.policy import Call, Policy
 from tests.fakes.virtual_time import LoopClock
 
 T = TypeVar("T")
@@ -49,6 +49,10 @@ class Notes:
 def make_guard(**options: Any) -> tuple[Guard, Notes]:
     notes = Notes()
     return Guard(LoopClock(), StillRng(), notes, **options), notes
+
+
+def once(*, attempt_s: float = 2.0, most: int = 100) -> Call:
+    return Call(attempt_s=attempt_s, most=most)
 
 
 def policy(**changes: Any) -> Policy:

@@ -8,13 +8,13 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from iam.sigv4 import RequestParts, sign_headers
+from node.buckets.documents import Document, DocumentConflict
 from node.errors import HoldfastError, QuorumLost
 from node.guard.guard import Guard
 from node.identity.replica import Replica, announcement, applied
 from node.identity.service import Identity
 from node.identity.uses import KeyUses
 from node.identity.vault import Keks, Vault
-from node.objects.documents import Document, DocumentConflict
 from node.runtime.ports import Clock
 from tests.fakes.virtual_time import LoopClock, SeededRng
 

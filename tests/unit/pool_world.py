@@ -14,11 +14,11 @@ from node.cluster.lock_server import LOCKS_RECOVERING
 from node.cluster.membership import PeerState, Status
 from node.cluster.pools import CAPACITY, FREE, LEVEL, LISTED, REVISION, Pools
 from node.cluster.topology import Topology, build_topology
+from node.config.levels import NEWEST
+from node.config.volumes import digest_of
 from node.errors import Unavailable
-from node.levels import NEWEST
-from node.pool_facts import change as change_of
+from node.status.pools import change as change_of
 from node.store.format import Format
-from node.volumes import digest_of
 from tests.fakes.virtual_time import SeededRng
 from tests.unit.forming_world import KeptLog, SteppedClock, World
 
@@ -39,7 +39,7 @@ class PoolNode:
         world.drives.seed += 1
         self.clock = SteppedClock()
 
-        async def own_mount(path: str) -> bool:
+        async def may_be_taken(path: str) -> bool:
             return path in world.drives.mounts
 
         self.forming = Forming(
@@ -47,7 +47,7 @@ class PoolNode:
             access=world.drives,
             clock=self.clock,
             rng=SeededRng(world.drives.seed),
-            own_mount=own_mount,
+            may_be_taken=may_be_taken,
             log=KeptLog(),
         )
         self.pools = Pools(
@@ -55,7 +55,7 @@ class PoolNode:
             forming=self.forming,
             access=world.drives,
             members=self,
-            greet=self.greet,
+            shake_hands=self.shake_hands,
             alone=self.alone,
             own=self.published,
             clock=self.clock,
@@ -105,7 +105,7 @@ class PoolNode:
     def is_stranger(self, node: str) -> bool:
         return node in self.world.nodes and node not in self.world.drives.dark
 
-    async def greet(self, peer: str, deadline: float) -> tuple[str, ...]:
+    async def shake_hands(self, peer: str, deadline: float) -> tuple[str, ...]:
         other = self.world.nodes.get(peer)
         if other is None or peer in self.world.drives.dark:
             raise Unavailable("it is dark")
@@ -152,7 +152,7 @@ class PoolWorld:
         for node in self.living():
             for other in self.living():
                 if other is not node:
-                    await node.greet(other.name, 1e9)
+                    await node.shake_hands(other.name, 1e9)
             await node.forming.store()
         for _ in range(200):  # those that wait for their cluster sleep in between
             await asyncio.sleep(0)

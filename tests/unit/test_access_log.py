@@ -6,9 +6,9 @@ import asyncio
 import re
 
 from node import limits
+from node.buckets.access_log import TARGET, AccessLog, Dates, Target, target_setting
 from node.errors import NoSuchBucket, QuorumLost
-from node.objects.access_log import TARGET, AccessLog, Dates, Target, target_setting
-from node.objects.api import BucketInfo
+from node.model.buckets import BucketInfo
 from tests.fakes.cluster_world import ClusterWorld, Notes, simulate
 from tests.fakes.virtual_time import LoopClock, SeededRng, run_virtual
 

@@ -62,8 +62,8 @@ def read_cases() -> list[dict[str, Any]]:
 
 
 def headings() -> dict[str, str]:
-    """Alert headings of docs/OPERATIONS.md -> the text below each."""
-    parts = re.split(r"^## (\w+)$", (ROOT / "docs/OPERATIONS.md").read_text(), flags=re.MULTILINE)
+    """Alert headings of docs/ALERTS.md -> the text below each."""
+    parts = re.split(r"^## (\w+)$", (ROOT / "docs/ALERTS.md").read_text(), flags=re.MULTILINE)
     return dict(zip(parts[1::2], parts[2::2], strict=True))
 
 
@@ -96,7 +96,7 @@ def test_each_rule_says_what_one_needs_to_know(rule: Rule) -> None:
     assert set(rule.labels) == {"severity", "component"}
     assert set(rule.annotations) == {"summary", "description", "remediation", "runbook"}
     assert all(len(text) > 10 for text in rule.annotations.values())
-    assert rule.annotations["runbook"] == f"docs/OPERATIONS.md#{rule.name.lower()}"
+    assert rule.annotations["runbook"] == f"docs/ALERTS.md#{rule.name.lower()}"
     assert "Fault: " in rule.comment, "name the laboratory's fault that fires it"
 
 

@@ -32,6 +32,14 @@ def problems(tmp_path: Path, text: str) -> str:
     return str(caught.value)
 
 
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_scenarios_may_be_saved_by_any_editor(tmp_path: Path, encoding: str) -> None:
+    path = tmp_path / "mine.toml"
+    path.write_bytes(f"{HEAD}[load]\nrate = 5\n".replace("\n", "\r\n").encode(encoding))
+    done = CliRunner().invoke(app, ["chaos", "validate", str(path)])
+    assert done.exit_code == 0 and "fine: x" in done.output, done.output
+
+
 def test_every_shipped_scenario_is_right_and_the_laboratory_can_do_it() -> None:
     names = scenario.shipped()
     assert len(names) >= 12

@@ -25,10 +25,10 @@ from node.cli.admin import split_drive
 from node.cli.app import app
 from node.cli.client import RequestFailed, access_from, console_of
 from node.cli.examples import EXAMPLES
-from node.config import WrongConfig
+from node.config.settings import WrongConfig
 from node.console import models
-from node.ending import Ending
 from node.errors import ConfigError
+from node.runtime.shutdown import Ending
 
 assert boto3  # botocore comes with it
 
@@ -126,16 +126,16 @@ def test_a_node_ends_though_a_thread_hangs(last_word: str, status: int) -> None:
     """As one that asks a mount or a name server that never answers."""
     program = f"""
 import asyncio, threading
-from node import compose
+from node.app import process
 
-async def run(settings, ending):
+async def run(settings, ending, *_):
     asyncio.ensure_future(asyncio.to_thread(threading.Event().wait))
     await asyncio.sleep(0.1)
     print("stopped")
     {last_word}
 
-compose.run = run
-compose.serve(None)
+process.run = run
+process.serve(None)
 """
     done = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False
@@ -148,14 +148,14 @@ def test_a_node_ends_after_the_processes_of_its_drives(tmp_path: Path) -> None:
     """They close catalogs after the node has let them go."""
     program = f"""
 import subprocess
-from node import compose
+from node.app import process
 
-async def run(settings, ending):
+async def run(settings, ending, *_):
     subprocess.Popen(["sh", "-c", "sleep 0.5; echo closed >{tmp_path}/drive"])
     return 0
 
-compose.run = run
-compose.serve(None)
+process.run = run
+process.serve(None)
 """
     subprocess.run([sys.executable, "-c", program], timeout=60, check=True)
     assert (tmp_path / "drive").read_text() == "closed\n"
@@ -166,17 +166,17 @@ def test_a_node_starts_anew_in_the_same_process(tmp_path: Path) -> None:
     program = f"""
 import os, sys
 from pathlib import Path
-from node import compose
+from node.app import process
 
-async def run(settings, ending):
+async def run(settings, ending, *_):
     starts = Path({str(starts)!r})
     before = starts.read_text() if starts.exists() else ""
     starts.write_text(f"{{before}}{{os.getpid()}} {{sys.argv[1:]}} {{os.environ['OF_NODE']}}\\n")
     ending.ask(anew=not before)
     return 0
 
-compose.run = run
-compose.serve(None)
+process.run = run
+process.serve(None)
 """
     command, environment = [sys.executable, "-c", program, "a", "b c"], {"OF_NODE": "1"}
     subprocess.run(command, env={**os.environ, **environment}, timeout=60, check=True)
@@ -200,16 +200,17 @@ def test_a_node_that_does_not_get_to_its_end_is_ended() -> None:
     program = """
 import asyncio, os, signal
 from types import SimpleNamespace
-from node import compose, ending
+from node.app import process
+from node.runtime import shutdown as ending
 
 async def live(node, ending):
     os.kill(os.getpid(), signal.SIGTERM)
     await ending.wait()
     await asyncio.Event().wait()
 
-compose._live, ending.STOP_S = live, 0.1
-compose.Node = lambda settings, above, ending: None
-compose.serve(SimpleNamespace(log_level="info", node="n", warnings=()))
+process._live, ending.STOP_S = live, 0.1
+process.Node = lambda settings, **_: None
+process.serve(SimpleNamespace(log_level="info", node="n", warnings=()))
 """
     done = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False
@@ -465,13 +466,13 @@ def test_a_node_is_stopped_and_restarted_by_its_name(monkeypatch: pytest.MonkeyP
 
 
 def test_lists_are_tables(node: str) -> None:
-    users = [{"name": "anna", "enabled": True, "policies": ["readonly", "x"], "keys": []}]
+    users = [{"name": "anna", "enabled": True, "policies": ["readonly", "x"], "keys": None}]
     Node.answers = {
         "/admin/v1/users": (200, {"users": users}),
         "/admin/v1/locks": (200, {"locks": [{"resource": "b/k", "age_s": 1.5}]}),
     }
     done = run("user", "list", "--console", node, **ROOT)
-    assert "readonly, x" in done.stdout
+    assert "readonly, x" in done.stdout and done.stdout.rstrip().endswith("?")
     assert "b/k" in run("locks", "list", "--console", node, **ROOT).stdout
 
 
@@ -667,6 +668,40 @@ def test_replication_shows_what_waits_and_why(node: str) -> None:
         assert "resync under way: 1,200 versions looked at, 7 lined up" in shown
 
 
+MIGRATION = {
+    "bucket": "photos", "source": "old/photos", "state": "working", "task": "copy", "nodes": ["n1"],
+    "whole": False, "waits": "old/photos answered 503 SlowDown", "versions": 1200, "size_bytes": 2048,
+    "expected_versions": 5000, "expected_bytes": 1 << 20, "counted": True, "versions_per_s": 80.0,
+    "bytes_per_s": 1024.0, "left_s": 300.0, "reports": {},
+}  # fmt: skip
+
+
+def test_a_migration_shows_its_progress_and_what_its_rounds_found(node: str) -> None:
+    counts = ("versions", "size_bytes", "copied", "dropped", "etags", "failed")
+    report = dict.fromkeys(counts, 0)
+    report |= {"begun_s": 1.0, "finished_s": 9.0, "different": 1, "named": ["a: is not here"]}
+    verified = MIGRATION | {"reports": {"verify": report}}
+    Node.answers = {
+        "/admin/v1/migrations": (200, {"migrations": [MIGRATION]}),
+        "/admin/v1/migrations/photos": (200, MIGRATION),
+        "/admin/v1/migrations/photos/tasks/verify": (200, verified),
+    }
+    shown = run("migrate", "status", "--console", node, COLUMNS="200", **ROOT).stdout
+    for text in ("1,200 of 5,000", "80/s", "5 min", "photos waits: old/photos answered 503"):
+        assert text in shown
+    done = run("migrate", "verify", "photos", "--console", node, **ROOT)
+    assert done.exit_code == 1
+    assert "1 different" in done.stdout and "a: is not here" in done.stdout
+
+
+def test_nothing_begins_where_something_would_be_lost(node: str) -> None:
+    plan = {"bucket": "photos", "source": "old/photos", "versioned": True, "carried": ["tags"]}
+    Node.answers = {"/admin/v1/migrations/plan": (200, plan | {"lost": ["policy: no such user"]})}
+    done = run("migrate", "start", "old", "photos", "--console", node, **ROOT)
+    assert done.exit_code == 1 and "not carried over: policy: no such user" in done.stdout
+    assert not any(asked[1] == "/admin/v1/migrations" for asked in Node.asked)
+
+
 def test_heal_takes_one_order_at_a_time(node: str) -> None:
     assert run("heal", "--pause", "--resume", "--console", node, **ROOT).exit_code == 2
 
@@ -702,6 +737,29 @@ def test_pools_are_listed_with_what_is_under_way(node: str) -> None:
     shown = run("pool", "list", "--console", node, **ROOT).stdout
     assert "draining" in shown and "1 x 2" in shown
     assert "5 moved (2 KiB), at most 7 keys left to look at, about 3 s (n2:1: paused)" in shown
+
+
+def test_a_pool_that_weakens_the_cluster_wants_a_flag(node: str) -> None:
+    def pools(*joining: str) -> dict[str, object]:
+        nodes = [f"n{number}:1" for number in range(4)]
+        active = {"number": 1, "nodes": nodes, "drives_per_node": 4, "parity": 8, "state": "active"}
+        listed = {"nodes": joining, "drives_per_node": 4, "state": "listed"}
+        return {"pools": [active, listed]}
+
+    def asked() -> list[str]:
+        return [method for method, *_ in Node.asked]
+
+    Node.answers = {"/admin/v1/pools": (200, pools("n5:1"))}
+    refused = run("pool", "add", "--console", node, **ROOT)
+    assert refused.exit_code == 1 and asked() == ["GET"], "nothing was changed"
+    assert "Now the cluster survives: reads with any 2 nodes" in refused.output
+    assert "writes with 1 drive of a set, but no node" in refused.output
+    assert "--weaker" in refused.output
+    assert run("pool", "add", "--weaker", "--console", node, **ROOT).exit_code == 0
+    assert asked() == ["GET", "GET", "POST"]
+    Node.answers = {"/admin/v1/pools": (200, pools("n5:1", "n6:1", "n7:1", "n8:1"))}
+    taken = run("pool", "add", "--console", node, **ROOT)
+    assert taken.exit_code == 0 and "The cluster survives: reads with any 2 nodes" in taken.output
 
 
 def test_no_command_takes_a_secret_where_process_lists_would_show_it() -> None:

@@ -15,10 +15,12 @@ import pytest
 
 from node.cli import dev
 from node.cli.dev import Credentials, LocalCluster, Member, choose_credentials, plan_members
-from node.config import WrongConfig, load
+from node.config.options import BY_NAME
+from node.config.reserve import DEFAULT_RESERVE, Reserve, parse_reserve
+from node.config.settings import WrongConfig, load
 from node.errors import ConfigError
 from node.limits import GIB
-from node.reserve import DEFAULT_RESERVE, Reserve, parse_reserve
+from node.store.format import encode_format, new_format, new_pool
 from tests.cluster.dev_world import free_base_port
 
 CREDENTIALS = Credentials(user="admin", password="long-enough", cluster_secret="s" * 32)
@@ -89,6 +91,58 @@ def test_every_node_has_a_configuration_of_its_own(tmp_path: Path) -> None:
     assert {s.volumes for s in settings} == {settings[0].volumes}
     assert (settings[0].parity, settings[0].durability, settings[0].region) == (2, "relaxed", "eu")
     assert members[3].environment["PATH"] == "/bin"
+
+
+def test_what_a_user_has_set_is_passed_on_or_named_as_ignored(tmp_path: Path) -> None:
+    webhooks = tmp_path / "webhooks"
+    webhooks.write_text("audit=https://example.org/hook\n")
+    config = tmp_path / "holdfast.toml"
+    config.write_text('website_domain = "web.example.org"\nparity = 1\n')
+    environ = {
+        "HOLDFAST_LIFECYCLE_DAY_S": "10",
+        "HOLDFAST_WEBHOOKS_FILE": str(webhooks),
+        "HOLDFAST_CONFIG": str(config),
+        "HOLDFAST_VOLUMES": "elsewhere:9002/data/disk{1...4}",
+        "HOLDFAST_TLS_CERTIFICATE": "node.crt",
+        "HOLDFAST_ENDPOINT": "http://elsewhere:9000",
+    }
+    settings = load({}, members_in(tmp_path, 2, environ=environ)[0].environment)
+    assert settings.lifecycle_day_s == 10
+    assert settings.webhooks["audit"].value == "https://example.org/hook"
+    assert settings.website_domain == "web.example.org"
+    assert (settings.parity, settings.tls, settings.endpoint) == (None, None, None)
+    named = [line.partition(" is ignored")[0] for line in dev.ignored(environ)]
+    assert named == ["HOLDFAST_VOLUMES", "HOLDFAST_TLS_CERTIFICATE", "HOLDFAST_PARITY"]
+    one_node = {"HOLDFAST_NODE": "a:1", "HOLDFAST_S3_LISTEN": ":1", "HOLDFAST_TLS_CA": "ca"}
+    assert len(dev.ignored(one_node)) == 3
+
+
+def test_every_setting_is_followed_or_named(tmp_path: Path) -> None:
+    """A new option is passed on by itself; what is not has its reason."""
+    assert dev._IGNORED.keys() | set(dev._OWN) < BY_NAME.keys()
+    assert not dev._IGNORED.keys() & set(dev._OWN)
+
+
+def test_a_cluster_made_with_other_numbers_says_which(tmp_path: Path) -> None:
+    nodes = ("127.0.0.1:9002", "127.0.0.1:9012")
+    pool = new_pool(
+        nodes=nodes, drives_per_node=2, parity=2, drive_ids=tuple(map(_drive, range(4)))
+    )
+    made = new_format(
+        cluster_id=_drive(9), pool=pool, durability="strict", created="2026-01-01T00:00:00Z"
+    )
+    dev.check_shape(tmp_path, 4, 4, 19000)  # there is none yet
+    drive = tmp_path / "node1" / "disk1"
+    drive.mkdir(parents=True)
+    (drive / "format.json").write_bytes(encode_format(made))
+    dev.check_shape(tmp_path, 2, 2, 9000)
+    for asked in ((2, 2, 19000), (4, 2, 9000), (2, 4, 9000)):
+        with pytest.raises(ConfigError, match="made with --nodes 2 --drives 2 --base-port 9000"):
+            dev.check_shape(tmp_path, *asked)
+
+
+def _drive(number: int) -> bytes:
+    return bytes([number + 1]) * 16
 
 
 def test_a_wrong_geometry_is_refused_before_anything_starts(tmp_path: Path) -> None:

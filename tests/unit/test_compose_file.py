@@ -20,7 +20,7 @@ import yaml
 
 from chaos.world import free_port
 from node.cli.client import get_status
-from node.config import Settings, load
+from node.config.settings import Settings, load
 
 ROOT = Path(__file__).resolve().parents[2]
 SCHEMA = ROOT / "var/tools/compose-schema/compose-spec.json"

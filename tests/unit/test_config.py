@@ -7,13 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from node.config import Settings, WrongConfig, load
-from node.config_sources import resolve
+from node.config.options import OPTIONS, Secret, parse_listen
+from node.config.reserve import DEFAULT_RESERVE, parse_reserve
+from node.config.settings import Settings, WrongConfig, load
+from node.config.sizes import parse_size
+from node.config.sources import resolve
 from node.limits import GIB
-from node.options import OPTIONS, Secret, parse_listen
-from node.reserve import DEFAULT_RESERVE, parse_reserve
-from node.sizes import parse_size
 
+DOCS = Path(__file__).resolve().parents[2] / "docs"
 ENVIRONMENT = {
     "HOLDFAST_VOLUMES": "node{1...4}:9002/data/disk{1...4}",
     "HOLDFAST_NODE": "node2:9002",
@@ -181,6 +182,22 @@ def test_other_programs_names_do_not_matter() -> None:
     assert load({}, {**ENVIRONMENT, "HOLD": "x", "AWS_REGION": "y"}).warnings == ()
 
 
+def test_settings_of_other_servers_are_told_by_our_names() -> None:
+    """Whoever moves in starts with the environment that he has."""
+    theirs = {"MINIO_ROOT_USER": "them", "MINIO_ROOT_PASSWORD": "their-secret", "MINIO_REGION": "x"}
+    with pytest.raises(WrongConfig) as caught:
+        load({}, theirs)
+    said = str(caught.value)
+    for name in ("ROOT_USER", "ROOT_PASSWORD"):
+        assert f"HOLDFAST_{name} is not set: MINIO_{name} is" in said
+        assert said.count(f"HOLDFAST_{name} is not set") == 1
+    assert "their-secret" not in said
+    warnings = load({}, {**ENVIRONMENT, **theirs}).warnings
+    assert warnings == (
+        "MINIO_REGION is not read by Holdfast: the setting is called HOLDFAST_REGION",
+    )
+
+
 def test_node_must_match_one_entry() -> None:
     assert "is not in HOLDFAST_VOLUMES" in problems_with(NODE="node5:9002")
     assert "did you mean node2:9002?" in problems_with(NODE="node2:9003")
@@ -219,6 +236,20 @@ def test_a_rotation_names_both_cluster_secrets() -> None:
     settings = load_with(CLUSTER_SECRET="n" * 16, CLUSTER_SECRET_PREVIOUS="o" * 16)
     assert settings.cluster_secret == Secret("n" * 16)
     assert settings.previous_cluster_secret == Secret("o" * 16)
+
+
+@pytest.mark.parametrize("name", ["ROOT_PASSWORD", "CLUSTER_SECRET"])
+def test_the_secrets_of_the_examples_are_refused(name: str) -> None:
+    examples = re.findall(rf"HOLDFAST_{name}=(\S+)", (DOCS / "DEPLOYMENT.md").read_text())
+    assert examples
+    for example in examples:
+        text = problems_with(**{name: example})
+        assert f"HOLDFAST_{name} is the placeholder" in text and "openssl rand" in text
+    # The way out for a cluster that runs with one.
+    settings = load_with(
+        CLUSTER_SECRET="a-real-one-of-our-own", CLUSTER_SECRET_PREVIOUS=examples[0]
+    )
+    assert settings.previous_cluster_secret == Secret(examples[0])
 
 
 def test_secrets_never_show() -> None:

@@ -59,6 +59,16 @@ async def test_log_in_look_and_log_out(console: Console) -> None:
         assert _code(await client.get("/api/cluster")) == (401, "NotLoggedIn")
 
 
+@pytest.mark.parametrize(("proxy", "secure"), [("10.0.0.7", True), ("192.0.2.7", False)])
+async def test_behind_a_trusted_proxy_with_tls_the_cookie_is_for_tls_alone(
+    console: Console, proxy: str, secure: bool
+) -> None:
+    async with console.client(proxy) as client:
+        told = {"X-Forwarded-For": "198.51.100.9", "X-Forwarded-Proto": "https"}
+        answer = await client.post("/api/login", json=KEYS, headers=told)
+        assert ("; secure" in answer.headers["set-cookie"].lower()) == secure
+
+
 async def test_a_session_of_one_node_is_good_on_another() -> None:
     identities = Identities()
     client = await Console(identities, 1).logged_in()
@@ -386,7 +396,7 @@ async def test_buckets_show_what_they_hold_and_may_hold(console: Console) -> Non
     [bucket] = (await console.signed("GET", f"{ADMIN_V1}/buckets")).json()["buckets"]
     assert (bucket["objects"], bucket["size_bytes"], bucket["quota_bytes"]) == (1, 5, 1 << 30)
     text = " ".join((await client.get("/buckets")).text.split())
-    assert '<td class="number">5 B<small>of 1 GiB</small></td>' in text
+    assert '<td class="number">5 B <small>of 1 GiB</small></td>' in text
     assert (await console.signed("PUT", url, {"size_bytes": -1})).status_code == 400
     assert (await console.signed("PUT", url, {})).json()["quota_bytes"] == 0
 
@@ -465,8 +475,9 @@ async def test_what_a_user_may_not_is_refused(console: Console) -> None:
     ):
         assert _code(answer) == (403, "AccessDenied")
     blind = await console.logged_in(*await _user(console, "bob"))
-    for path in ("/api/buckets", "/api/buckets/photos/objects", "/api/buckets/photos/object?key=a"):
+    for path in ("/api/buckets/photos/objects", "/api/buckets/photos/object?key=a"):
         assert _code(await blind.get(path)) == (403, "AccessDenied")
+    assert (await blind.get("/api/buckets")).json() == {"buckets": []}
 
 
 async def test_uploads_of_unknown_or_wrong_length_are_refused(console: Console) -> None:
@@ -584,9 +595,9 @@ async def test_every_page_is_clean_and_loads_only_from_here(console: Console) ->
         assert answer.headers["x-content-type-options"] == "nosniff"
         assert answer.headers["cache-control"] == "no-store"
     assert "<script>" not in re.sub(
-        r"<script src[^>]*>", "", (await client.get("/buckets/photos")).text
+        r"<script type=.module. src[^>]*>", "", (await client.get("/buckets/photos")).text
     )
-    assert all(each.startswith("/static/") for each in loads) and len(loads) == 3
+    assert all(each.startswith("/static/") for each in loads)
     async with console.client() as stranger:
         for each in loads:
             answer = await stranger.get(each)
@@ -612,9 +623,19 @@ async def test_the_lock_page_releases_what_it_names(console: Console) -> None:
 
 async def test_a_stranger_is_led_to_the_login_page(console: Console) -> None:
     async with console.client() as client:
-        for path in ("/", "/cluster", "/buckets", "/buckets/photos", "/locks", "/users"):
+        for path, login in (
+            ("/", "/login"),
+            ("/cluster", "/login?next=%2Fcluster"),
+            (
+                "/buckets/photos?prefix=a b/",
+                "/login?next=%2Fbuckets%2Fphotos%3Fprefix%3Da%2520b%2F",
+            ),
+        ):
             answer = await client.get(path)
-            assert (answer.status_code, answer.headers["location"]) == (303, "/login"), path
+            assert (answer.status_code, answer.headers["location"]) == (303, login), path
+        for wanted, then in (("/users?a=1", "/users?a=1"), ("//evil.example", "/"), ("x", "/")):
+            page = (await client.get("/login", params={"next": wanted})).text
+            assert f'data-then="{then}"' in page
         assert _code(await client.get("/cluster/part")) == (401, "NotLoggedIn")
 
 
@@ -667,11 +688,13 @@ async def test_objects_are_paged(console: Console, monkeypatch: pytest.MonkeyPat
     await client.post("/api/buckets", json={"name": "photos"})
     for name in ("a", "b", "c d", "e"):
         await client.put("/api/buckets/photos/object", params={"key": name}, content=b"")
-    first = (await client.get("/buckets/photos")).text
-    link = re.search(r'href="([^"]*after=[^"]*)"', first)
-    assert link is not None
-    second = (await client.get(link[1].replace("&amp;", "&"))).text
-    assert ">c d</a>" in second and ">a</a>" not in second and "First page" in second
+    page = (await client.get("/buckets/photos")).text
+    shown = re.search(r'data-first="([^"]*)"', page)
+    assert shown is not None
+    first = json.loads(html.unescape(shown[1]))
+    rest = await client.get("/api/buckets/photos/objects", params={"after": first["next_after"]})
+    found = [first["objects"], rest.json()["objects"]]
+    assert [[each["key"] for each in page] for page in found] == [["a", "b"], ["c d", "e"]]
 
 
 def test_every_row_of_the_edge_is_a_policy() -> None:

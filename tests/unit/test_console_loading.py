@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from node.console.loading import LateConsole
+from tests.fakes.console_world import Console
 
 
 class Cpu:
@@ -25,8 +26,8 @@ class Cpu:
 
 
 def test_a_node_starts_without_the_console() -> None:
-    parts = "{'jinja2', 'node.cluster_view', 'node.console.app', 'node.console.models'}"
-    asked = f"import sys, node.compose; print({parts} & sys.modules.keys())"
+    parts = "{'jinja2', 'node.status.cluster_view', 'node.console.app', 'node.console.models'}"
+    asked = f"import sys, node.app.compose; print({parts} & sys.modules.keys())"
     done = subprocess.run(
         [sys.executable, "-c", asked], capture_output=True, text=True, timeout=100
     )
@@ -69,3 +70,16 @@ async def test_tried_again_after_a_failure() -> None:
     with pytest.raises(OSError, match="gone"):
         await console.application()
     assert await console.application() == "application"
+
+
+async def test_pages_need_no_disk_once_the_console_is_loaded(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def gone(*_: object, **__: object) -> None:
+        raise OSError("the disk is gone")
+
+    async with Console().client() as client:
+        monkeypatch.setattr("io.open", gone)
+        monkeypatch.setattr("builtins.open", gone)
+        for path in ("/login", "/static/console.js"):
+            assert (await client.get(path)).status_code == 200

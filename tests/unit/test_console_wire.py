@@ -8,7 +8,8 @@ from contextlib import asynccontextmanager, contextmanager
 import httpx
 import pytest
 
-from node.s3.server import HttpServer
+from node.http.server import HttpServer
+from node.s3.errors import refusal
 from tests.fakes.console_world import Console
 from tests.unit.identity_world import ROOT_PASSWORD, ROOT_USER
 
@@ -17,7 +18,7 @@ from tests.unit.identity_world import ROOT_PASSWORD, ROOT_USER
 async def listening() -> AsyncIterator[tuple[Console, httpx.AsyncClient]]:
     """A console on a port of the loopback, and a client that is logged in."""
     console = Console()
-    server = HttpServer(console.app, "127.0.0.1", 0)
+    server = HttpServer(console.app, "127.0.0.1", 0, refusal=refusal)
     await server.start()
     try:
         async with httpx.AsyncClient(base_url=f"http://127.0.0.1:{server.port}") as client:

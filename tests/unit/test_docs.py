@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import tomllib
 import xml.etree.ElementTree as ET
 from pathlib import Path
 from typing import Any
@@ -12,11 +13,11 @@ import typer.main
 
 from node import limits
 from node.cli.app import app
-from node.config import load
-from node.options import OPTIONS, VARIABLES
+from node.config.options import OPTIONS, VARIABLES
+from node.config.settings import load
 from node.query import compatibility as query_compatibility
-from node.s3 import compatibility
-from node.s3.operations import UNSUPPORTED
+from node.s3.operations import compatibility
+from node.s3.operations.table import UNSUPPORTED
 from tests.unit import documents
 from tests.unit.documents import DOCUMENTS, ROOT
 from tests.unit.rules import exported_names, metric_names, read_rules
@@ -83,6 +84,15 @@ def test_decisions_are_numbered_and_have_their_parts() -> None:
         assert len(text.splitlines()) <= 60, f"{path.name} is longer than a page"
 
 
+def test_the_packages_are_those_of_the_import_rules() -> None:
+    """Of docs/ARCHITECTURE.md, from top to bottom."""
+    rules = tomllib.loads(documents.read("pyproject.toml"))["tool"]["importlinter"]["contracts"]
+    (layers,) = (rule["layers"] for rule in rules if rule["type"] == "layers")
+    found = [name for layer in layers for name in layer.split(" | ")]
+    rows = cells_of("docs/ARCHITECTURE.md", "| package | what is in it |")
+    assert [row[0] for row in rows] == [f"`node/{name}`" for name in found]
+
+
 def test_the_picture_is_well_formed_and_has_a_title() -> None:
     svg = ET.parse(ROOT / "docs/images/architecture.svg").getroot()
     assert svg.find("{http://www.w3.org/2000/svg}title") is not None
@@ -143,7 +153,8 @@ def test_the_environments_shown_are_right(name: str) -> None:
     shown = [b.text for b in documents.blocks(documents.read(name)) if b.language == "env"]
     assert shown
     for text in shown:
-        settings = load({}, dict(line.split("=", 1) for line in text.splitlines()))
+        filled_in = text.replace("replace-me", "random")  # or it is refused
+        settings = load({}, dict(line.split("=", 1) for line in filled_in.splitlines()))
         assert len(settings.node_names) == 4 and settings.drives_per_node == (4, 4, 4, 4)
 
 
@@ -159,7 +170,7 @@ def test_ports_are_the_defaults() -> None:
 
 # ---- what is computed ----------------------------------------------------------------------------------
 def test_the_table_of_geometries_is_what_the_code_says() -> None:
-    rows = documents.table_below(documents.read("README.md"), documents.GEOMETRIES_HEADER)
+    rows = documents.table_below(documents.read("docs/DEPLOYMENT.md"), documents.GEOMETRIES_HEADER)
     assert rows == documents.geometry_rows()
 
 
@@ -170,7 +181,7 @@ def test_the_compatibility_table_is_that_of_the_program() -> None:
 
 
 def test_what_is_said_to_answer_501_does() -> None:
-    said = documents.read("README.md").partition("saying so with 501:**")[2].partition("\n-")[0]
+    said = documents.read("README.md").partition("answered with 501:**")[2].partition("\n-")[0]
     names = set(re.findall(r"`(\w+)`", said))
     assert names and names <= {row.name for row in UNSUPPORTED}
 
@@ -194,5 +205,5 @@ def test_metrics_that_are_named_exist(path: Path) -> None:
 @EACH
 def test_alerts_that_are_linked_exist(path: Path) -> None:
     alerts = {rule.name for rule in read_rules()}
-    for name in re.findall(r"OPERATIONS\.md#(\w+)", text_of(path)):
+    for name in re.findall(r"ALERTS\.md#(\w+)", text_of(path)):
         assert name in {alert.lower() for alert in alerts}, name

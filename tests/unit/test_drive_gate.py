@@ -147,8 +147,7 @@ class World:
 async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
     """Checks sixty times as often as in production, bounds as much shorter."""
     rows = {
-        name: replace(row, attempt_s=row.attempt_s / 60, total_s=row.total_s / 60)
-        for name, row in DRIVE_OPERATIONS.items()
+        name: replace(row, attempt_s=row.attempt_s / 60) for name, row in DRIVE_OPERATIONS.items()
     }
     monkeypatch.setattr(drive_gate, "DRIVE_OPERATIONS", rows)
     monkeypatch.setattr(drive_gate, "DRIVE_STATE_CHECK_S", CHECK_S)

@@ -98,7 +98,7 @@ def test_rows_are_read_and_written_alike_and_any_flip_is_found(name: str) -> Non
 def test_what_rows_say() -> None:
     row, value = STORED["register"]
     register = rows.decode_register(row, value)
-    assert register.top == NEW and [e.epoch for e in register.entries] == [OLD, NEW]
+    assert register.highest == NEW and [e.epoch for e in register.entries] == [OLD, NEW]
     assert rows.embedded(register.entries[0].shard) == b"shard"
     assert register.entries[1].record == RECORDS["tombstone"]
     assert rows.split_undecided(STORED["undecided"][0]) == (b"bucket\0key", NEW)
@@ -120,8 +120,9 @@ def test_a_catalog_of_format_1_opens_with_everything_in_it() -> None:
     assert (catalog.floor, catalog.view, catalog.queue_depth) == (OLD, 4, 1)
     assert catalog.generations == {b"bucket": 9} and not catalog.was_clean and not catalog.filling
     assert catalog.undecided == {b"bucket\0key": {NEW: 1_700_000_000.25}}
-    register, bases = catalog.load(b"bucket\0key")
-    assert register.top == NEW and bases == {OLD: ep.ZERO, NEW: OLD}
+    register = catalog.load(b"bucket\0key")
+    assert register.highest == NEW
+    assert {e.epoch: e.payload.base for e in register.entries} == {OLD: ep.ZERO, NEW: OLD}
     assert [e.decided for e in register.entries] == [True, False]
 
 

@@ -71,6 +71,7 @@ class Served:
         self.answers: dict[int, verbs.Reply] = {}
         self.calls = 0
         self.rest = b""
+        self.ask(verbs.Remember(vouch=True))
 
     def send(self, *wanted: verbs.Verb) -> list[int]:
         """All in one write, so that they are one batch."""
@@ -136,7 +137,7 @@ def test_answers_that_name_unsynced_state_wait_for_the_flush_and_others_do_not(
     served.gate.set()
     assert served.answer(waiting[0]) == verbs.Committed(True, epoch(1))
     read = served.answer(waiting[1])
-    assert isinstance(read, verbs.State) and read.top == epoch(1)
+    assert isinstance(read, verbs.State) and read.highest == epoch(1)
     page = served.answer(waiting[3])
     assert isinstance(page, verbs.Page) and [e.key for e in page.entries] == [b"key", b"other"]
     assert served.answer(waiting[5]) == verbs.Committed(True, epoch(3))
@@ -341,11 +342,11 @@ def test_a_rotten_row_is_never_ignored_and_a_repair_rebuilds_it(
     refused = served.ask(verbs.Repair(KEY, commit(KEY, 2).record))
     assert isinstance(refused, verbs.Failed) and refused.fault == DriveFault.CORRUPT
     # What the row had promised is gone with it: the others' promises come along.
-    repaired = served.ask(verbs.Repair(KEY, commit(KEY, 2).record, top=epoch(9)))
+    repaired = served.ask(verbs.Repair(KEY, commit(KEY, 2).record, highest=epoch(9)))
     assert isinstance(repaired, verbs.RepairDone)
     state = served.ask(verbs.Read(KEY))
     assert isinstance(state, verbs.State) and [e.epoch for e in state.entries] == [epoch(2)]
-    assert state.top == epoch(9)
+    assert state.highest == epoch(9)
     pending = served.ask(verbs.Pending())
     assert isinstance(pending, verbs.PendingPage) and pending.depth_undecided == 0
     served.close()
@@ -432,7 +433,7 @@ def test_a_quick_flush_is_over_before_anything_of_its_batch_is_answered(quick: S
     quick.gate.set()
     assert quick.answer(calls[0]) == verbs.Committed(True, epoch(1))
     state = quick.answer(calls[1])
-    assert isinstance(state, verbs.State) and state.top == epoch(1)
+    assert isinstance(state, verbs.State) and state.highest == epoch(1)
 
 
 def test_a_quick_flush_that_fails_acknowledges_nothing_and_condemns(quick: Served) -> None:

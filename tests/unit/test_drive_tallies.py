@@ -60,13 +60,13 @@ class Drive:
         self.catalog.write_out()
         found = dict.fromkeys(BUCKETS, (0, 0, 0, 0))
         for row, _ in self.disk.engine.scan(rows.REGISTER, rows.after(rows.REGISTER)):
-            register, _ = self.catalog.load(row[1:])
+            register = self.catalog.load(row[1:])
             bucket, key = rec.split_catalog_key(row[1:])
             older = bucket == SYSTEM_BUCKET
             if older:
                 bucket = key.removeprefix(VERSION_PREFIX).partition("/")[0]
             for entry in register.entries:
-                record = rec.decode(entry.payload[0])
+                record = rec.decode(entry.payload.record)
                 if entry.decided and record.kind == rec.Kind.OBJECT:
                     objects, size, olders, older_size = found[bucket]
                     if older:
@@ -82,13 +82,13 @@ def step(drive: Drive, rng: random.Random) -> None:
     name = rec.catalog_key(bucket, key)
     if rng.random() < 0.2:
         name = rec.catalog_key(SYSTEM_BUCKET, f"{VERSION_PREFIX}{bucket}/{key}\0{rng.randrange(2)}")
-    register, _ = drive.catalog.load(name)
+    register = drive.catalog.load(name)
     kind = rng.choice([rec.Kind.OBJECT, rec.Kind.OBJECT, rec.Kind.TOMBSTONE, rec.Kind.MARKER])
     size = 0 if kind != rec.Kind.OBJECT else rng.randrange(1000)
     known = [entry.epoch for entry in register.entries] or [drive.epoch()]
     match rng.randrange(6):
         case 0 | 1:
-            base = max(register.top, drive.catalog.floor)
+            base = max(register.highest, drive.catalog.floor)
             record = drive.record(kind, size, base)
             drive.keys.commit(verbs.Commit(name, rec.encode(record)))
         case 2 | 3:
@@ -176,6 +176,6 @@ def test_a_rotten_register_that_is_rebuilt_puts_the_tallies_in_doubt() -> None:
     name = rec.catalog_key("one", "a")
     drive.disk.engine.write({rows.REGISTER + name: b"rotten"}, {})
     record = drive.record(rec.Kind.OBJECT, 6)
-    drive.keys.repair(verbs.Repair(name, rec.encode(record), top=record.epoch))
+    drive.keys.repair(verbs.Repair(name, rec.encode(record), highest=record.epoch))
     assert drive.tallies() == {}
     assert drive.recount().done and drive.tallies() == drive.held()

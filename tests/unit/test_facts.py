@@ -9,8 +9,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.facts import Facts, NodeFacts
 from node.limits import PEER_FACTS_QUIET_S, PEER_FACTS_S
+from node.status.facts import Facts, NodeFacts
+from node.store.drive_gate import DriveState, LocalDrive
 
 PEERS = ("b:1", "c:1")
 
@@ -85,3 +86,23 @@ async def test_a_living_peer_that_was_never_heard_is_asked_again(node: Node) -> 
     node.now += PEER_FACTS_S
     await facts.poll(node.now + 2)
     assert node.asked - before == len(PEERS)
+
+
+@pytest.mark.parametrize(("left_out", "said"), [(True, "unformatted"), (False, "starting")])
+def test_an_empty_drive_asks_for_help_only_where_it_is_left_out(
+    node: Node, left_out: bool, said: str
+) -> None:
+    drive = LocalDrive(
+        index=1,
+        path="/b",
+        label="0-1",
+        drive_id=b"",
+        state=DriveState.UNFORMATTED,
+        detail="",
+        usage=None,
+        checked_at=0.0,
+    )
+    node.gate = SimpleNamespace(local_drives=lambda: (drive,))
+    node.forming = SimpleNamespace(left_empty={1} if left_out else set())
+    (told,) = Facts(node).own().drives  # type: ignore[arg-type]
+    assert told.state == said

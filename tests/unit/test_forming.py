@@ -41,9 +41,14 @@ async def test_the_first_node_waits_until_every_drive_answers() -> None:
     await clock.slept(30)
     assert world.writes == 0
     assert not task.done()
-    said = [fields["awaited"] for event, fields in log.lines if event == "waiting for the cluster"]
-    assert 2 <= len(said) <= 5  # every 5 s of the 15 s, not at every try
-    assert all("node3:9002/data/disk1: does not answer" in lines[0] for lines in said)
+    (lines,) = log.awaited()  # nothing has changed in 15 s
+    assert "node3:9002/data/disk1: does not answer" in lines[0]
+    assert "and 3 more of this node" in lines[0] and len(lines) == 1
+    world.dark.add("node4:9002")
+    await clock.slept(clock.sleeps + 3)
+    assert len(log.awaited()) == 2
+    await clock.slept(clock.sleeps + 150)  # of half a second
+    assert len(log.awaited()) == 3
     world.dark.clear()
     await task
     assert all(world.content.values())
@@ -128,6 +133,26 @@ async def test_an_empty_directory_of_a_formed_cluster_stays_out() -> None:
     await forming.run()
     assert world.content["node2:9002", 1] == b""
     assert "`holdfast drive accept node2:9002:/data/disk2`" in forming.waiting_for[0]
+    assert forming.left_empty == {1}
+    await forming.accept(1)
+    assert not forming.left_empty
+
+
+async def test_drives_that_are_about_to_be_formatted_need_no_operator() -> None:
+    """Peers remember what is said of them, and `drive accept` means something else for one that has forgotten."""
+    world = World()
+    forming, clock, _ = world.node("node2:9002")
+    waiting = asyncio.create_task(forming.run())
+    await clock.slept(2)
+    assert forming.is_empty(1) and not forming.left_empty
+    await world.node("node1:9002")[0].run()
+    await waiting
+    world.content["node2:9002", 1] = b""
+    world.mounts = {"/data/disk2"}
+    meanwhile = []
+    world.on_write = lambda: meanwhile.append(forming.left_empty)
+    await forming.review()
+    assert meanwhile and not any(meanwhile)
 
 
 async def test_an_empty_drive_that_is_a_mount_gets_a_new_id() -> None:

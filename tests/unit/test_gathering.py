@@ -9,7 +9,7 @@ from collections.abc import Callable
 import pytest
 
 from node.errors import TargetFailed
-from node.objects.gathering import Gathering
+from node.quorum.fan_out import FanOut
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
 CLOCK = LoopClock()
@@ -31,41 +31,41 @@ def soon(after_s: float, value: str | Exception) -> asyncio.Future[str]:
     return future
 
 
-def at_least(gathering: Gathering[str, str], count: int) -> Callable[[], bool]:
-    return lambda: len(gathering.results) >= count
+def at_least(fan_out: FanOut[str, str], count: int) -> Callable[[], bool]:
+    return lambda: len(fan_out.results) >= count
 
 
 async def waited(
-    gathering: Gathering[str, str], enough: Callable[[], bool], within_s: float = 10.0
+    fan_out: FanOut[str, str], enough: Callable[[], bool], within_s: float = 10.0
 ) -> tuple[bool, float]:
     began = CLOCK.monotonic()
-    outcome = await gathering.until(enough, within_s)
+    outcome = await fan_out.until(enough, within_s)
     return outcome, round(CLOCK.monotonic() - began, 6)
 
 
 def test_it_ends_when_enough_are_in_and_keeps_the_order_they_came_in() -> None:
     async def story() -> None:
-        gathering: Gathering[str, str] = Gathering()
-        gathering.add_all({"a": soon(0.3, "A"), "b": soon(0.1, "B"), "c": soon(0.2, "C")})
-        gathering.add("d", soon(9, "D"))
-        assert await waited(gathering, at_least(gathering, 3)) == (True, 0.3)
-        assert list(gathering.results) == ["b", "c", "a"]
-        assert gathering.is_pending("d") and gathering.pending == 1
-        assert await waited(gathering, at_least(gathering, 4)) == (True, 8.7)
+        fan_out: FanOut[str, str] = FanOut()
+        fan_out.add_all({"a": soon(0.3, "A"), "b": soon(0.1, "B"), "c": soon(0.2, "C")})
+        fan_out.add("d", soon(9, "D"))
+        assert await waited(fan_out, at_least(fan_out, 3)) == (True, 0.3)
+        assert list(fan_out.results) == ["b", "c", "a"]
+        assert fan_out.pending == {"d"}
+        assert await waited(fan_out, at_least(fan_out, 4)) == (True, 8.7)
 
     run_virtual(story())
 
 
 def test_it_ends_when_nothing_is_pending_though_never_enough() -> None:
     async def story() -> None:
-        gathering: Gathering[str, str] = Gathering()
-        gathering.add_all({"a": soon(0.1, TargetFailed()), "b": soon(0.2, "B")})
-        assert await waited(gathering, at_least(gathering, 2)) == (False, 0.2)
-        assert list(gathering.errors) == ["a"] and list(gathering.results) == ["b"]
+        fan_out: FanOut[str, str] = FanOut()
+        fan_out.add_all({"a": soon(0.1, TargetFailed()), "b": soon(0.2, "B")})
+        assert await waited(fan_out, at_least(fan_out, 2)) == (False, 0.2)
+        assert list(fan_out.errors) == ["a"] and list(fan_out.results) == ["b"]
         # Asked again elsewhere: the later answer takes the place of the error.
-        gathering.add("a", soon(0.1, "A"))
-        assert await waited(gathering, at_least(gathering, 2)) == (True, 0.1)
-        assert not gathering.errors
+        fan_out.add("a", soon(0.1, "A"))
+        assert await waited(fan_out, at_least(fan_out, 2)) == (True, 0.1)
+        assert not fan_out.errors
 
     run_virtual(story())
 
@@ -73,22 +73,22 @@ def test_it_ends_when_nothing_is_pending_though_never_enough() -> None:
 @pytest.mark.parametrize("within_s", [0.5, 0.0, -1.0])
 def test_it_ends_when_the_time_is_up(within_s: float) -> None:
     async def story() -> None:
-        gathering: Gathering[str, str] = Gathering()
-        gathering.add("a", soon(1e6, "A"))
+        fan_out: FanOut[str, str] = FanOut()
+        fan_out.add("a", soon(1e6, "A"))
         expected = (False, max(0.0, within_s))
-        assert await waited(gathering, at_least(gathering, 1), within_s) == expected
+        assert await waited(fan_out, at_least(fan_out, 1), within_s) == expected
 
     run_virtual(story())
 
 
 def test_answers_that_are_there_already_cost_no_wait() -> None:
     async def story() -> None:
-        gathering: Gathering[str, str] = Gathering()
+        fan_out: FanOut[str, str] = FanOut()
         ready: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         ready.set_result("A")
-        gathering.add_all({"a": ready, "b": soon(9, "B")})
-        assert await waited(gathering, at_least(gathering, 1)) == (True, 0.0)
-        assert await waited(Gathering(), lambda: False) == (False, 0.0)
+        fan_out.add_all({"a": ready, "b": soon(9, "B")})
+        assert await waited(fan_out, at_least(fan_out, 1)) == (True, 0.0)
+        assert await waited(FanOut(), lambda: False) == (False, 0.0)
 
     run_virtual(story())
 
@@ -97,16 +97,16 @@ def test_late_failures_are_nobodys_complaint_and_cancelling_the_wait_cancels_no_
     """run_virtual fails on anything the loop has to complain about."""
 
     async def story() -> None:
-        gathering: Gathering[str, str] = Gathering()
+        fan_out: FanOut[str, str] = FanOut()
         answer = soon(0.5, "A")
-        gathering.add_all({"a": answer, "b": soon(0.6, TargetFailed()), "c": soon(0.7, "C")})
-        waiting = asyncio.ensure_future(waited(gathering, at_least(gathering, 3)))
+        fan_out.add_all({"a": answer, "b": soon(0.6, TargetFailed()), "c": soon(0.7, "C")})
+        waiting = asyncio.ensure_future(waited(fan_out, at_least(fan_out, 3)))
         await asyncio.sleep(0.1)
         waiting.cancel()
         with pytest.raises(asyncio.CancelledError):
             await waiting
         assert not answer.done() and await answer == "A"
-        del gathering
+        del fan_out
         await asyncio.sleep(1)
         gc.collect()
 

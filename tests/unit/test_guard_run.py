@@ -16,7 +16,8 @@ from node.errors import (
     TargetFailed,
 )
 from node.guard.breaker import BreakerState
-from node.guard.guard import Guard, Target
+from node.guard.guard import Guard
+from node.guard.targets import Target
 from tests.fakes.virtual_time import run_virtual
 from tests.unit.guard_world import make_guard, policy
 

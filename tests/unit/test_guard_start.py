@@ -16,9 +16,10 @@ from node.errors import (
     TargetFailed,
 )
 from node.guard.breaker import BreakerState
-from node.guard.guard import Guard, Target
+from node.guard.guard import Guard
+from node.guard.targets import Target
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.guard_world import make_guard, policy
+from tests.unit.guard_world import make_guard, once
 
 
 def pending() -> asyncio.Future[bytes]:
@@ -57,7 +58,7 @@ def start(
     return guard.start(
         "peer",
         "COMMIT",
-        policy(**changes),
+        once(**changes),
         target,
         begin,
         deadline=guard.clock.monotonic() + deadline_s,
@@ -202,12 +203,12 @@ def test_the_callers_cancel_blames_nobody_and_returns_the_probes_place() -> None
 def test_more_calls_than_the_row_allows_are_shed() -> None:
     async def story() -> None:
         guard, _ = make_guard()
-        calls = [start(guard, answering(b"x"), max_running=3) for _ in range(3)]
+        calls = [start(guard, answering(b"x"), most=3) for _ in range(3)]
         with pytest.raises(Shed):
-            await start(guard, answering(b"x"), max_running=3)
+            await start(guard, answering(b"x"), most=3)
         assert await asyncio.gather(*calls) == [b"x"] * 3
         await asyncio.sleep(0)
-        assert await start(guard, answering(b"x"), max_running=3) == b"x"
+        assert await start(guard, answering(b"x"), most=3) == b"x"
 
     run_virtual(story())
 
@@ -227,7 +228,7 @@ def test_calls_that_fail_at_once_in_a_circle_are_judged_at_once() -> None:
         raised: list[type[BaseException]] = []
         for _ in range(4):
             try:
-                await start(guard, refused, target, max_running=2)
+                await start(guard, refused, target, most=2)
             except HoldfastError as error:
                 raised.append(type(error))
         assert raised == [TargetFailed] * 3 + [TargetDown]

@@ -1,4 +1,4 @@
-"""Guard.volley: one operation asked of several targets at once; and the bounds it stands on."""
+"""Guard.call group: one operation asked of several targets at once; and the bounds it stands on."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ from node.errors import DeadlineExceeded, Shed, TargetDown, TargetFailed
 from node.guard.bounds import TICK_S, Bounds
 from node.guard.breaker import BreakerState
 from node.guard.calls import PENDING, Answered, Send
-from node.guard.guard import Guard, Target
+from node.guard.guard import Guard
+from node.guard.targets import Target
 from tests.fakes.virtual_time import LoopClock, run_virtual
-from tests.unit.guard_world import Notes, make_guard, policy
+from tests.unit.guard_world import Notes, make_guard, once
 
 LATE_S = 0.25
 
@@ -42,13 +43,13 @@ class World:
 
         return target, send
 
-    def volley(
+    def call_group(
         self, sends: Sequence[Any], deadline_s: float = 60.0, **changes: object
     ) -> asyncio.Future[list[Any]]:
-        return self.guard.volley(
+        return self.guard.call_group(
             "drive",
             "Commit",
-            policy(**changes),
+            once(**changes),
             sends,
             list,
             late_s=LATE_S,
@@ -63,7 +64,7 @@ def test_all_answers_in_order() -> None:
     async def story() -> None:
         world = World()
         sends = [world.send(i, 0.01 * (4 - i)) for i in range(4)]
-        assert await world.volley(sends) == [b"/d0", b"/d1", b"/d2", b"/d3"]
+        assert await world.call_group(sends) == [b"/d0", b"/d1", b"/d2", b"/d3"]
         assert world.notes.outcomes == ["ok"] * 4
         assert not any(target.waiting for target in world.targets)
 
@@ -85,7 +86,7 @@ def test_answers_are_freed_without_the_garbage_collector() -> None:
                 answers.add(answer := Answer())
                 sends.append(world.send(index, slowest_s if index == 3 else 0.01, answer))
             del answer
-            assert len(await world.volley(sends)) == 4
+            assert len(await world.call_group(sends)) == 4
             del sends
             await asyncio.sleep(61)  # the bound of the last one
         assert not answers
@@ -99,7 +100,7 @@ def test_answers_are_freed_without_the_garbage_collector() -> None:
 
 def test_none_to_ask_is_answered_at_once() -> None:
     async def story() -> None:
-        assert await World().volley([]) == []
+        assert await World().call_group([]) == []
 
     run_virtual(story())
 
@@ -110,7 +111,7 @@ def test_a_late_one_does_not_hide_its_neighbours_and_is_judged_all_the_same() ->
         began = world.guard.clock.monotonic()
         sends = [*(world.send(i, 0.01) for i in range(3)), world.send(3, None)]
         for _ in range(3):
-            answers = await world.volley(sends)
+            answers = await world.call_group(sends)
             assert answers == [b"/d0", b"/d1", b"/d2", PENDING]
         assert world.guard.clock.monotonic() - began == pytest.approx(
             3 * (0.01 + LATE_S), abs=6 * TICK_S
@@ -132,7 +133,7 @@ def test_nobody_is_late_for_those_that_were_not_asked(refused: int) -> None:
         world = World()
         down = [TargetDown("hung")] * refused
         asked = [world.send(i, 2 * LATE_S) for i in range(refused, 4)]
-        answers = await world.volley([*down, *asked])
+        answers = await world.call_group([*down, *asked])
         assert answers[refused:] == [f"/d{i}".encode() for i in range(refused, 4)]
 
     run_virtual(story())
@@ -142,7 +143,7 @@ def test_nobody_answers() -> None:
     async def story() -> None:
         world = World()
         began = world.guard.clock.monotonic()
-        answers = await world.volley([world.send(i, None) for i in range(4)])
+        answers = await world.call_group([world.send(i, None) for i in range(4)])
         assert all(isinstance(answer, DeadlineExceeded) for answer in answers)
         assert world.guard.clock.monotonic() - began == pytest.approx(2.0, abs=TICK_S)
 
@@ -155,7 +156,7 @@ def test_one_that_is_known_to_be_down_is_not_asked() -> None:
         world.targets[1].breaker.force_open()
         gone = TargetDown("hung")
         sends = [world.send(0, 0.01), world.send(1, 0.01), gone, world.send(3, 0.01)]
-        answers = await world.volley(sends)
+        answers = await world.call_group(sends)
         assert isinstance(answers[1], TargetDown) and answers[2] is gone
         assert (answers[0], answers[3]) == (b"/d0", b"/d3")
         assert world.sent == ["/d0", "/d3"]
@@ -168,7 +169,7 @@ def test_failures_open_only_the_breaker_of_who_failed() -> None:
     async def story() -> None:
         world = World()
         for _ in range(3):
-            answers = await world.volley(
+            answers = await world.call_group(
                 [world.send(0, 0.01, TargetFailed("gone")), world.send(1, 0.01)]
             )
             assert isinstance(answers[0], TargetFailed) and answers[1] == b"/d1"
@@ -180,7 +181,7 @@ def test_failures_open_only_the_breaker_of_who_failed() -> None:
 def test_a_target_declared_dead_ends_its_call_now_and_its_answer_later_changes_nothing() -> None:
     async def story() -> None:
         world = World()
-        future = world.volley([world.send(0, 1.0), world.send(1, 0.5)])
+        future = world.call_group([world.send(0, 1.0), world.send(1, 0.5)])
         await asyncio.sleep(0.1)
         world.guard.fail_waiting("/d0")
         answers = await future
@@ -194,11 +195,9 @@ def test_a_target_declared_dead_ends_its_call_now_and_its_answer_later_changes_n
 def test_no_time_and_no_place_left() -> None:
     async def story() -> None:
         world = World()
-        (late,) = await world.volley([world.send(0, 0.01)], deadline_s=0.0)
+        (late,) = await world.call_group([world.send(0, 0.01)], deadline_s=0.0)
         assert isinstance(late, DeadlineExceeded) and not world.sent
-        both = await world.volley(
-            [world.send(0, 0.01), world.send(1, 0.01)], max_running=1, max_waiting=0
-        )
+        both = await world.call_group([world.send(0, 0.01), world.send(1, 0.01)], most=1)
         assert both[0] == b"/d0" and isinstance(both[1], Shed)
 
     run_virtual(story())
@@ -212,8 +211,8 @@ def test_what_the_caller_makes_of_the_answers_may_fail() -> None:
             raise ValueError("the caller's")
 
         deadline = world.guard.clock.monotonic() + 9
-        future = world.guard.volley(
-            "drive", "Commit", policy(), [world.send(0, 0.01)], made, late_s=1, deadline=deadline
+        future = world.guard.call_group(
+            "drive", "Commit", once(), [world.send(0, 0.01)], made, late_s=1, deadline=deadline
         )
         with pytest.raises(ValueError, match="the caller's"):
             await future

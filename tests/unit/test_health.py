@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from node.node_health import snapshot
 from node.observe import health
 from node.observe.health import Health, SetShape, Snapshot, set_health
 from node.s3 import ports
+from node.status.health import snapshot
 
 NODES = ("n1:9002", "n2:9002", "n3:9002", "n4:9002")
 EIGHT = SetShape(index=0, k=8, drives=dict.fromkeys(NODES, 4))
@@ -176,7 +176,7 @@ def test_a_peer_that_beats_but_is_not_linked_yet_serves_no_read() -> None:
         settings=SimpleNamespace(node="a", node_names=names),
         membership=SimpleNamespace(alive=lambda: ("b", "c", "d")),
         peers=SimpleNamespace(linked=linked.__getitem__),
-        acquaintance=SimpleNamespace(differences=dict),
+        handshake=SimpleNamespace(differences=dict),
         engine=SimpleNamespace(
             started=True,
             cluster=SimpleNamespace(

@@ -319,7 +319,7 @@ def test_format_2_is_written_once_it_is_needed_and_read_back() -> None:
     )
     for directory in new:
         raw = stored.encode(directory)
-        assert msgspec.msgpack.decode(raw)["format"] == stored.FORMAT == 2
+        assert msgspec.msgpack.decode(raw)["format"] == 2
         assert stored.decode(raw) == directory
     raw = (GOLDEN / "directory-2.msgpack").read_bytes()
     assert stored.decode(raw) == with_role("*")[0]

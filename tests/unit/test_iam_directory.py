@@ -339,7 +339,7 @@ def test_secrets_do_not_show() -> None:
 
 def test_bytes_that_are_no_directory() -> None:
     good = stored.encode(full())
-    newer = msgspec.msgpack.encode({"format": 3, "directory": {}})
+    newer = msgspec.msgpack.encode({"format": stored.FORMAT + 1, "directory": {}})
     for bad in (b"", b"x", good[:-1], good + b"x", newer, b"\x93" * 100_000):
         with pytest.raises(CorruptDirectory):
             stored.decode(bad)

@@ -43,6 +43,13 @@ def test_a_document_keeps_its_text_and_tells_its_meaning() -> None:
     assert document == parse(source) and hash(document) == hash(parse(source))
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
+def test_a_document_is_read_as_editors_save_it(encoding: str) -> None:
+    source = text(ALLOW, Id="Z\xfcrich").replace("{", "{\r\n", 1)
+    assert parse(source.encode(encoding)) == parse(source)
+    assert parse("\ufeff" + source) == parse(source)
+
+
 @pytest.mark.parametrize(
     ("source", "says"),
     [
@@ -50,7 +57,8 @@ def test_a_document_keeps_its_text_and_tells_its_meaning() -> None:
         ("[]", "object"),
         ("null", "object"),
         ("{} x", "not JSON"),
-        (b"\xff\xfe", "UTF-8"),
+        (b"\xff\xfe\0", "UTF-8"),
+        (json.dumps({"Id": "\xe9"}, ensure_ascii=False).encode("cp1252"), "UTF-8"),
         ("[" * 15000, "nested"),
         ('{"Version": NaN}', "not JSON"),
         (" " * (MAX_DOCUMENT_BYTES + 1), "larger"),

@@ -7,9 +7,11 @@ from collections.abc import Mapping
 
 import pytest
 
+from iam.aliases import SAME_POLICY, STANDS_FOR
 from iam.conditions import OPERATORS
 from iam.document import Document, PolicyKind, parse
 from iam.evaluate import Decision, Request, evaluate, load
+from iam.model import BUILT_IN_POLICIES
 from iam.patterns import ContextValue
 
 ALLOW, DENIED, SILENT = Decision.ALLOW, Decision.EXPLICIT_DENY, Decision.IMPLICIT_DENY
@@ -350,3 +352,48 @@ def test_loading_compiles_once() -> None:
     text = policy({"Action": "s3:GetObject"}).text
     assert load(text) is load(text)
     assert evaluate([load(text)], Request("s3:GetObject", "arn:aws:s3:::b/k")) is ALLOW
+
+
+# ---- names that stand for others ----------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("name", "actions"), STANDS_FOR.items())
+def test_an_action_of_the_admin_api_is_another_name_for_aws_s(
+    name: str, actions: tuple[str, ...]
+) -> None:
+    for action in actions:
+        assert ask(policy({"Action": name}), action=action) is ALLOW
+        assert ask(policy({"Action": "admin:*"}), action=action) is ALLOW
+        every = policy({"Action": "*"}, {"Effect": "Deny", "Action": name})
+        assert ask(every, action=action) is DENIED
+        assert ask(policy({"NotAction": name}), action=action) is SILENT
+    assert ask(policy({"Action": name}), action="iam:PutUserPolicy") is SILENT
+
+
+def test_who_is_kept_from_iam_is_so_by_its_other_names() -> None:
+    power_user = policy({"NotAction": ["iam:*", "organizations:*", "account:*"]})
+    mixed = policy({"Action": ["admin:*", "s3:*"]}, {"Effect": "Deny", "Action": "iam:*"})
+    for actions in STANDS_FOR.values():
+        for action in actions:
+            if action.startswith("iam:"):
+                assert ask(power_user, action=action) is SILENT
+                assert ask(mixed, action=action) is DENIED
+    assert ask(power_user, action="admin:GetCluster") is ALLOW
+
+
+@pytest.mark.parametrize("operator", ["ArnEquals", "StringEquals", "ArnLike"])
+@pytest.mark.parametrize("pair", SAME_POLICY.items())
+def test_a_rule_about_a_built_in_policy_holds_for_its_other_name(
+    operator: str, pair: tuple[str, str]
+) -> None:
+    arns = [f"arn:aws:iam::aws:policy/{name}" for name in pair]
+    for named in arns:
+        rule = {"Effect": "Deny", "Action": "iam:Attach*"}
+        rule["Condition"] = {operator: {"iam:PolicyARN": named}}  # type: ignore[assignment]
+        document = policy({"Action": "iam:*"}, rule)
+        for asked in arns:
+            context = {"iam:PolicyARN": asked}
+            assert ask(document, action="iam:AttachUserPolicy", context=context) is DENIED
+        other = {"iam:PolicyARN": "arn:aws:iam::aws:policy/writeonly"}
+        assert ask(document, action="iam:AttachUserPolicy", context=other) is ALLOW
+    assert BUILT_IN_POLICIES[pair[0]].document == BUILT_IN_POLICIES[pair[1]].document

@@ -344,7 +344,7 @@ def test_what_the_standing_says_outlives_a_power_off_of_everything() -> None:
         view = node.engine.cluster.views[0]
         key = b"bucket\0k"
         (epoch,) = {
-            drive.catalog.load(key)[0].entries[-1].epoch for n in world.up() for drive in n.drives
+            drive.catalog.load(key).entries[-1].epoch for n in world.up() for drive in n.drives
         }
         ask = verbs.Standing(((key, epoch),))
         answers = await world.spawn(

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from node.app.runner import Job, Runner
 from node.guard.guard import Guard
-from node.jobs.runner import Job, Runner
 from node.limits import BACKGROUND_TICK_S
 from node.runtime.system import SystemClock, SystemRng
 from node.runtime.turns import in_company

@@ -211,10 +211,10 @@ def test_a_file_that_went_with_its_version_is_no_fault() -> None:
                 disk.files.clear()
                 drive = next(d for n in world.up() for d in n.drives if d.disk is disk)
                 key = b"bucket\0k"
-                register, bases = drive.catalog.load(key)
+                register = drive.catalog.load(key)
                 for entry in register.entries:
                     drive.catalog.drop_undecided(key, entry.epoch)
-                drive.catalog.store(key, type(register)(register.top), bases)
+                drive.catalog.store(key, type(register)(register.highest))
 
         disk.seen = overwrite
         await scrub(world)

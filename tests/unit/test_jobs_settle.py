@@ -15,7 +15,7 @@ from node.protocol import verbs
 from node.protocol.verbs import DriveFault
 from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
 from tests.unit.test_objects_everyday import content
-from tests.unit.test_objects_tombstones import collect
+from tests.unit.test_objects_tombstones import raise_floor_above_missed_write
 
 
 class Counts:
@@ -40,7 +40,7 @@ class Counts:
 async def rounds(world: ClusterWorld) -> None:
     """The settlement job alone, at every node."""
     for node in world.up():
-        await world.spawn(node.life, node.engine.settler.round())
+        await world.spawn(node.life, node.engine.resolver.round())
 
 
 def undecided(world: ClusterWorld) -> int:
@@ -123,7 +123,7 @@ def test_a_coordinator_that_returns_settles_what_it_left(step: int) -> None:
         await world.power_on(2)
         await asyncio.sleep(60)
         node = world.node(2)
-        await world.spawn(node.life, node.engine.settler.round())
+        await world.spawn(node.life, node.engine.resolver.round())
         await asyncio.sleep(2)
         # Its own drives have nothing undecided left; what lies on others only is theirs to settle.
         assert not any(drive.catalog.undecided for drive in node.drives)
@@ -156,7 +156,7 @@ def test_one_that_cannot_be_settled_stays_counted_and_ages() -> None:
             await rounds(world)
         assert not counts.settled and max(counts.depths) == 1
         assert max(counts.ages) > 180
-        assert any(node.engine.settler.status.failed for node in world.up())
+        assert any(node.engine.resolver.status.failed for node in world.up())
         await world.power_on(1)
         for disk in disks:
             disk.refuse = lambda verb: None
@@ -196,18 +196,7 @@ def test_a_key_below_the_floor_is_repaired_though_its_buckets_generation_was_fen
 
     async def story(world: ClusterWorld) -> None:
         await world.bucket()
-        for disk in world.disks[world.names[3]][:2]:
-            disk.refuse = lambda verb: DriveFault.IO if isinstance(verb, verbs.Commit) else None
-        await world.put("k", content(size))
-        for disk in world.disks[world.names[3]]:
-            disk.refuse = lambda verb: None
-        for node in world.up():
-            node.engine.pause.heard(True)
-        for number in range(5):
-            await world.put("other", b"%d" % number)
-        await world.delete("other")
-        await asyncio.sleep(2)
-        await collect(world, "other")
+        await raise_floor_above_missed_write(world, content(size))
         # The first look of DeleteBucket says "empty", the second finds the key.
         lister = world.node(3).engine.objects._parts.lister
         looked = 0

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 import pytest
 
 from node.limits import MAX_LIST_KEYS, SCAN_PAGE_BYTES
-from node.objects.api import Listing
+from node.model.listings import Listing
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol import verbs

@@ -50,6 +50,10 @@ async def _take(
     return await service.acquire(_KEY, mode, deadline_s, wait=wait)
 
 
+def _background() -> set[asyncio.Task]:
+    return asyncio.all_tasks() - {asyncio.current_task()}
+
+
 async def _settle() -> None:
     await asyncio.sleep(0.1)
 
@@ -69,7 +73,7 @@ def test_take_and_give_back(servers: int) -> None:
         assert seen.events == ["acquired object"]
         assert world.acquires() == servers
         assert not service.held
-        assert not service._tasks
+        assert len(_background()) == 1, "no call is left; the refresher ends at its next turn"
 
     _in_world(story, servers)
 
@@ -82,7 +86,7 @@ def test_one_dark_server_costs_nothing_and_is_released_when_it_can_be() -> None:
         assert seen.acquired_s[0] < 0.01
         held.release()
         await asyncio.sleep(10)
-        assert not service._tasks
+        assert not _background()
         releases = [m for _, s, m in world.calls if s == "n3" and isinstance(m, Release)]
         assert len(releases) == 3
 
@@ -252,7 +256,7 @@ def test_a_cancelled_acquire_releases_what_it_got(after_s: float, taken: bool) -
         await asyncio.sleep(3.0)
         assert world.held() == {}
         assert not second.held
-        assert not second._tasks
+        assert not _background()
 
     _in_world(story)
 
@@ -306,19 +310,20 @@ def test_a_lock_held_long_is_refreshed_by_one_task_and_a_short_one_never() -> No
             (await _take(service)).release()
         await asyncio.sleep(4.0)
         assert not any(isinstance(m, Refresh) for _, _, m in world.calls)
-        assert service._refresher is None
+        assert not _background()
         deadline_s = world.clock.monotonic() + 1.0
         locks = [await service.acquire([f"heal:{n}"], _W, deadline_s, "heal") for n in range(3)]
-        refresher = service._refresher
+        await _settle()
+        (refresher,) = _background()
         await asyncio.sleep(30.0)
         assert all(lock.valid() for lock in locks)
-        assert service._refresher is refresher
+        assert refresher in _background()
         refreshes = sum(isinstance(m, Refresh) for _, _, m in world.calls)
         assert 3 * 4 * 8 <= refreshes <= 3 * 4 * 10
         for lock in locks:
             lock.release()
         await asyncio.sleep(4.0)
-        assert service._refresher is None
+        assert not _background()
         assert world.held() == {}
         assert "lost heal" not in seen.events
 
@@ -452,7 +457,7 @@ def test_bounds_are_answered_at_once() -> None:
         assert seen.events == ["acquired object", "retry object", "timeout object"]
         held.release()
         await service.aclose()
-        assert not service._tasks
+        assert not _background()
 
     _in_world(story)
 
@@ -464,7 +469,7 @@ def test_closing_gives_everything_back() -> None:
         await asyncio.sleep(4.0)
         await service.aclose()
         assert world.held() == {}
-        assert not service._tasks
+        assert not _background()
 
     _in_world(story)
 
@@ -473,7 +478,7 @@ def test_calls_that_are_cancelled_before_they_start_leave_nothing_unawaited() ->
     async def story(world: World) -> None:
         service, _ = world.service("n1")
         service.release_at(service.servers, Release(_KEY, Owner("n1", 1, 1)))
-        for task in list(service._tasks):
+        for task in _background():
             task.cancel()
         await _settle()
         assert world.calls == []

@@ -17,11 +17,11 @@ from node.guard.observer import Observer
 from node.identity import ports as identity
 from node.limits import METRIC_CHILDREN
 from node.objects.reader import ReadObserver
-from node.objects.repair import RepairObserver
-from node.objects.write import WriteObserver
 from node.observe import metrics as observed
 from node.observe.families import Counters
 from node.observe.metrics import Metrics
+from node.quorum.coordinator import WriteObserver
+from node.repair.queue import RepairObserver
 from node.runtime.ports import Clock
 from node.s3 import ports as s3
 from node.store.drive_gate import DriveMetrics, DriveState

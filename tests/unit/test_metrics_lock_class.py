@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from node.identity.vault import DOCUMENT
-from node.objects.key_locks import lock_class
-from node.objects.sets import SYSTEM_BUCKET
 from node.observe.catalog import LOCK_CLASSES
+from node.quorum.key_locks import lock_class
+from node.quorum.sets import SYSTEM_BUCKET
 
 
 @pytest.mark.parametrize(

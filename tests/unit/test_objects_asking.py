@@ -6,9 +6,9 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any
 
-from node.objects.asking import ask_slots
-from node.objects.sets import Members
 from node.protocol import verbs
+from node.quorum.batches import ask_slots
+from node.quorum.sets import Members
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
 

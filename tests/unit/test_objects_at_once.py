@@ -9,10 +9,10 @@ import pytest
 
 from locks.messages import Acquire, LockMode, Owner, Release
 from node.errors import NoSuchKey, OutcomeUnknown
-from node.limits import LOCK_LEASE_S, QUIET_AFTER_S, TOPS_KEPT
-from node.objects.tops import Tops
+from node.limits import EPOCHS_KEPT, LOCK_LEASE_S, QUIET_AFTER_S
 from node.protocol import epoch as ep
 from node.protocol import verbs
+from node.quorum.epochs import KnownEpochs
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.unit.test_objects_tombstones import collect
 
@@ -92,7 +92,7 @@ def test_what_another_node_wrote_is_never_lost_to_a_guess() -> None:
         await world.bucket()
         traffic = Traffic(world)
         for node in world.nodes.values():  # nobody hears of the others' writes
-            node.engine.writer._tops.heard = lambda *_, **_named: None
+            node.engine.writer.epochs.heard = lambda *_, **_named: None
         for turn in range(40):
             at, value = 1 + turn % 4, f"{turn}".encode()
             traffic.clear()
@@ -227,19 +227,19 @@ def test_two_that_write_a_new_key_at_once_both_succeed_while_a_node_is_dark(dark
 
 
 def test_the_memory_is_bounded_and_begins_with_trust() -> None:
-    tops = Tops()
-    for number in range(TOPS_KEPT + 10):
-        tops.wrote(0, b"b\0%d" % number, ep.make(1, bytes(16)), is_object=True)
-    assert tops.guess(0, "b", b"b\0%d" % 5).base == ep.ZERO, "the oldest went"
-    guess = tops.guess(0, "b", b"b\0%d" % 15)
+    epochs = KnownEpochs()
+    for number in range(EPOCHS_KEPT + 10):
+        epochs.wrote(0, b"b\0%d" % number, ep.make(1, bytes(16)), is_object=True)
+    assert epochs.guess(0, "b", b"b\0%d" % 5).base == ep.ZERO, "the oldest went"
+    guess = epochs.guess(0, "b", b"b\0%d" % 15)
     assert guess.likely and guess.base == ep.make(1, bytes(16))
     for _ in range(5):
-        tops.judged(guess, right=False)
-    assert not tops.guess(0, "b", b"b\0%d" % 15).likely
-    assert tops.guess(0, "b", b"b\0new").likely, "keys that are new are counted by themselves"
-    tops.floor(0, ep.make(2, b"\x07" * 16))
-    assert tops.guess(0, "b", b"b\0new").base > ep.make(2, b"\xff" * 16)
-    assert tops.guess(1, "b", b"b\0new").base == ep.ZERO
+        epochs.judged(guess, right=False)
+    assert not epochs.guess(0, "b", b"b\0%d" % 15).likely
+    assert epochs.guess(0, "b", b"b\0new").likely, "keys that are new are counted by themselves"
+    epochs.floor(0, ep.make(2, b"\x07" * 16))
+    assert epochs.guess(0, "b", b"b\0new").base > ep.make(2, b"\xff" * 16)
+    assert epochs.guess(1, "b", b"b\0new").base == ep.ZERO
 
 
 def test_an_attempt_keeps_the_view_that_it_began_with() -> None:

@@ -8,7 +8,7 @@ from collections import Counter
 
 import pytest
 
-from node.limits import DRIVE_BULK_VOLLEYS
+from node.limits import DRIVE_BULK_GROUPS
 from node.protocol import verbs
 from node.store.drive_gate import DriveState
 from tests.fakes.cluster_world import ClusterWorld, simulate
@@ -63,4 +63,4 @@ def test_more_uploads_than_the_drives_can_take_at_once(monkeypatch: pytest.Monke
             assert states == {DriveState.ONLINE}, "a drive that was only busy is out"
 
     simulate(story)
-    assert 1 < max(most.values()) <= DRIVE_BULK_VOLLEYS
+    assert 1 < max(most.values()) <= DRIVE_BULK_GROUPS

@@ -6,13 +6,15 @@ import dataclasses
 
 import pytest
 
+from node.buckets.encryption import Encrypter, ObjectKey, OpenedReading
 from node.errors import QuorumLost
 from node.limits import MIB
-from node.objects.api import CompletedPart, Encryption, NewObject
-from node.objects.bodies import BytesBody
-from node.objects.encryption import SEALS, Encrypter, Method, ObjectKey, OpenedReading
-from node.objects.reading import MemoryReading
+from node.model.encryption import SEALS, Encryption, Method
+from node.model.listings import CompletedPart
+from node.model.objects import NewObject
 from node.protocol import record as records
+from node.shards.bodies import BytesBody
+from node.shards.reader import MemoryReading
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.fakes.memory_store import PlainRing
 from tests.fakes.virtual_time import SeededRng

@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 
 from node import limits
-from node.engine import Engine
+from node.app.engine import Engine
+from node.config.options import Secret
 from node.errors import QuorumLost, Unavailable
-from node.objects.notifications import NOTIFICATION
-from node.objects.sets import SYSTEM_BUCKET
-from node.options import Secret
+from node.model.notifications import NOTIFICATION
+from node.quorum.sets import SYSTEM_BUCKET
 from tests.fakes.announcing_world import AnnouncingWorld
 from tests.fakes.cluster_world import ClusterWorld, simulate_with
 
@@ -141,7 +141,7 @@ def test_writes_one_after_another_at_changing_nodes_are_told_in_that_order(
     async def story(world: Hooked) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         delivery = world.node(1).engine.delivery
-        monkeypatch.setattr("node.objects.delivery.EVENTS_AT_ONCE", 1)
+        monkeypatch.setattr("node.features.delivery.EVENTS_AT_ONCE", 1)
         monkeypatch.setattr(delivery, "_documents", Slow(delivery._documents))
         etags: list[str] = []
         done = asyncio.Event()
@@ -217,7 +217,7 @@ def test_who_cannot_answer_rests_longer_each_time_and_gets_all_of_it_in_order() 
 def test_a_refused_event_holds_up_its_key_alone_and_goes_at_last(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("node.objects.delivery.EVENTS_KEEP_S", 30.0)
+    monkeypatch.setattr("node.features.delivery.EVENTS_KEEP_S", 30.0)
 
     async def story(world: Hooked) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
@@ -272,8 +272,8 @@ def test_a_cluster_without_webhooks_is_not_searched_for_events_all_the_time() ->
 
 
 def test_a_full_outbox_refuses_writes_and_forgets_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.objects.outbox.EVENTS_DOCUMENT_BYTES", 1500)
-    monkeypatch.setattr("node.objects.outbox.EVENTS_DOCUMENTS", 4)
+    monkeypatch.setattr("node.buckets.outbox.EVENTS_DOCUMENT_BYTES", 1500)
+    monkeypatch.setattr("node.buckets.outbox.EVENTS_DOCUMENTS", 4)
 
     async def story(world: Hooked) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})

@@ -21,9 +21,10 @@ from node.errors import (
     PreconditionFailed,
 )
 from node.limits import MIB, MIN_PART_BYTES
-from node.objects.api import ByteRange, CompletedPart, Conditions, NewObject
-from node.objects.bodies import BytesBody
+from node.model.listings import CompletedPart
+from node.model.objects import ByteRange, Conditions, NewObject
 from node.protocol.record import Record
+from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, simulate
 
 

@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Sequence
 
 import pytest
 
 from erasure.stripe import StripeLayout
 from node.errors import DeadlineExceeded, HoldfastError, NoSuchKey, QuorumLost, Unavailable
 from node.limits import LATE_DRIVE_S, MIB, QUIET_AFTER_S
-from node.objects.api import CompletedPart, NewObject
-from node.objects.bodies import BytesBody
-from node.objects.stage import LocalSink, Row
+from node.model.listings import CompletedPart
+from node.model.objects import NewObject
 from node.observe.condition import Step
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
+from node.shards.bodies import BytesBody
+from node.shards.staging import LocalSink, Row
 from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
 from tests.fakes.memory_drive import Disk
 from tests.unit.test_objects_everyday import content
@@ -40,7 +42,7 @@ def rot_inline(world: ClusterWorld, disk: Disk, key: str) -> None:
     shard = bytearray(entry.shard)
     shard[-1] ^= 1
     fresh = rows.RegisterRow(
-        old.top, (rows.EntryRow(entry.epoch, entry.base, entry.record, bytes(shard)),)
+        old.highest, (rows.EntryRow(entry.epoch, entry.base, entry.record, bytes(shard)),)
     )
     disk.engine.write({row: rows.encode(row, fresh)}, {})
     disk.engine.flush()
@@ -540,6 +542,27 @@ def test_failed_requests_leave_no_buffer_behind() -> None:
 
 
 # ---- multipart across faults ----------------------------------------------------------------------------
+async def upload_parts_that_were_missed(
+    world: ClusterWorld, dark_ones: Sequence[int]
+) -> tuple[str, tuple[CompletedPart, ...]]:
+    """One part for each node, which is dark meanwhile; -> the upload's id and its parts."""
+    info = await world.on(1, lambda o, d: o.create_upload("bucket", "big", NewObject(), deadline=d))
+    chosen = []
+    for number, dark in enumerate(dark_ones, start=1):
+        world.power_off(dark)
+        await world.notice()
+        part = await world.on(
+            dark % 4 + 1,
+            lambda o, d, n=number: o.upload_part(
+                "bucket", "big", info.upload_id, n, BytesBody(content(5 * MIB, n)), deadline=d
+            ),
+        )
+        chosen.append(CompletedPart(number=number, etag=part.etag))
+        await world.power_on(dark)
+        await world.notice()
+    return info.upload_id, tuple(chosen)
+
+
 @pytest.mark.parametrize("dark_ones", [(4, 3), (4, 3, 2), (4, 3, 2, 1)])
 def test_parts_that_different_nodes_missed_complete_all_the_same(
     dark_ones: tuple[int, ...],
@@ -548,27 +571,11 @@ def test_parts_that_different_nodes_missed_complete_all_the_same(
 
     async def story(world: ClusterWorld) -> None:
         await world.bucket()
-        info = await world.on(
-            1, lambda o, d: o.create_upload("bucket", "big", NewObject(), deadline=d)
-        )
-        etags = []
-        for number, dark in enumerate(dark_ones, start=1):
-            world.power_off(dark)
-            await world.notice()
-            part = await world.on(
-                dark % 4 + 1,
-                lambda o, d, n=number: o.upload_part(
-                    "bucket", "big", info.upload_id, n, BytesBody(content(5 * MIB, n)), deadline=d
-                ),
-            )
-            etags.append(part.etag)
-            await world.power_on(dark)
-            await world.notice()
-        chosen = tuple(CompletedPart(number=i + 1, etag=e) for i, e in enumerate(etags))
+        upload_id, chosen = await upload_parts_that_were_missed(world, dark_ones)
         record = await world.on(
             2,
             lambda o, d: o.complete_upload(
-                "bucket", "big", info.upload_id, chosen, checksums={}, deadline=d
+                "bucket", "big", upload_id, chosen, checksums={}, deadline=d
             ),
         )
         assert len(record.parts) == len(dark_ones)
@@ -587,29 +594,13 @@ def test_a_power_off_while_missing_parts_are_brought(step: int) -> None:
 
     async def story(world: ClusterWorld) -> None:
         await world.bucket()
-        info = await world.on(
-            1, lambda o, d: o.create_upload("bucket", "big", NewObject(), deadline=d)
-        )
-        etags = []
-        for number, dark in enumerate((4, 3, 1), start=1):
-            world.power_off(dark)
-            await world.notice()
-            part = await world.on(
-                dark % 4 + 1,
-                lambda o, d, n=number: o.upload_part(
-                    "bucket", "big", info.upload_id, n, BytesBody(content(5 * MIB, n)), deadline=d
-                ),
-            )
-            etags.append(part.etag)
-            await world.power_on(dark)
-            await world.notice()
-        chosen = tuple(CompletedPart(number=i + 1, etag=e) for i, e in enumerate(etags))
+        upload_id, chosen = await upload_parts_that_were_missed(world, (4, 3, 1))
 
         async def complete(at: int) -> None:
             await world.on(
                 at,
                 lambda o, d: o.complete_upload(
-                    "bucket", "big", info.upload_id, chosen, checksums={}, deadline=d
+                    "bucket", "big", upload_id, chosen, checksums={}, deadline=d
                 ),
             )
 
@@ -698,7 +689,7 @@ def test_a_drive_that_does_badly_is_not_read_from_while_others_suffice() -> None
         sick = world.names[1]
         world.disks[sick][2].delay_s = 0.2
         world.nodes[sick].metrics.steps[f"/{sick}/disk3"] = Step.AVOIDED_FOR_READS
-        world.nodes[sick].engine._gauge()  # as it does twice a second
+        world.nodes[sick].engine.gauge()  # as it does twice a second
         await asyncio.sleep(2.0)
         for number in (1, 2):
             began = world.clock.monotonic()

@@ -14,11 +14,11 @@ from urllib.parse import unquote
 import pytest
 
 from node import limits
-from node.objects import inventory
-from node.objects.api import Aspect, NewObject
-from node.objects.bodies import BytesBody
-from node.objects.inventory_rules import inventory_of, keep
-from node.objects.notifications import NOTIFICATION
+from node.features import inventory
+from node.model.inventory_rules import inventory_of, keep
+from node.model.notifications import NOTIFICATION
+from node.model.objects import Aspect, NewObject
+from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, simulate_with
 from tests.unit.test_objects_events import RULE, Hooked
 from tests.unit.test_objects_versions import delete, put

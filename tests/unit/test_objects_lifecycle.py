@@ -8,10 +8,10 @@ from dataclasses import replace
 import pytest
 
 from node.errors import NoSuchKey, Undecided
-from node.objects.api import Aspect, NewObject
-from node.objects.bodies import BytesBody
-from node.objects.lifecycle_rules import due_ns, rules_of
-from node.objects.protection import OBJECT_LOCK
+from node.model.lifecycle_rules import due_ns, rules_of
+from node.model.objects import Aspect, NewObject
+from node.model.protection import OBJECT_LOCK
+from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, simulate_with
 from tests.unit.test_objects_versions import delete, put, versions
 
@@ -175,7 +175,11 @@ def test_an_object_that_was_written_anew_since_it_was_listed_stays() -> None:
     assert stayed == 8
 
 
-def test_another_node_goes_on_where_one_lost_power_and_none_works_while_a_drive_is_away() -> None:
+def test_another_node_goes_on_where_one_lost_power_and_none_works_while_a_drive_is_away(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("node.features.lifecycle.EXPIRED_TOGETHER", 3)
+
     async def story(world: ClusterWorld) -> None:
         await bucket(world, rule("<Expiration><Days>1</Days></Expiration>"))
         for number in range(12):

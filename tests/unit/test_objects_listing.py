@@ -8,10 +8,10 @@ import random
 import pytest
 
 from node.errors import OutcomeUnknown
-from node.objects.api import Conditions, NewObject
-from node.objects.bodies import BytesBody
+from node.model.objects import Conditions, NewObject
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
+from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, simulate
 
 NAMES = [

@@ -8,9 +8,8 @@ from dataclasses import replace
 import pytest
 
 from node.errors import HoldfastError, NoSuchVersion
-from node.objects.api import Aspect, NewObject
-from node.objects.bodies import BytesBody
-from node.objects.protection import (
+from node.model.objects import Aspect, NewObject
+from node.model.protection import (
     OBJECT_LOCK,
     Mode,
     Protected,
@@ -18,6 +17,7 @@ from node.objects.protection import (
     default_retention,
     written_with,
 )
+from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.unit.test_objects_versions import delete, get, put, versions
 

@@ -9,13 +9,15 @@ import random
 import pytest
 
 from node.errors import NoSuchKey, PlacementChanged, PreconditionFailed, Unavailable, Undecided
+from node.features import rebalance
 from node.limits import MIB, MOVE_GRACE_S
-from node.objects import rebalance
-from node.objects.api import BucketUsage, CompletedPart, Conditions, NewObject
-from node.objects.bodies import BytesBody
+from node.model.buckets import BucketUsage
+from node.model.listings import CompletedPart
+from node.model.objects import Conditions, NewObject
 from node.protocol import record as records
 from node.protocol.record import Kind
 from node.runtime.drive import rows
+from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
 from tests.sim.history import Kind as Did
 from tests.sim.history import Operation, Outcome, linearizable
@@ -51,9 +53,9 @@ async def move(world: ClusterWorld, bound_s: float = 900.0) -> None:
     async with asyncio.timeout(bound_s):
         while world.former_weights is not None:
             for node in world.up():
-                await world.spawn(node.life, node.engine.settler.round())
+                await world.spawn(node.life, node.engine.resolver.round())
                 await world.spawn(node.life, node.engine.mover.turn())
-                world._in_life(node.life, node.engine._gauge)
+                world.in_life(node.life, node.engine.gauge)
             await asyncio.sleep(MOVE_GRACE_S / 4)
 
 
@@ -333,7 +335,7 @@ def test_what_clients_were_told_has_one_order_through_a_change(seed: int) -> Non
         for turn in range(12):
             for node in world.up():
                 world.spawn(node.life, node.engine.mover.turn())
-                world._in_life(node.life, node.engine._gauge)
+                world.in_life(node.life, node.engine.gauge)
             await asyncio.sleep(clients.rng.uniform(1.0, 12.0))
             if turn == 4:
                 world.power_off(victim)

@@ -20,9 +20,10 @@ from node.errors import (
     PreconditionFailed,
     Unavailable,
 )
-from node.limits import BUCKET_MEMORY_S, MIB
-from node.objects.api import CompletedPart, Conditions, NewObject
-from node.objects.bodies import BytesBody
+from node.limits import BUCKET_MEMORY_S, DEAD_AFTER_S, MIB
+from node.model.listings import CompletedPart
+from node.model.objects import Conditions, NewObject
+from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
 from tests.unit.test_objects_everyday import content
 
@@ -52,8 +53,8 @@ async def put(
     return record.etag
 
 
-def test_settings_of_a_bucket_are_in_force_everywhere_within_a_moment() -> None:
-    """Also where a node read them as they changed; who hears nothing goes by its memory until that has aged."""
+def test_settings_of_a_bucket_are_in_force_everywhere_when_the_answer_is_there() -> None:
+    """Also where a node read them as they changed; one that cannot hear of it goes by its memory until it ages."""
 
     async def story(world: ClusterWorld) -> None:
         await world.bucket()
@@ -72,7 +73,6 @@ def test_settings_of_a_bucket_are_in_force_everywhere_within_a_moment() -> None:
 
         for to in ("open", "closed"):
             await change(to)
-            await asyncio.sleep(0.1)
             assert [await seen(at) for at in (1, 2, 3, 4)] == [to] * 4
 
         documents = world.node(3).engine.documents
@@ -91,10 +91,72 @@ def test_settings_of_a_bucket_are_in_force_everywhere_within_a_moment() -> None:
         assert [await seen(at) for at in (2, 3)] == ["closed again"] * 2
         world.cut.add(frozenset((world.names[0], world.names[1])))
         await change("open")
-        await asyncio.sleep(0.1)
         assert [await seen(at) for at in (2, 3)] == ["closed again", "open"]
         await asyncio.sleep(BUCKET_MEMORY_S)
         assert await seen(2) == "open"
+
+    simulate(story)
+
+
+def test_a_lost_word_of_new_settings_is_said_again() -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        for at in (2, 3):
+            await world.on(at, lambda o, d: o.known_bucket("bucket", deadline=d))
+        lost: list[str] = []
+
+        def lose(_sender: str, target: str, what: str) -> bool:
+            if what == "BUCKET" and target == world.names[1] and not lost:
+                lost.append(what)
+                return True
+            return False
+
+        world.lose = lose
+        await world.on(
+            1,
+            lambda o, d: o.configure_bucket("bucket", lambda s: s.update(policy="new"), deadline=d),
+        )
+        for at in (2, 3):
+            info = await world.on(at, lambda o, d: o.known_bucket("bucket", deadline=d))
+            assert info.settings == {"policy": "new"}
+        assert lost
+
+    simulate(story)
+
+
+def test_settings_change_while_a_node_is_dark_and_it_knows_them_when_it_is_back() -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        world.power_off(2)
+        began = world.clock.monotonic()
+        await world.on(
+            1,
+            lambda o, d: o.configure_bucket("bucket", lambda s: s.update(policy="new"), deadline=d),
+        )
+        assert world.clock.monotonic() - began < DEAD_AFTER_S + 1, "who is dead is not waited for"
+        await world.power_on(2)
+        info = await world.on(2, lambda o, d: o.known_bucket("bucket", deadline=d))
+        assert info.settings == {"policy": "new"}
+
+    simulate(story)
+
+
+def test_a_bucket_that_was_deleted_is_gone_at_every_node_when_the_answer_is_there() -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        for at in (1, 2, 3, 4):
+            await world.on(at, lambda o, d: o.list_objects("bucket", deadline=d))
+        await world.on(3, lambda o, d: o.delete_bucket("bucket", deadline=d))
+        for at in (1, 2, 3, 4):
+            for ask in ("list_objects", "list_versions", "list_uploads", "known_bucket"):
+                with pytest.raises(NoSuchBucket):
+                    await world.on(at, lambda o, d, a=ask: getattr(o, a)("bucket", deadline=d))
+        await world.on(
+            2, lambda o, d: o.create_bucket("bucket", "root", settings={"policy": "p"}, deadline=d)
+        )
+        for at in (1, 2, 3, 4):
+            info = await world.on(at, lambda o, d: o.known_bucket("bucket", deadline=d))
+            assert info.settings == {"policy": "p"}
 
     simulate(story)
 

@@ -11,9 +11,9 @@ import pytest
 from node import limits
 from node.errors import HoldfastError
 from node.limits import MIB
-from node.objects.census import Census
-from node.objects.heal import Healed
 from node.protocol import verbs
+from node.repair.census import Census
+from node.repair.heal import Healed
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.unit.test_objects_everyday import content
 
@@ -348,7 +348,7 @@ def test_a_pause_outlives_the_nodes_and_still_settles_what_is_undecided() -> Non
             )
             assert node.engine.pause.known and node.engine.pause.paused
             for _ in range(3):
-                await world.spawn(node.life, node.engine.settler.round())
+                await world.spawn(node.life, node.engine.resolver.round())
                 await world.spawn(node.life, node.engine.repairs.round())
         assert any(world.pending()), "paused: the entry stays"
         assert not any(d.catalog.undecided for n in world.up() for d in n.drives)

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
+from node.errors import Unavailable
 from node.limits import MIB
 from node.protocol import epoch as ep
 from node.protocol import record as records
@@ -13,6 +16,7 @@ from node.store.drive_gate import DriveGate
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.fakes.memory_drive import Disk
 from tests.unit.test_objects_everyday import content
+from tests.unit.test_objects_faults import rot_file, rot_inline
 
 SMALL, LARGE = 3_000, 2 * MIB + 77
 NODE, DRIVE = 4, 1
@@ -27,7 +31,7 @@ async def replace(world: ClusterWorld) -> Disk:
 async def fill(world: ClusterWorld, turns: int = 1) -> None:
     node = world.node(NODE)
     for _ in range(turns):
-        await world.spawn(node.life, node.engine.filler.turn())
+        await world.spawn(node.life, node.engine.rebuilder.turn())
         await asyncio.sleep(3.0)
 
 
@@ -39,7 +43,7 @@ def registers(disk: Disk) -> dict[bytes, bytes]:
     from node.runtime.drive import rows
 
     found = disk.engine.scan(rows.REGISTER, rows.after(rows.REGISTER))
-    return {row[1:]: rows.decode_register(row, value).top for row, value in found}
+    return {row[1:]: rows.decode_register(row, value).highest for row, value in found}
 
 
 def test_a_replaced_drive_gets_everything_back_while_the_cluster_is_written_to() -> None:
@@ -62,7 +66,9 @@ def test_a_replaced_drive_gets_everything_back_while_the_cluster_is_written_to()
         assert (await world.census()).whole
         after = registers(fresh)
         assert before.keys() <= after.keys()
-        assert all(after[key] >= top for key, top in before.items()), "no promise has fallen"
+        assert all(after[key] >= highest for key, highest in before.items()), (
+            "no promise has fallen"
+        )
         # And it serves: without two other nodes everything is read with its shards.
         world.power_off(1)
         world.power_off(2)
@@ -123,8 +129,8 @@ def test_promises_for_keys_that_nobody_holds_are_rebuilt() -> None:
         await world.bucket()
         node = world.node(1)
         view = node.engine.cluster.views[0]
-        top = ep.make(7, bytes(16))
-        fence = verbs.Fence(b"bucket\0never", top)
+        highest = ep.make(7, bytes(16))
+        fence = verbs.Fence(b"bucket\0never", highest)
         await world.spawn(
             node.life,
             node.engine.healer.ask(
@@ -142,7 +148,7 @@ def test_promises_for_keys_that_nobody_holds_are_rebuilt() -> None:
         fresh = await replace(world)
         await fill(world, 2)
         assert not filling(world)
-        assert registers(fresh)[b"bucket\0never"] == top
+        assert registers(fresh)[b"bucket\0never"] == highest
         assert world.node(NODE).drives[DRIVE].catalog.generations == {b"dropped": 3}
 
     simulate(story)
@@ -155,22 +161,22 @@ def test_filling_waits_for_w_others_and_for_every_living_node_to_know() -> None:
         await world.repair()
         await replace(world)
         node = world.node(NODE)
-        heard = dict(world.node(2).membership.published)
-        world.node(2).membership.published["view"] = 0
+        heard = dict(world.node(2).membership.heard)
+        world.node(2).membership.heard["view"] = 0
         await fill(world)
-        assert "has not heard" in next(iter(node.engine.filler.walks.values())).problem
-        world.node(2).membership.published.update(heard)
+        assert "has not heard" in next(iter(node.engine.rebuilder.walks.values())).problem
+        world.node(2).membership.heard.update(heard)
         world.power_off(1)
         world.power_off(2)
         await world.notice()
         await fill(world)
-        assert "too few drives" in next(iter(node.engine.filler.walks.values())).problem
+        assert "too few drives" in next(iter(node.engine.rebuilder.walks.values())).problem
         assert filling(world)
         await world.power_on(1)
         await world.power_on(2)
         for each in world.up():
-            world._in_life(each.life, lambda e=each: e.engine.adopt(world.topology(e.name), ()))
-            world._in_life(each.life, each.engine._gauge)
+            world.in_life(each.life, lambda e=each: e.engine.adopt(world.topology(e.name), ()))
+            world.in_life(each.life, each.engine.gauge)
         await asyncio.sleep(1.0)
         await fill(world, 2)
         assert not filling(world)
@@ -190,7 +196,7 @@ def test_one_key_that_cannot_be_brought_holds_up_no_other_and_is_tried_again() -
             DriveFault.IO if isinstance(verb, verbs.Repair) and verb.key == bad else None
         )
         await fill(world, 2)
-        (walk,) = world.node(NODE).engine.filler.walks.values()
+        (walk,) = world.node(NODE).engine.rebuilder.walks.values()
         assert filling(world) and walk.ended and list(walk.lacking) == [bad]
         assert "bucket/k2" in walk.problem
         assert len(registers(fresh)) >= 5, "all others are there"
@@ -199,5 +205,37 @@ def test_one_key_that_cannot_be_brought_holds_up_no_other_and_is_tried_again() -
         await fill(world)
         assert not filling(world) and walk.keys == counted, "no second walk"
         assert await world.get("k2", at=NODE) == content(SMALL, 2)
+
+    simulate(story)
+
+
+@pytest.mark.parametrize("together", [1, 10_000])
+def test_an_object_that_is_lost_keeps_no_drive_from_being_filled(
+    together: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.repair.rebuild.FILL_LACKING", together)
+
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        for key, size in (("small", SMALL), ("large", LARGE), ("kept", SMALL)):
+            await world.put(key, content(size))
+        await world.repair()
+        for slot in range(9):
+            rot_inline(world, world.disk(slot), "small")
+            rot_file(world.disk(slot))
+        fresh = await replace(world)
+        await fill(world, 2)
+        assert not filling(world)
+        assert {b"bucket\0small", b"bucket\0large"} <= registers(fresh).keys()
+        for key in ("small", "large"):
+            with pytest.raises(Unavailable):
+                await world.get(key, at=NODE)
+        census = await world.census()
+        assert sorted(census.short) == [b"bucket\0large", b"bucket\0small"]
+        await world.delete("small")
+        await world.put("large", content(SMALL))
+        await world.repair()
+        assert (await world.census()).whole
+        assert await world.keys() == ["kept", "large"]
 
     simulate(story)

@@ -13,18 +13,18 @@ import httpx
 import pytest
 
 from node import limits
-from node.engine import Engine
+from node.app.engine import Engine
+from node.config.options import Remote, Secret
 from node.errors import Deleted, Unavailable, Undecided
-from node.objects.api import CompletedPart, NewObject
-from node.objects.bodies import BytesBody
-from node.objects.notifications import Origin
-from node.objects.replication import REPLICATION, status
-from node.objects.walks import Walk
-from node.options import Remote, Secret
+from node.model.listings import CompletedPart
+from node.model.notifications import Origin
+from node.model.objects import NewObject
+from node.model.replication import REPLICATION, Walk, status
 from node.protocol.record import Record
-from node.replication_facts import replication
 from node.runtime.http import Answer
 from node.s3.app import create_app
+from node.shards.bodies import BytesBody
+from node.status.replication import replication
 from tests.fakes.announcing_world import AnnouncingWorld
 from tests.fakes.cluster_world import simulate_with
 from tests.fakes.s3_world import (
@@ -60,6 +60,7 @@ class Mirrored(AnnouncingWorld):
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
         self.requests: list[tuple[str, str]] = []
+        self.apps: dict[Any, Any] = {}  # by the node that answers
         self.fault: Callable[[str, str], Answer | None] = lambda method, url: None
 
     def turn(self, engine: Engine) -> Awaitable[None]:
@@ -80,20 +81,42 @@ class Mirrored(AnnouncingWorld):
         if fault is not None:
             return fault
         node = self.up()[-1]
-        app = create_app(
-            node.objects,
-            FakeIdentity(now_s=self.clock.now),  # type: ignore[arg-type]
-            FakeMetrics(),
-            self.clock,
-            node.rng,
-            FakeSettings(),
-            FakeHealth(),
-            node.guard,
-        )
+        if node not in self.apps:
+            self.apps[node] = create_app(
+                node.objects,
+                FakeIdentity(now_s=self.clock.now),  # type: ignore[arg-type]
+                FakeMetrics(),
+                self.clock,
+                node.rng,
+                FakeSettings(),
+                FakeHealth(),
+                node.guard,
+            )
+        app = _copying(self.apps[node])
         encoded = [(name.encode(), value.encode()) for name, value in headers.items()]
         async with httpx.AsyncClient(transport=httpx.ASGITransport(app=app)) as client:
             answer = await client.request(method, url, headers=encoded, content=body)
         return Answer(answer.status_code, dict(answer.headers), answer.content)
+
+
+def _copying(app: Any) -> Any:
+    """A socket takes the bytes at once; httpx keeps views until the end, when others stand in their memory."""
+
+    async def copying(scope: Any, receive: Any, send: Any) -> None:
+        async def copied(message: dict[str, Any]) -> None:
+            body = {"body": bytes(message["body"])} if "body" in message else {}
+            await send({**message, **body})
+
+        await app(scope, receive, copied)
+
+    return copying
+
+
+def of_others(method: str, url: str) -> Answer | None:
+    """What tells another endpoint from a Holdfast."""
+    if method == "HEAD" or "holdfast" in url:
+        return Answer(200, {"server": "other"}, b"")
+    return None
 
 
 def run(story: Callable[[Mirrored], Awaitable[None]]) -> None:
@@ -146,7 +169,8 @@ def test_a_version_arrives_with_its_id_and_all_that_describes_it(size: int) -> N
     run(story)
 
 
-def test_an_object_in_parts_keeps_its_etag() -> None:
+@pytest.mark.parametrize("known", [True, False], ids=["", "unknown checksum"])
+def test_an_object_in_parts_keeps_its_etag(known: bool) -> None:
     async def story(world: Mirrored) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
@@ -169,14 +193,21 @@ def test_an_object_in_parts_keeps_its_etag() -> None:
             return record
 
         record = await world.on(1, upload)
-        breaks = iter((True, False, False, False))
-        world.fault = lambda method, url: (
-            Answer(503, {}, b"") if "partNumber" in url and next(breaks) else None
-        )
+        breaks, refusals = iter((True, False, False, False)), iter((not known, False))
+        refusal = Answer(400, {}, b"<Error><Code>InvalidRequest</Code></Error>")
+
+        def fault(method: str, url: str) -> Answer | None:
+            if "partNumber" in url:
+                return Answer(503, {}, b"") if next(breaks) else None
+            return refusal if "uploads" in url and next(refusals) else None
+
+        world.fault = fault
         await world.turns()
         there = await world.on(2, lambda o, d: o.head("there", "k", deadline=d))
         assert (there.etag, there.version_id) == (record.etag, record.version_id)
-        assert there.checksums == record.checksums and there.metadata == {"a": "b"}
+        assert there.metadata == {"a": "b"}
+        assert list(there.checksums) == ["CRC32C" if known else "CRC64NVME"]
+        assert there.checksums == record.checksums or not known
         assert await world.get("k", bucket="there") == b"".join(parts)
         assert await state(world, "k") == "COMPLETED"
 
@@ -373,9 +404,7 @@ def test_endpoints_of_others_never_get_an_older_version_behind_a_newer_one() -> 
         await put(world, "k", b"new")
         await put(world, "alone")
         await rules(world, to="there")
-        world.fault = lambda method, url: (
-            Answer(200, {"server": "other"}, b"") if method == "HEAD" else None
-        )
+        world.fault = of_others
         await world.on(3, lambda o, d: o.resync("here", deadline=d))
         await walked(world)
         assert await state(world, "k", old.version_id) == "FAILED"
@@ -385,9 +414,36 @@ def test_endpoints_of_others_never_get_an_older_version_behind_a_newer_one() -> 
     run(story)
 
 
+def test_a_holdfast_behind_a_proxy_gets_older_versions_as_well() -> None:
+    """The proxy puts its own name in the place of the server's."""
+
+    async def story(world: Mirrored) -> None:
+        await bucket(world, "here")
+        await bucket(world, "there")
+        old = await put(world, "k", b"old")
+        await put(world, "k", b"new")
+        await rules(world, to="there")
+        busy = [Answer(503, {"server": "nginx"}, b"<html>")] * 2
+
+        def proxy(method: str, url: str) -> Answer | None:
+            if method == "HEAD":
+                return Answer(200, {"server": "nginx"}, b"")
+            return busy.pop() if "holdfast" in url and busy else None
+
+        world.fault = proxy
+        await world.on(3, lambda o, d: o.resync("here", deadline=d))
+        await walked(world)
+        await world.turns()
+        assert await state(world, "k", old.version_id) == "COMPLETED"
+        assert not busy, "what passes is no verdict"
+        assert await versions(world, "there") == await versions(world, "here")
+
+    run(story)
+
+
 def test_what_a_full_outbox_refused_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.objects.outbox.EVENTS_DOCUMENT_BYTES", 400)
-    monkeypatch.setattr("node.objects.outbox.EVENTS_DOCUMENTS", 4)
+    monkeypatch.setattr("node.buckets.outbox.EVENTS_DOCUMENT_BYTES", 400)
+    monkeypatch.setattr("node.buckets.outbox.EVENTS_DOCUMENTS", 4)
 
     async def story(world: Mirrored) -> None:
         await bucket(world, "here", to="there")
@@ -404,7 +460,7 @@ def test_what_a_full_outbox_refused_is_found(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_a_version_that_is_refused_for_days_has_failed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.objects.delivery.EVENTS_KEEP_S", 30.0)
+    monkeypatch.setattr("node.features.delivery.EVENTS_KEEP_S", 30.0)
 
     async def story(world: Mirrored) -> None:
         await bucket(world, "here", to="there")

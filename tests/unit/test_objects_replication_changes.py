@@ -11,15 +11,24 @@ import pytest
 
 from node import limits
 from node.errors import Unavailable
-from node.objects.api import Aspect
-from node.objects.grants import ACL
-from node.objects.protection import OBJECT_LOCK, Mode, Protection
+from node.model.grants import ACL
+from node.model.objects import Aspect
+from node.model.protection import OBJECT_LOCK, Mode, Protection
 from node.protocol import record as records
 from node.protocol.record import Record
 from node.runtime.http import Answer
-from node.s3.access import OWNERSHIP, WRITER
-from node.s3.acl import ALL_USERS
-from tests.unit.test_objects_replication import Mirrored, bucket, put, run, state, versions
+from node.s3.authorization.access import OWNERSHIP
+from node.s3.authorization.acl import ALL_USERS
+from node.s3.bucket_rules import WRITER
+from tests.unit.test_objects_replication import (
+    Mirrored,
+    bucket,
+    of_others,
+    put,
+    run,
+    state,
+    versions,
+)
 
 
 async def tag(world: Mirrored, key: str, version: str = "", at: int = 1, **tags: str) -> Record:
@@ -207,9 +216,7 @@ def test_endpoints_of_others_hear_of_changes_of_the_current_version() -> None:
         old = await put(world, "k")
         await put(world, "k", b"2")
         await world.turns()
-        world.fault = lambda method, url: (
-            Answer(200, {"server": "other"}, b"") if method == "HEAD" else None
-        )
+        world.fault = of_others
         world.requests.clear()
         await tag(world, "k", a="1")
         await tag(world, "k", old.version_id, a="1")

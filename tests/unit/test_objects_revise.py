@@ -8,9 +8,9 @@ import pytest
 
 from node.errors import CodedError, NoSuchKey
 from node.limits import MIB
-from node.objects.api import NewObject
-from node.objects.bodies import BytesBody
+from node.model.objects import NewObject
 from node.protocol.record import Record, replace
+from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.unit.test_objects_everyday import content
 

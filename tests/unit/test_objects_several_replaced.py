@@ -34,10 +34,10 @@ async def replace(world: ClusterWorld, count: int) -> None:
 async def fill(world: ClusterWorld, turns: int = 2) -> None:
     for _ in range(turns):
         for node in world.up():
-            await world.spawn(node.life, node.engine.filler.turn())
+            await world.spawn(node.life, node.engine.rebuilder.turn())
         await asyncio.sleep(3.5)  # the drives are checked
         for node in world.up():
-            world._in_life(node.life, node.engine._gauge)
+            world.in_life(node.life, node.engine.gauge)
 
 
 def filling(world: ClusterWorld) -> int:
@@ -64,21 +64,25 @@ def test_as_long_as_a_write_quorum_of_others_is_left_all_of_them_are_filled(coun
     simulate(story)
 
 
-def test_with_fewer_left_the_set_reads_and_neither_writes_nor_fills() -> None:
+def test_with_fewer_left_the_set_reads_and_takes_writes_when_it_is_filled() -> None:
     async def story(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("small", content(SMALL))
         await world.put("large", content(LARGE))
         await world.repair()
         await replace(world, 8)
-        await fill(world)
-        assert filling(world) == 8
-        problems = [w.problem for n in world.up() for w in n.engine.filler.walks.values()]
-        assert all("too few drives answer to rebuild" in problem for problem in problems)
         assert await world.get("small") == content(SMALL)
         assert await world.get("large") == content(LARGE)
         with pytest.raises(Unavailable):
             await world.put("new", content(SMALL, 2))
+        await fill(world)
+        assert not filling(world)
+        await world.put("new", content(SMALL, 2))
+        world.power_off(1)
+        world.power_off(2)
+        await world.notice()
+        assert await world.get("small", at=3) == content(SMALL)
+        assert await world.get("large", at=4) == content(LARGE)
 
     simulate(story)
 

@@ -19,9 +19,9 @@ from node.limits import (
     REQUEST_BYTES,
     SLOW_ROW_S,
 )
-from node.objects import reading
 from node.objects.service import Objects
 from node.s3.admission import Admission, Traffic
+from node.shards import reader as reading
 from tests.fakes.cluster_world import ClusterWorld, Notes, simulate
 from tests.fakes.virtual_time import LoopClock
 from tests.unit.test_objects_everyday import content

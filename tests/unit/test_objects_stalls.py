@@ -220,3 +220,28 @@ def test_writers_agree_on_whom_to_stand_in_line_at_though_one_finds_it_quiet() -
         assert world.node(2).engine.lock_service.in_order_of_health()[-1] == first
 
     simulate(story)
+
+
+def test_a_slow_node_is_waited_for_where_a_write_cannot_do_without_it() -> None:
+    """Node 4 is dead, and the upload to node 2 broke: node 2 is brought the data, slow as it is known to be."""
+
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        world.power_off(4)
+        await world.notice()
+        slow, node = world.names[1], world.node(1)
+        node.engine.cluster.avoided_for_writes = lambda peer: peer == slow
+        open_upload, broken = node.peers.open_upload, [slow]
+
+        async def breaking(peer: str, header: bytes, **bounds: float) -> object:
+            if peer in broken:
+                broken.remove(peer)
+                raise TargetFailed("the connection was lost")
+            return await open_upload(peer, header, **bounds)
+
+        node.peers.open_upload = breaking
+        await world.put("key", content(STAGED, 1))
+        assert not broken
+        assert await world.get("key", at=3) == content(STAGED, 1)
+
+    simulate(story)

@@ -40,6 +40,22 @@ async def raise_floors(world: ClusterWorld, by: int) -> None:
     await collect(world, "other")
 
 
+async def raise_floor_above_missed_write(world: ClusterWorld, data: bytes) -> None:
+    """Two drives miss the write of "k". Repair is paused until somebody lets it go on."""
+    for disk in world.disks[world.names[3]][:2]:
+        disk.refuse = lambda verb: DriveFault.IO if isinstance(verb, verbs.Commit) else None
+    await world.put("k", data)
+    for disk in world.disks[world.names[3]]:
+        disk.refuse = lambda verb: None
+    for node in world.up():
+        node.engine.pause.heard(True)
+    for number in range(5):
+        await world.put("other", b"%d" % number)
+    await world.delete("other")
+    await asyncio.sleep(2)
+    await collect(world, "other")
+
+
 def test_a_returned_node_brings_nothing_back() -> None:
     async def story(world: ClusterWorld) -> None:
         await world.bucket()
@@ -86,19 +102,7 @@ def test_a_key_can_be_written_and_read_where_floors_were_raised() -> None:
 def test_a_live_key_below_the_floor_is_written_anew_by_repair(size: int) -> None:
     async def story(world: ClusterWorld) -> None:
         await world.bucket()
-        for disk in world.disks[world.names[3]][:2]:
-            disk.refuse = lambda verb: DriveFault.IO if isinstance(verb, verbs.Commit) else None
-        await world.put("k", content(size))
-        for disk in world.disks[world.names[3]]:
-            disk.refuse = lambda verb: None
-        # The repair queue waits while the floor rises above the version that two drives miss.
-        for node in world.up():
-            node.engine.pause.heard(True)
-        for number in range(5):
-            await world.put("other", b"%d" % number)
-        await world.delete("other")
-        await asyncio.sleep(2)
-        await collect(world, "other")
+        await raise_floor_above_missed_write(world, content(size))
         assert (await world.census()).by_shards[14] == 1
         for node in world.up():
             node.engine.pause.heard(False)

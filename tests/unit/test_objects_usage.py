@@ -7,15 +7,17 @@ import random
 
 import pytest
 
+from node.buckets.quota import set_quota
 from node.errors import CodedError, QuorumLost
-from node.limits import DRIVE_STATE_CHECK_S, QUOTA_MEMORY_S, RECOUNT_EVERY_S
-from node.objects.api import BucketUsage, CompletedPart, NewObject, Quota
-from node.objects.bodies import BytesBody
-from node.objects.quota import set_quota
-from node.objects.versions import ENABLED, VERSIONING
+from node.limits import DRIVE_STATE_CHECK_S, RECOUNT_EVERY_S
+from node.model.buckets import BucketUsage, Quota
+from node.model.listings import CompletedPart
+from node.model.objects import NewObject
+from node.model.versions import ENABLED, VERSIONING
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
 from node.runtime.drive import rows
+from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, simulate
 
 SETTLED_S = 2.0  # until every drive has heard what was decided
@@ -193,8 +195,7 @@ def test_a_write_beyond_the_quota_is_refused_before_its_body_is_read() -> None:
         with pytest.raises(CodedError, match="has 1000"):  # this node's own writes count at once
             await world.put("c", b"1")
         await world.delete("a")
-        await asyncio.sleep(QUOTA_MEMORY_S + SETTLED_S)
-        await world.put("c", bytes(600))
+        await world.put("c", bytes(600))  # and so does the room that was made
         await limited(world, Quota(objects=2))
         with pytest.raises(CodedError, match="may hold 2 objects"):
             await world.put("d", b"")

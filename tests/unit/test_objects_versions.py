@@ -17,9 +17,10 @@ from node.errors import (
     PreconditionFailed,
 )
 from node.limits import MIB
-from node.objects.api import Conditions, ListedVersion, NewObject
-from node.objects.bodies import BytesBody
+from node.model.listings import ListedVersion
+from node.model.objects import Conditions, NewObject
 from node.protocol import record as records
+from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.unit.test_objects_everyday import content
 

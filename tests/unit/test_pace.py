@@ -8,8 +8,8 @@ import random
 
 import pytest
 
+from node.buckets.pace import Clients, Pace
 from node.limits import PACE_REST_FACTOR, PACE_REST_MAX_S
-from node.objects.pace import Clients, Pace
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
 

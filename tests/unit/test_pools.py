@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from dataclasses import replace
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
-from node import pool_facts
+from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
 from node.errors import ClientError, Unavailable
+from node.status import pools as pool_facts
 from node.store.boot import check_against
 from node.store.format import FormatError, State
+from tests.fakes.virtual_time import LoopClock
 from tests.unit.forming_world import PowerOff
 from tests.unit.pool_world import FIRST, GROWN, PoolWorld
 
@@ -45,7 +49,7 @@ async def test_a_pool_joins_and_gets_its_share_when_it_serves(world: PoolWorld) 
     assert moving.weights == (2000, 2000) and moving.former_weights == (2000, 0)
     assert [(s.pool, s.index) for s in moving.sets] == [(0, 0), (1, 1)]
     assert {moving.home("bucket", f"key{n}").pool for n in range(50)} == {0, 1}
-    assert all(moving.former_home("b", f"k{n}") in (None, moving.sets[0]) for n in range(50))
+    assert all(moving.previous_placement("b", f"k{n}") in (None, moving.sets[0]) for n in range(50))
     assert moving.lock_servers == joined.lock_servers == world.node(1).cluster.pool.nodes
     assert world.drives.format("node8:9002", 1).state is State.FORMED
 
@@ -228,3 +232,14 @@ async def test_what_is_shown_of_pools(world: PoolWorld) -> None:
     assert states() == [(1, "draining", 0), (2, "active", 1)]
     await node.forming.end_of_move(3)
     assert states() == [(1, "empty", 0), (2, "active", 1)]
+
+
+async def test_a_lone_node_tells_those_of_a_later_pool_that_its_locks_can_be_had() -> None:
+    told: dict[str, int] = {}
+    membership: Any = SimpleNamespace(
+        on_change=lambda _: None, states=lambda: (), publish=told.__setitem__
+    )
+    peers: Any = None
+    server = LockServer("node1:9002", ("node1:9002",), 1, LoopClock(), membership, peers)
+    server.start()
+    assert not server.table.recovering and told == {LOCKS_RECOVERING: 0}

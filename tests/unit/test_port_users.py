@@ -12,13 +12,13 @@ import pytest
 
 NODE = Path(__file__).resolve().parents[2] / "node"
 PORTS = {"node.runtime.ports", "node.store.drive_gate", "node.runtime"}
-# The port, and the modules that use it. node.machine and node.compose only hand the real ones in.
+# The port, and the modules that use it. node.app.machine, compose and process only hand the real ones in.
 USERS = {
-    "Wire": {"node.rpc.client", "node.rpc.link", "node.machine"},
+    "Wire": {"node.rpc.client", "node.rpc.link", "node.app.machine"},
     "WireConnection": {"node.rpc.link"},
-    "WireStream": {"node.rpc.link", "node.rpc.transfer", "node.peer.inbound", "node.machine"},
+    "WireStream": {"node.rpc.link", "node.rpc.transfer", "node.peer.inbound", "node.app.machine"},
     "Drive": set(),
-    "DriveService": {"node.machine"},
+    "DriveService": {"node.app.machine", "node.app.compose", "node.app.process"},
 }
 
 

@@ -15,7 +15,7 @@ from node.guard.memory import divide
 from node.guard.policy import S3_LANES
 from node.observe.catalog import S3_CLASSES
 from node.s3.admission import Admission, Client, Traffic, demand
-from node.s3.operations import OPERATIONS
+from node.s3.operations.table import OPERATIONS
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
 MIB = limits.MIB

@@ -9,8 +9,8 @@ from hashlib import sha256
 import pytest
 
 from node import limits
-from node.objects.api import Body, BodyResult
-from node.s3.inlet import Inlet
+from node.http.inlet import Inlet
+from node.model.objects import Body, BodyResult
 from tests.fakes.memory_store import MemoryStore
 from tests.fakes.s3_world import World, listening
 from tests.unit.test_s3_wire import Answer, Wire, read_answer

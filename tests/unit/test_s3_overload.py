@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -16,10 +18,11 @@ import uvloop
 from node import limits
 from node.errors import ConfigError
 from node.guard.policy import S3_LANES
-from node.s3.connection import BoundedProtocol
-from node.s3.pipeline import client_ip
-from node.s3.server import HttpServer
-from tests.fakes.s3_world import FakeSettings, World, listening
+from node.http import connection
+from node.http.connection import HttpConnection
+from node.http.server import HttpServer
+from node.s3.errors import refusal
+from tests.fakes.s3_world import World, listening
 from tests.unit.test_s3_wire import Wire, read_answer
 
 
@@ -138,7 +141,7 @@ def test_a_client_that_dawdles_gives_way_to_those_in_line(monkeypatch: pytest.Mo
         )
         with socket.create_connection(("127.0.0.1", world.port), timeout=20) as slow:
             slow.sendall(f"PUT /bucket/slow HTTP/1.1\r\n{lines}\r\nx".encode())
-            wait_until(lambda: world.app.pipeline.dawdling == 1)
+            wait_until(lambda: world.app.pipeline.slow_clients == 1)
             assert wire.ask("PUT", "/bucket/k", b"x").status == 200  # it has the place now
             answer = read_answer(slow)
         assert (answer.status, answer.code) == (400, "RequestTimeout")
@@ -159,20 +162,45 @@ def test_an_open_that_never_answers_ends(monkeypatch: pytest.MonkeyPatch) -> Non
         assert (answer.status, answer.code) == (503, "ServiceUnavailable")
 
 
+def test_idle_connections_give_way_to_new_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Those idle for longest, and no more than are looked for at once; one with a request under way stays."""
+    monkeypatch.setattr(limits, "MAX_CONNECTIONS", 3)
+    monkeypatch.setattr(connection, "_DISPLACED_AT_ONCE", 1)
+    with listening(World()) as world:
+        address = ("127.0.0.1", world.port)
+        wire = Wire(world)
+        with contextlib.ExitStack() as stack:
+            kept = []
+            for _ in range(5):
+                time.sleep(0.01)  # the loop's clock has milliseconds
+                kept.append(stack.enter_context(socket.create_connection(address, 10)))
+                kept[-1].sendall(b"GET /health/live HTTP/1.1\r\nHost: h\r\n\r\n")
+                assert read_answer(kept[-1]).status == 200
+            assert [one.recv(1) for one in kept[:2]] == [b"", b""]
+            time.sleep(0.01)
+            kept[2].sendall(b"GET /health/live HTTP/1.1\r\nHost: h\r\n\r\n")
+            assert read_answer(kept[2]).status == 200
+            assert wire.ask("PUT", "/bucket").status == 200
+            assert kept[3].recv(1) == b""
+            kept[2].sendall(b"GET /health/live HTTP/1.1\r\nHost: h\r\n\r\n")
+            assert read_answer(kept[2]).status == 200
+
+
 def test_connections_beyond_the_maximum_are_told_so(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_CONNECTIONS", 3)
-    with listening(World()) as world:
-        kept = [socket.create_connection(("127.0.0.1", world.port), timeout=10) for _ in range(3)]
+    with listening(World()) as world, ThreadPoolExecutor(3) as pool:
+        held = HeldStore(world)
+        wire = Wire(world)
+        asked = [pool.submit(wire.ask, "HEAD", "/bucket/k") for _ in range(3)]
         try:
-            for one in kept:  # answered, so certainly accepted
-                one.sendall(b"GET /health/live HTTP/1.1\r\nHost: h\r\n\r\n")
-                assert read_answer(one).status == 200
+            wait_until(lambda: held.waiting == 3)  # none of them is idle
             with socket.create_connection(("127.0.0.1", world.port), timeout=10) as extra:
                 answer = read_answer(extra)
             assert (answer.status, answer.code) == (503, "SlowDown")
         finally:
-            for one in kept:
-                one.close()
+            assert held.loop is not None and held.event is not None
+            held.loop.call_soon_threadsafe(held.event.set)
+        assert all(each.result().status == 404 for each in asked)
 
 
 async def _serve_and_stop(grace_s: float, let_go: bool) -> tuple[bytes, float]:
@@ -180,7 +208,7 @@ async def _serve_and_stop(grace_s: float, let_go: bool) -> tuple[bytes, float]:
     world = World()
     held = HeldStore(world)
     held.arrived = asyncio.Event()
-    server = HttpServer(world.app, "127.0.0.1", 0)
+    server = HttpServer(world.app, "127.0.0.1", 0, refusal=refusal)
     await server.start()
     world.port = server.port
     await world.store.create_bucket("bucket", "root", deadline=0)
@@ -215,16 +243,16 @@ def test_a_crowd_at_the_door_is_let_in_within_a_few_turns_of_a_busy_loop(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A turn may take 50 ms then: one connection in each would keep the last of them for seconds."""
-    let_in, before = [], BoundedProtocol.connection_made
+    let_in, before = [], HttpConnection.connection_made
 
-    def counted(self: BoundedProtocol, transport: asyncio.Transport) -> None:
+    def counted(self: HttpConnection, transport: asyncio.Transport) -> None:
         let_in.append(self)
         before(self, transport)
 
-    monkeypatch.setattr(BoundedProtocol, "connection_made", counted)
+    monkeypatch.setattr(HttpConnection, "connection_made", counted)
 
     async def crowd() -> int:
-        server = HttpServer(World().app, "127.0.0.1", 0)
+        server = HttpServer(World().app, "127.0.0.1", 0, refusal=refusal)
         await server.start()
         clients = [socket.create_connection(("127.0.0.1", server.port)) for _ in range(64)]
         turns = 0
@@ -245,26 +273,9 @@ def test_a_port_that_is_taken_is_a_configuration_error() -> None:
         with socket.create_server(("127.0.0.1", 0)) as taken:
             port = taken.getsockname()[1]
             with pytest.raises(ConfigError, match=f"cannot listen on 127.0.0.1:{port}"):
-                await HttpServer(World().app, "127.0.0.1", port).start()
+                await HttpServer(World().app, "127.0.0.1", port, refusal=refusal).start()
 
     asyncio.run(start())
-
-
-@pytest.mark.parametrize(
-    ("client", "forwarded", "expected"),
-    [
-        ("203.0.113.9", "1.2.3.4", "203.0.113.9"),
-        ("10.0.0.1", "1.2.3.4", "1.2.3.4"),
-        ("10.0.0.1", "6.6.6.6, 1.2.3.4, 10.0.0.2", "1.2.3.4"),
-        ("10.0.0.1", "nonsense", "10.0.0.1"),
-        ("10.0.0.1", "", "10.0.0.1"),
-    ],
-)
-def test_only_a_trusted_proxy_is_believed(client: str, forwarded: str, expected: str) -> None:
-    headers = [(b"x-forwarded-for", forwarded.encode())] if forwarded else []
-    scope = {"client": (client, 1), "headers": headers}
-    assert client_ip(scope, ("10.0.0.0/8",)) == expected
-    assert client_ip(scope, FakeSettings().trusted_proxies) == client
 
 
 def test_a_long_upload_without_a_prospect_is_refused_before_it_becomes_a_task(
@@ -272,13 +283,13 @@ def test_a_long_upload_without_a_prospect_is_refused_before_it_becomes_a_task(
 ) -> None:
     narrow(monkeypatch, "upload", most=1, wait_s=0.5)
     begun: list[Any] = []
-    start = BoundedProtocol._start_asgi_task
+    start = HttpConnection._start
 
-    def noted(self: Any, cycle: Any, app: Any) -> None:
-        begun.append(cycle)
-        start(self, cycle, app)
+    def noted(self: Any, exchange: Any, scope: Any) -> None:
+        begun.append(exchange)
+        start(self, exchange, scope)
 
-    monkeypatch.setattr(BoundedProtocol, "_start_asgi_task", noted)
+    monkeypatch.setattr(HttpConnection, "_start", noted)
     with listening(World()) as world:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
@@ -311,13 +322,13 @@ def test_a_request_that_is_there_when_its_connection_is_accepted_is_read_in_the_
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     begun: list[bool] = []
-    read = BoundedProtocol._read_what_came
+    read = HttpConnection._read_what_came
 
     def noted(self: Any, descriptor: int) -> None:
         read(self, descriptor)
-        begun.append(self.cycle is not None)
+        begun.append(self._latest is not None)
 
-    monkeypatch.setattr(BoundedProtocol, "_read_what_came", noted)
+    monkeypatch.setattr(HttpConnection, "_read_what_came", noted)
     with listening(World()) as world:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")

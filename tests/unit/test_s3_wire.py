@@ -21,7 +21,7 @@ from node.errors import (
     QuorumLost,
     Shed,
 )
-from node.s3.codec import percent_encode
+from node.s3.messages.codec import percent_encode
 from tests.fakes.s3_world import ROOT, ROOT_SECRET, World, listening
 
 STREAMING = "STREAMING-UNSIGNED-PAYLOAD-TRAILER"
@@ -179,7 +179,7 @@ def test_a_body_without_length_is_refused(wire: Wire) -> None:
         ({"x-amz-object-lock-mode": "GOVERNANCE"}, "InvalidRequest"),
         ({"x-amz-meta-big": "x" * 2048}, "MetadataTooLarge"),
         ({"x-amz-tagging": "a=1&a=2"}, "InvalidTag"),
-        ({"x-amz-tagging": "&".join(f"k{n}=v" for n in range(11))}, "InvalidTag"),
+        ({"x-amz-tagging": "&".join(f"k{n}=v" for n in range(11))}, "BadRequest"),
     ],
 )
 def test_wrong_headers_of_a_put(wire: Wire, headers: dict[str, str], code: str) -> None:
@@ -357,8 +357,8 @@ def test_a_document_that_is_too_large_is_not_read(wire: Wire) -> None:
         ("/ab", 400, "InvalidBucketName"),
         ("//key", 400, "InvalidBucketName"),
         ("/192.168.0.1", 400, "InvalidBucketName"),
-        ("/metrics/key", 400, "InvalidBucketName"),
-        ("/health", 400, "InvalidBucketName"),
+        ("/metrics/key", 404, "NoSuchBucket"),
+        ("/health", 404, "NoSuchBucket"),
         ("/.holdfast/key", 400, "InvalidBucketName"),
         ("/%2e%2e/key", 400, "InvalidBucketName"),
         ("/no-such-bucket-1/key", 404, "NoSuchBucket"),
@@ -599,7 +599,8 @@ def test_failures_inside_become_s3_errors(
         setattr(getattr(wire.world, place), "failure", failure)  # noqa: B010
         answer = wire.ask("GET", "/bucket/k")
         assert (answer.status, answer.code) == (status, code)
-        assert ("retry-after" in answer.headers) == (status == 503)
+        retry = {"retry-after": "1", "x-amz-retry-after": "1000"} if status == 503 else {}
+        assert {name: answer.headers[name] for name in answer.headers if "retry" in name} == retry
         assert b"secret detail" not in answer.body and b"Traceback" not in answer.body
         head = wire.ask("HEAD", "/bucket/k")
         assert (head.status, head.body) == (status, b"")
@@ -644,4 +645,4 @@ def test_health_and_metrics(wire: Wire) -> None:
     finally:
         wire.world.health.fine = True
     for path in ("/docs", "/openapi.json", "/redoc"):
-        assert wire.ask("GET", path, sign_it=False).code in ("InvalidBucketName", "NoSuchBucket")
+        assert wire.ask("GET", path, sign_it=False).code == "NoSuchBucket"

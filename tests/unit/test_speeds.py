@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from node.limits import HEDGE_CEILING_S, HEDGE_FLOOR_S, SLOW_KEEP_S
-from node.objects.speeds import Speeds, Work
 from node.observe.metrics import Metrics
+from node.quorum.latencies import Speeds, Work
 
 NODES = ("a", "b", "c", "d")
 

@@ -7,7 +7,7 @@ import asyncio
 import msgspec
 import pytest
 
-from node.cluster.drive_access import Acquaintance, AskWrite, NodeDrives
+from node.cluster.drive_access import AskWrite, Handshake, NodeDrives
 from node.cluster.topology import build_topology, compare, fingerprint, topology_hash
 from node.errors import ClientError, DriveFailed, HoldfastError, TargetFailed
 from node.protocol import verbs
@@ -49,7 +49,7 @@ async def test_many_drives_make_sets_and_keys_spread_over_them() -> None:
     placed = [topology.home("bucket", f"key{number}").index for number in range(200)]
     assert set(placed) == {0, 1}
     assert placed == [topology.home("bucket", f"key{number}").index for number in range(200)]
-    assert topology.former_home("bucket", "key") is None
+    assert topology.previous_placement("bucket", "key") is None
     assert [s.slots[p].drive for s, p in topology.local_slots] == list(range(8))
 
 
@@ -114,13 +114,13 @@ class Mesh:
 
     def __init__(self, world: World) -> None:
         self.world = world
-        self.desks: dict[str, Acquaintance] = {}
+        self.desks: dict[str, Handshake] = {}
         self.formings = {}
         for name in world.nodes:
             forming, _, _ = world.node(name)
             forming._access = NodeDrives(name, OneGate(world, name), _Calls(self, name))
             self.formings[name] = forming
-            self.desks[name] = Acquaintance(name, OneGate(world, name), forming)
+            self.desks[name] = Handshake(name, OneGate(world, name), forming)
 
 
 class _Calls:
@@ -149,7 +149,7 @@ async def test_peers_greet_and_learn_replaced_drives() -> None:
     await mesh.formings["node2:9002"].review()
     await mesh.formings["node2:9002"].accept(0)
     calls = _Calls(mesh, "node1:9002")
-    found = await mesh.desks["node1:9002"].greet("node2:9002", calls, deadline=1e9)
+    found = await mesh.desks["node1:9002"].shake_hands("node2:9002", calls, deadline=1e9)
     assert found == ()
     learnt = mesh.formings["node1:9002"].cluster
     assert learnt is not None
@@ -163,9 +163,9 @@ async def test_a_greeting_of_another_cluster_is_a_difference_on_both_sides() -> 
     await other.form()
     stranger, _, _ = other.node("node2:9002")
     await stranger.run()
-    mesh.desks["node2:9002"] = Acquaintance("node2:9002", OneGate(other, "node2:9002"), stranger)
+    mesh.desks["node2:9002"] = Handshake("node2:9002", OneGate(other, "node2:9002"), stranger)
     calls = _Calls(mesh, "node1:9002")
-    found = await mesh.desks["node1:9002"].greet("node2:9002", calls, deadline=1e9)
+    found = await mesh.desks["node1:9002"].shake_hands("node2:9002", calls, deadline=1e9)
     assert "node2:9002 belongs to cluster" in found[0]
     assert mesh.desks["node1:9002"].differences() == {"node2:9002": found}
     assert (

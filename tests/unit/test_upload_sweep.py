@@ -9,12 +9,14 @@ from typing import Any
 import pytest
 
 from node.errors import NoSuchUpload, QuorumLost, Unavailable
-from node.objects.api import CompletedPart, NewObject
-from node.objects.bodies import BytesBody
+from node.model.listings import CompletedPart
+from node.model.objects import NewObject
 from node.objects.upload_records import UploadRecords
 from node.objects.upload_sweep import UploadSweep
+from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import TICKET_S, ClusterWorld, Dark, simulate
 from tests.unit.test_objects_everyday import content
+from tests.unit.test_objects_versions import versioned, versions
 
 DATA = content(40_000, 7)
 
@@ -62,7 +64,7 @@ def test_a_completed_upload_whose_node_died_before_it_cleared_up(
         await world.bucket()
         upload, etag = await begin(world, "k")
         with monkeypatch.context() as patched:
-            patched.setattr(UploadRecords, "clean_up", _die)
+            patched.setattr(UploadRecords, "end", _die)
             await complete(world, "k", upload, etag, at=2)
         world.power_off(2)
         assert await uploads(world) == ["k"], "what the power-off left"
@@ -150,7 +152,7 @@ async def leftovers(world: ClusterWorld, monkeypatch: pytest.MonkeyPatch, *keys:
     """Uploads that were completed at a node that died before it cleared them away."""
     begun = [(key, *await begin(world, key)) for key in keys]
     with monkeypatch.context() as patched:
-        patched.setattr(UploadRecords, "clean_up", _die)
+        patched.setattr(UploadRecords, "end", _die)
         for key, upload, etag in begun:
             await complete(world, key, upload, etag, at=1)
 
@@ -193,3 +195,49 @@ def test_more_uploads_than_one_round_has_time_for(monkeypatch: pytest.MonkeyPatc
         assert await uploads(world) == []
 
     simulate(story)
+
+
+@pytest.mark.parametrize("dark", [False, True])
+@pytest.mark.parametrize("completed", [False, True])
+def test_an_upload_that_ended_is_in_no_list_when_the_answer_is_there(
+    completed: bool, dark: bool
+) -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        upload, etag = await begin(world, "k")
+        if dark:
+            world.power_off(1)
+        if completed:
+            await complete(world, "k", upload, etag, at=2)
+        else:
+            await world.on(2, lambda o, d: o.abort_upload("bucket", "k", upload, deadline=d))
+        for at in (2, 3, 4):
+            page = await world.on(at, lambda o, d: o.list_uploads("bucket", deadline=d))
+            assert page.uploads == ()
+            with pytest.raises(NoSuchUpload):
+                await world.on(at, lambda o, d: o.list_parts("bucket", "k", upload, deadline=d))
+
+    simulate(story)
+
+
+def test_a_completion_that_cannot_end_its_upload_is_repeated_and_makes_one_version(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        await versioned(world)
+        upload, etag = await begin(world, "k")
+        with monkeypatch.context() as patched:
+            patched.setattr(UploadRecords, "forget", _refuse)
+            with pytest.raises(QuorumLost):
+                await complete(world, "k", upload, etag, at=2)
+        await complete(world, "k", upload, etag, at=3)
+        assert len(await versions(world)) == 1
+        assert await uploads(world) == []
+        assert await world.get("k", at=4) == DATA
+
+    simulate(story)
+
+
+async def _refuse(*_: object) -> None:
+    raise QuorumLost("for the test")

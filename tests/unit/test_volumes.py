@@ -6,8 +6,8 @@ import re
 
 import pytest
 
+from node.config.volumes import Volume, digest_of, node_names, parse_volumes, site_names
 from node.errors import ConfigError
-from node.volumes import Volume, digest_of, node_names, parse_volumes, site_names
 
 
 def listed(text: str) -> list[str]:

@@ -1,94 +1,68 @@
-// The console's script: keeps the cluster page fresh, sends what forms and buttons say, uploads files.
-"use strict";
+/* The console's main module: every page loads it.
 
-const REFRESH_MS = 2000;
-const ANSWER_MS = 5000;
+HOW A PAGE IS ADDED
 
-const csrf = document.querySelector('meta[name="csrf"]').content;
-const problem = document.getElementById("problem");
-
-function complain(text) {
-  problem.textContent = text;
-  problem.hidden = !text;
-}
-
-// ---- the cluster page ------------------------------------------------------------------------------
-const live = document.getElementById("live");
-let answeredAt = Date.now();
-
-async function refresh() {
-  if (document.hidden) return;
-  try {
-    const answer = await fetch(live.dataset.refresh, { signal: AbortSignal.timeout(ANSWER_MS) });
-    if (answer.status === 401) return void location.assign("/login");
-    if (!answer.ok) throw new Error((await answer.json()).message);
-    live.innerHTML = await answer.text();
-    answeredAt = Date.now();
-    live.classList.remove("stale");
-    complain("");
-  } catch (error) {
-    const age = Math.round((Date.now() - answeredAt) / 1000);
-    live.classList.add("stale");
-    complain(`This node does not answer (${error.message}). What you see is ${age} s old; try another node.`);
-  }
-}
-
-async function keepFresh() {
-  await refresh();
-  setTimeout(keepFresh, REFRESH_MS);
-}
-
-if (live) {
-  setTimeout(keepFresh, REFRESH_MS);
-  document.addEventListener("visibilitychange", refresh);
-}
+1. A module beside node/console/pages.py, as cluster_pages.py, has
+     NAVIGATION   its links in the menu, each with the permission that shows it,
+     add_pages    its routes: each asks who may see it, and renders a template.
+   node/console/app.py names the module in PAGES.
+2. The template extends layout.html and fills the blocks `title`, `here` (the path of its link in the menu), `main`, and
+   where it needs them `styles` (a sheet of its own beside console.css) and `module` (its script):
+     {% block module %}<script type="module" src="/static/locks.js"></script>{% endblock %}
+3. What a page shows at once is rendered by the server. A page that only sends forms and buttons needs no script:
+     <form data-api="POST /admin/v1/users">                   fields are sent as JSON; {name} in the path takes a field
+     <button data-api="DELETE /admin/v1/…" data-confirm="…">  asks first; data-typed="NAME" has the name typed
+     data-body='{"json": 1}'   data-then="/where/to"   data-done="What a message says"   data-show="Heading of the answer"
+     <div data-refresh="/cluster/part">                       exchanged every two seconds; says how old it is
+     <time datetime="2026-12-22T18:00:00Z">                   shown in the reader's own time zone
+4. A script of its own imports what it needs. Nothing here takes HTML: text stays text.
+     dom.js       h("tr", {class: "x"}, "text", element), icon("trash")
+     http.js      ask("GET", "/api/…") gives JSON or raises a Fault, which says what to do; CSRF and time limits are in it
+     messages.js  complain(fault), toast("Stored"), sure({...}) asks, dialog(title, content)
+     format.js    bytes, count, when, ago, duration
+     live.js      keepFresh(element, read): reads again and again, and says how old things are when nobody answers
+   Components are in console.css: table in .scroll, form.stack, form.row, .badge, .tabs, .card, .facts, .panel.
+   Without inline scripts and styles: the content security policy refuses them.
+*/
+import { ask } from "./http.js";
+import { exchange } from "./exchange.js";
+import { localise } from "./format.js";
+import { keepFresh } from "./live.js";
+import { complain, dialog, settled, sure, toast } from "./messages.js";
+import { h } from "./dom.js";
 
 // ---- forms and buttons: data-api="METHOD /path/{field}" ---------------------------------------------
 async function send(element, fields) {
-  const [method, template] = element.dataset.api.split(/ (.*)/);
-  const question = element.dataset.confirm;
-  if (question && !window.confirm(question)) return;
+  const { api, confirm, typed, body, show, done, then } = element.dataset;
+  const [method, template] = api.split(/ (.*)/);
+  if (confirm && !(await sure({ text: confirm, typed, action: element.textContent.trim() }))) return;
   const path = template.replace(/\{(\w+)\}/g, (_, name) => {
     const value = fields[name];
     delete fields[name];
     return encodeURIComponent(value);
   });
-  const body = element.dataset.body ?? (Object.keys(fields).length ? JSON.stringify(fields) : undefined);
-  complain("");
-  let answer;
-  try {
-    answer = await fetch(path, {
-      method,
-      body,
-      headers: { "X-CSRF-Token": csrf, ...(body ? { "Content-Type": "application/json" } : {}) },
-      signal: AbortSignal.timeout(30000),
-    });
-  } catch (error) {
-    return complain(`No answer: ${error.message}. The change may have been made; look before you repeat it.`);
+  const sent = body ? JSON.parse(body) : Object.keys(fields).length ? fields : undefined;
+  settled();
+  const answer = await ask(method, path, sent);
+  if (show) {
+    const rows = Object.entries(answer).flatMap(([name, value]) => [h("dt", {}, name), h("dd", { class: "mono" }, String(value))]);
+    dialog(show, h("dl", { class: "facts" }, ...rows)).addEventListener("close", () => location.reload());
+  } else if (then) {
+    location.assign(then);
+  } else {
+    const live = document.querySelector("[data-refresh]");
+    if (done) toast(done);
+    if (live) live.dispatchEvent(new Event("refresh"));
+    else location.reload();
   }
-  if (answer.status === 401 && !path.endsWith("/login")) return void location.assign("/login");
-  const text = await answer.text();
-  if (!answer.ok) {
-    let message = text;
-    try { message = JSON.parse(text).message; } catch { /* not JSON: shown as it is */ }
-    return complain(message || `${answer.status}`);
-  }
-  if (element.dataset.show) {
-    const dialog = document.getElementById("shown");
-    const shown = Object.entries(JSON.parse(text)).map(([name, value]) => `${name}  ${value}`);
-    dialog.querySelector("pre").textContent = [element.dataset.show, "", ...shown].join("\n");
-    dialog.addEventListener("close", () => location.reload(), { once: true });
-    return void dialog.showModal();
-  }
-  if (element.dataset.then) location.assign(element.dataset.then);
-  else if (live) await refresh();
-  else location.reload();
 }
 
 async function sendOnce(element, fields, button) {
   button.disabled = true;
   try {
     await send(element, fields);
+  } catch (error) {
+    complain(error);
   } finally {
     button.disabled = false;
   }
@@ -98,7 +72,7 @@ document.addEventListener("submit", (event) => {
   const form = event.target;
   if (!form.dataset.api) return;
   event.preventDefault();
-  sendOnce(form, Object.fromEntries(new FormData(form)), form.querySelector("button"));
+  sendOnce(form, Object.fromEntries(new FormData(form)), event.submitter ?? form.querySelector("button"));
 });
 
 document.addEventListener("click", (event) => {
@@ -106,58 +80,12 @@ document.addEventListener("click", (event) => {
   if (button) sendOnce(button, {}, button);
 });
 
-// ---- uploads: one file after another, with progress ---------------------------------------------------
-function upload(file, url, row) {
-  return new Promise((resolve) => {
-    const bar = row.querySelector("progress");
-    const text = row.querySelector("span");
-    const request = new XMLHttpRequest();
-    const cancel = row.querySelector("button");
-    cancel.addEventListener("click", () => request.abort());
-    request.upload.addEventListener("progress", (event) => {
-      if (event.lengthComputable && event.total) bar.value = event.loaded / event.total;
-    });
-    request.addEventListener("loadend", () => {
-      cancel.remove();
-      let said = "";
-      try { said = JSON.parse(request.responseText).message ?? ""; } catch { /* no JSON */ }
-      const done = request.status === 201;
-      if (done) bar.value = 1;
-      row.classList.add(done ? "done" : "failed");
-      text.textContent = done ? "stored" : `not stored: ${said || request.status || "broken off"}`;
-      resolve(done);
-    });
-    request.open("PUT", url);
-    request.setRequestHeader("X-CSRF-Token", csrf);
-    request.setRequestHeader("Content-Type", file.type || "application/octet-stream");
-    request.send(file);
+// ---- parts that the server renders anew --------------------------------------------------------------
+for (const part of document.querySelectorAll("[data-refresh]")) {
+  keepFresh(part, async () => {
+    const html = await ask("GET", part.dataset.refresh, undefined, { timeout: 5000 });
+    exchange(part, html); // from our own templates, which escape what they are given
+    localise(part);
   });
 }
-
-const uploader = document.getElementById("upload");
-uploader?.addEventListener("submit", async (event) => {
-  event.preventDefault();
-  const list = document.getElementById("uploads");
-  const button = uploader.querySelector("button");
-  button.disabled = true;
-  const rows = [...uploader.elements.files.files].map((file) => {
-    const row = document.createElement("li");
-    const name = document.createElement("b");
-    name.textContent = file.name;
-    const bar = document.createElement("progress");
-    bar.value = 0;
-    const cancel = document.createElement("button");
-    cancel.type = "button";
-    cancel.textContent = "Cancel";
-    row.append(name, bar, document.createElement("span"), cancel);
-    list.append(row);
-    return [file, row];
-  });
-  let stored = true;
-  for (const [file, row] of rows) {
-    const key = uploader.dataset.prefix + file.name;
-    stored = (await upload(file, `${uploader.dataset.target}?key=${encodeURIComponent(key)}`, row)) && stored;
-  }
-  button.disabled = false;
-  if (stored) location.reload();
-});
+localise(document);

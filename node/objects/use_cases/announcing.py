@@ -2,42 +2,90 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 
-from node.errors import NoSuchBucket, NoSuchVersion
+from node.errors import HoldfastError, NoSuchBucket, NoSuchVersion
 from node.limits import EVENTS_WRITE_S
-from node.objects.lookup import Found
-from node.objects.notifications import NOTIFICATION, Origin, events_of, is_removed_version
-from node.objects.use_cases.revising import Revising
+from node.model.buckets import BucketInfo
+from node.model.notifications import NOTIFICATION, Origin, events_of, is_removed_version
+from node.model.replication import REPLICATION, Walk
+from node.objects.use_cases.parts import Parts
+from node.objects.use_cases.replicating import ReplicationQueue
+from node.objects.use_cases.revising import Revisions
 from node.objects.versions import Home
-from node.objects.walks import Walk
 from node.protocol.record import Record
+from node.quorum.lookup import Found
 
 
-class Announcing(Revising):
-    """Events and versions are lined up here and go out by node.objects.delivery."""
+class Announcements:
+    """Events and versions are lined up here and go out by node.features.delivery."""
+
+    def __init__(self, parts: Parts, queue: ReplicationQueue, revisions: Revisions) -> None:
+        self._parts = parts
+        self._clock = parts.cluster.clock
+        self._queue = queue
+        self._revisions = revisions
 
     async def announce(
-        self, bucket: str, key: str, event: str, record: Record, origin: Origin
+        self,
+        bucket: str,
+        key: str,
+        event: str,
+        record: Record,
+        origin: Origin,
+        *,
+        known: BucketInfo | None = None,
     ) -> None:
-        if not is_removed_version(event, record):
-            await self.line_up(bucket, key, record)
-        deadline = self._clock.monotonic() + EVENTS_WRITE_S
-        try:
-            info = await self._parts.buckets.get(
-                bucket,
-                fresh=is_removed_version(
-                    event, record
-                ),  # written long ago, so its generation is old
-                generation=record.bucket_generation,
-                deadline=deadline,
-            )
-        except NoSuchBucket:
-            return  # deleted right after the write, and its notifications with it
+        is_old = is_removed_version(event, record)  # written long ago, so its generation is old
+        if not is_old and REPLICATION in record.system:
+            await self._queue.line_up(bucket, key, record)
+        info = known
+        if info is None or is_old or info.generation != record.bucket_generation:
+            deadline = self._clock.monotonic() + EVENTS_WRITE_S
+            try:
+                info = await self._parts.buckets.get(
+                    bucket, fresh=is_old, generation=record.bucket_generation, deadline=deadline
+                )
+            except NoSuchBucket:
+                return  # deleted right after the write, and its notifications with it
         if NOTIFICATION in info.settings:
             events = events_of(info, key, event, record, origin, self._clock.now())
             await self._parts.outbox.add(tuple(events))
+
+    async def announce_all(
+        self, bucket: str, written: Mapping[int, tuple[str, str, Record]], origin: Origin
+    ) -> dict[int, HoldfastError]:
+        """`announce` of many (key, event, record); -> what could not be kept, by its number."""
+        if not written:
+            return {}
+        deadline = self._clock.monotonic() + EVENTS_WRITE_S
+        await asyncio.gather(
+            *(
+                self._queue.line_up(bucket, key, record)
+                for key, event, record in written.values()
+                if not is_removed_version(event, record)
+            )
+        )
+        try:
+            info = await self._parts.buckets.get(bucket, fresh=True, deadline=deadline)
+            if NOTIFICATION not in info.settings:
+                return {}
+        except NoSuchBucket:
+            return {}
+        except HoldfastError as error:
+            return dict.fromkeys(written, error)
+        now_s = self._clock.now()
+        kept = await asyncio.gather(
+            *(
+                self._parts.outbox.add(tuple(events_of(info, *what, origin, now_s)))
+                for what in written.values()
+            ),
+            return_exceptions=True,
+        )
+        failed = {number: error for number, error in zip(written, kept, strict=True) if error}
+        return {n: error for n, error in failed.items() if isinstance(error, HoldfastError)}
 
     async def resync(self, bucket: str, *, deadline: float) -> Walk:
         await self._parts.buckets.get(bucket, fresh=True, deadline=deadline)
@@ -55,11 +103,11 @@ class Announcing(Revising):
         """Notes in the record of a version or a delete marker how its replication went."""
 
         async def find() -> Found:
-            home = Home(self._cluster.view(bucket, key), bucket, key)
+            home = Home(self._parts.cluster.view(bucket, key), bucket, key)
             found = await self._parts.versions.find(home, version, inline=True, deadline=deadline)
             if found is None:
                 raise NoSuchVersion(key=key, VersionId=version)
             return found
 
         with suppress(NoSuchVersion):  # deleted since
-            await self._revise(bucket, key, find, note, deadline=deadline)
+            await self._revisions.revise_found(bucket, key, find, note, deadline=deadline)

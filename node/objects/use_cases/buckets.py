@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 
-from node.errors import NoSuchBucket
-from node.objects.api import NO_SETTINGS, BucketInfo, BucketUsage
-from node.objects.listing import Slots
-from node.objects.sets import SYSTEM_BUCKET
-from node.objects.use_cases.parts import UseCases
+from node.buckets.listing import Slots
+from node.errors import HoldfastError, NoSuchBucket
+from node.model.buckets import NO_SETTINGS, BucketInfo
+from node.objects.use_cases.parts import Parts
+from node.quorum.sets import SYSTEM_BUCKET
 
 
-class BucketCases(UseCases):
+class BucketCases:
     """Buckets as such; what is in them is the business of others."""
+
+    def __init__(self, parts: Parts) -> None:
+        self._parts = parts
+        self.usage = parts.usages.of
 
     async def list_buckets(self, *, deadline: float) -> tuple[BucketInfo, ...]:
         names = []
@@ -32,9 +37,6 @@ class BucketCases(UseCases):
             except NoSuchBucket:
                 continue  # deleted since it was listed
         return tuple(found)
-
-    async def usage(self, buckets: Sequence[str], *, deadline: float) -> dict[str, BucketUsage]:
-        return await self._parts.usages.of(buckets, deadline=deadline)
 
     async def create_bucket(
         self,
@@ -70,5 +72,6 @@ class BucketCases(UseCases):
                 bucket, markers=True, only=only, deadline=deadline
             )
 
-        await self._parts.buckets.delete(bucket, is_empty, deadline=deadline)
-        self._cluster.spawn(self._parts.uploads.sweep_bucket(bucket))
+        generation = await self._parts.buckets.delete(bucket, is_empty, deadline=deadline)
+        with suppress(HoldfastError):  # node.objects.upload_sweep finds what is left
+            await self._parts.uploads.sweep_bucket(bucket, generation)

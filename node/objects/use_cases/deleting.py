@@ -2,22 +2,44 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from typing import Protocol
 
-from node.errors import PreconditionFailed
-from node.objects.api import NO_CONDITIONS, NO_SETTINGS, BucketInfo, Conditions
-from node.objects.buckets import renewed
-from node.objects.conditions import check_write, write_condition
-from node.objects.protection import OBJECT_LOCK
-from node.objects.replication import STAYS_HERE
-from node.objects.use_cases.writing import Writing
-from node.objects.versions import NULL, VERSIONING, Home
+from node.buckets.registry import renewed
+from node.errors import HoldfastError, PreconditionFailed
+from node.model.buckets import NO_SETTINGS, BucketInfo
+from node.model.conditions import check_write, write_condition
+from node.model.objects import NO_CONDITIONS, Conditions, Deletion, Gone
+from node.model.protection import OBJECT_LOCK
+from node.model.replication import STAYS_HERE
+from node.model.versions import NULL, VERSIONING
+from node.objects.removal import Removal
+from node.objects.use_cases.parts import Parts
+from node.objects.versions import Home
 from node.protocol import record as records
-from node.protocol.record import Record
+from node.protocol.record import Kind, Record
 
 
-class Deleting(Writing):
+class Expiry(Protocol):
+    """What a lifecycle rule wants to go: see Deletes.expire."""
+
+    @property
+    def key(self) -> str: ...
+
+    @property
+    def version(self) -> str: ...
+
+    @property
+    def still(self) -> Callable[[Record, bool], bool]: ...
+
+
+class Deletes:
     """Keys get a delete marker or a tombstone; versions go by their id."""
+
+    def __init__(self, parts: Parts) -> None:
+        self._parts = parts
+        self._cluster = parts.cluster
+        self._clock = parts.cluster.clock
 
     async def delete(
         self,
@@ -51,7 +73,7 @@ class Deleting(Writing):
             gone = records.tombstone(epoch, base, now_ns, info.generation)
             return records.replace(gone, system=dict(system)) if system else gone
 
-        return await self._write(
+        return await self._parts.commits.commit(
             view,
             info,
             key,
@@ -83,7 +105,7 @@ class Deleting(Writing):
             if there is None or not still(there, True):
                 raise PreconditionFailed()
 
-        await self._write(
+        await self._parts.commits.commit(
             view,
             info,
             key,
@@ -94,6 +116,63 @@ class Deleting(Writing):
             deadline=deadline,
         )
         return True
+
+    async def delete_all(
+        self, bucket: str, deletions: Sequence[Deletion], *, deadline: float
+    ) -> list[Gone]:
+        info = await self._parts.buckets.get(bucket, deadline=deadline)
+
+        def removal(one: Deletion) -> Removal:
+            def check(there: Record | None, _current: bool) -> None:
+                if there is not None and there.kind != Kind.OBJECT and not one.version:
+                    there = None  # a delete marker is as good as nothing
+                check_write(there, one.conditions)
+
+            return Removal(
+                key=one.key,
+                version=one.version,
+                check=check,
+                alone=lambda: self.delete(
+                    bucket,
+                    one.key,
+                    version=one.version,
+                    conditions=one.conditions,
+                    bypass_governance=one.bypass_governance,
+                    deadline=deadline,
+                ),
+                bypass_governance=one.bypass_governance,
+            )
+
+        return await self._parts.removals.all(
+            info, [removal(one) for one in deletions], deadline=deadline
+        )
+
+    async def expire_all(
+        self, bucket: str, expiries: Sequence[Expiry], *, deadline: float
+    ) -> list[HoldfastError | None]:
+        """`expire` of each; -> why not."""
+        info = await self._parts.buckets.get(bucket, deadline=deadline)
+
+        def removal(one: Expiry) -> Removal:
+            def check(there: Record | None, current: bool) -> None:
+                if there is None or not one.still(there, current):
+                    raise PreconditionFailed()
+
+            async def alone() -> Record | None:
+                if not await self.expire(
+                    bucket, one.key, one.version, one.still, deadline=deadline
+                ):
+                    raise PreconditionFailed()
+                return None
+
+            return Removal(
+                key=one.key, version=one.version, check=check, alone=alone, system=STAYS_HERE
+            )
+
+        outcomes = await self._parts.removals.all(
+            info, [removal(one) for one in expiries], deadline=deadline
+        )
+        return [one if isinstance(one, HoldfastError) else None for one in outcomes]
 
     async def _delete_version(
         self,

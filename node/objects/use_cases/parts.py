@@ -4,27 +4,30 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from node.objects.access_log import Observer
-from node.objects.buckets import Buckets
-from node.objects.carry import Carrier
-from node.objects.encryption import Encrypter
-from node.objects.listing import Lister
-from node.objects.lookup import Lookup
+from node.buckets.access_log import Observer
+from node.buckets.encryption import Encrypter
+from node.buckets.listing import Lister
+from node.buckets.outbox import Outbox
+from node.buckets.quota import Quotas
+from node.buckets.registry import Buckets
+from node.buckets.usage import Usages
+from node.buckets.version_listing import VersionLister
+from node.buckets.walks import Walks
+from node.objects.cold import ColdData
+from node.objects.commits import Commits
 from node.objects.multipart import Multipart
 from node.objects.object_lock import ObjectLock
-from node.objects.outbox import Outbox
-from node.objects.put import Intake
-from node.objects.quota import Quotas
 from node.objects.reader import Reader
+from node.objects.removals import Removals
 from node.objects.same_data import SameData
-from node.objects.sets import Cluster
 from node.objects.upload_records import UploadRecords
-from node.objects.usage import Usages
-from node.objects.version_listing import VersionLister
 from node.objects.versions import Versions
-from node.objects.walks import Walks
-from node.objects.write import Writer
+from node.quorum.coordinator import Writer
+from node.quorum.lookup import Lookup
+from node.quorum.sets import Cluster
+from node.repair.migrate import Migrator
 from node.runtime.ports import Rng
+from node.shards.writer import Intake
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,12 +43,15 @@ class Parts:
     multipart: Multipart
     uploads: UploadRecords
     same_data: SameData
-    carrier: Carrier
+    removals: Removals
+    migrator: Migrator
     encrypter: Encrypter
     versions: Versions
+    commits: Commits
     object_lock: ObjectLock
     version_lister: VersionLister
     reader: Reader
+    cold_data: ColdData
     outbox: Outbox
     usages: Usages
     quotas: Quotas
@@ -53,12 +59,3 @@ class Parts:
     observer: Observer
     replication: Outbox
     walks: Walks
-
-
-class UseCases:
-    """Some methods of node.objects.api.ObjectStore; node.objects.service puts them together."""
-
-    def __init__(self, parts: Parts) -> None:
-        self._parts = parts
-        self._cluster = parts.cluster
-        self._clock = parts.cluster.clock

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
-from node.objects.api import NO_CONDITIONS, ByteRange, Conditions, Listing, Reading, VersionListing
-from node.objects.conditions import check_read
+from node.model.cold import whole
+from node.model.conditions import check_read
+from node.model.listings import Listing, VersionListing
+from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, Reading
+from node.model.versions import is_version
 from node.objects.reader import resolve_range
-from node.objects.use_cases.parts import UseCases
-from node.objects.versions import Home, is_version
+from node.objects.use_cases.parts import Parts
+from node.objects.versions import Home
 from node.protocol.record import Record
 
 
-class ReadingCases(UseCases):
+class Reads:
     """Nothing here writes."""
+
+    def __init__(self, parts: Parts) -> None:
+        self._parts = parts
 
     async def head(
         self,
@@ -25,7 +31,7 @@ class ReadingCases(UseCases):
         found = await self._parts.reader.find(bucket, key, version, inline=False, deadline=deadline)
         assert found.record is not None
         check_read(found.record, conditions)
-        return found.record
+        return whole(found.record)
 
     async def get(
         self,
@@ -43,7 +49,7 @@ class ReadingCases(UseCases):
         record = found.record
         assert record is not None
         check_read(record, conditions)
-        start, end = resolve_range(record, byte_range, part_number)
+        start, end = resolve_range(whole(record), byte_range, part_number)
         return await self._parts.reader.open(found, start, end, customer_key, deadline=deadline)
 
     async def version(
@@ -53,14 +59,14 @@ class ReadingCases(UseCases):
 
         None: there is none.
         """
-        home = Home(self._cluster.view(bucket, key), bucket, key)
+        home = Home(self._parts.cluster.view(bucket, key), bucket, key)
         if not version:
             located = await self._parts.lookup.locate(
                 home.view, home.catalog_key, home.former, deadline=deadline
             )
-            return located.record if is_version(located.record) else None
+            return whole(located.record) if is_version(located.record) else None
         found = await self._parts.versions.find(home, version, inline=False, deadline=deadline)
-        return None if found is None else found.record
+        return None if found is None or found.record is None else whole(found.record)
 
     async def list_objects(
         self,

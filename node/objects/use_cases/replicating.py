@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 from node.errors import Unavailable
-from node.objects.changes import changes_of
-from node.objects.notifications import Event
-from node.objects.replication import LATE, State, states
+from node.model.changes import changes_of
+from node.model.notifications import Event
+from node.model.replication import LATE, State, states
+from node.model.versions import age_of, public_id
 from node.objects.use_cases.parts import Parts
-from node.objects.use_cases.reading import ReadingCases
-from node.objects.versions import age_of, public_id
 from node.protocol.record import Record
 
 
-class Replicating(ReadingCases):
+class ReplicationQueue:
     """The record of a version says for whom it is; the outbox only says where to look first."""
 
     def __init__(self, parts: Parts) -> None:
-        super().__init__(parts)
+        self._parts = parts
+        self._clock = parts.cluster.clock
         self.not_lined_up: set[str] = set()  # buckets with versions that the outbox refused
 
     async def replicate(self, bucket: str, key: str, record: Record, *, late: bool = False) -> None:

@@ -4,23 +4,34 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
 
+from node.buckets.registry import write_renewed
 from node.errors import LockContended
 from node.limits import COMMIT_ATTEMPTS
-from node.objects.api import Aspect, BucketInfo
-from node.objects.buckets import write_renewed
-from node.objects.changes import changed, differences
-from node.objects.conditions import Overtaken, unchanged
-from node.objects.lookup import Found
-from node.objects.protection import Protection
+from node.model.buckets import BucketInfo
+from node.model.changes import changed, differences
+from node.model.conditions import Overtaken, unchanged
+from node.model.objects import Aspect
+from node.model.protection import Protection
+from node.model.versions import public_id
 from node.objects.same_data import Shards
-from node.objects.use_cases.replicating import Replicating
-from node.objects.versions import Home, public_id, split_kept
+from node.objects.use_cases.parts import Parts
+from node.objects.use_cases.reading import Reads
+from node.objects.use_cases.replicating import ReplicationQueue
+from node.objects.versions import Home, split_kept
 from node.protocol import record as records
 from node.protocol.record import Record
+from node.quorum.lookup import Found
 
 
-class Revising(Replicating):
+class Revisions:
     """Records change, data stays."""
+
+    def __init__(self, parts: Parts, reads: Reads, queue: ReplicationQueue) -> None:
+        self._parts = parts
+        self._cluster = parts.cluster
+        self._reads = reads
+        self._queue = queue
+        self.protection = parts.object_lock.read
 
     async def revise(
         self,
@@ -54,31 +65,36 @@ class Revising(Replicating):
             new = change(there)
             return changed(new, differences(there, new) | set(aspects), info.settings)
 
-        record = await self._revise(bucket, key, find, replicated, deadline=deadline)
-        await self.line_up(bucket, key, record)
+        record = await self.revise_found(bucket, key, find, replicated, deadline=deadline)
+        await self._queue.line_up(bucket, key, record)
         return record
 
-    async def _revise(
+    async def revise_found(
         self,
         bucket: str,
         key: str,
         find: Callable[[], Awaitable[Found]],
         change: Callable[[Record], Record],
         *,
+        staged: Collection[int] | None = None,
         deadline: float,
     ) -> Record:
+        """`revise` of what `find` gives, and of nobody else's business than that record's.
+
+        `staged`: the slots that have the shard files which the new record names, where these are new, too.
+        """
         info = await self._parts.buckets.get(bucket, deadline=deadline)
         view = self._cluster.view(bucket, key)
         for _attempt in range(COMMIT_ATTEMPTS):
             found = await find()
             name = records.split_catalog_key(found.key)
             if found.view.index != view.index:  # its data has to come along
-                await self._parts.carrier.carry(
+                await self._parts.migrator.migrate(
                     name, view, found.view, (bucket, key), deadline=deadline
                 )
                 continue
             try:
-                return await self._revised(info, name, found, change, deadline)
+                return await self._revised(info, name, found, change, staged, deadline)
             except Overtaken:
                 continue
         raise LockContended("the key is written by others too fast")
@@ -89,6 +105,7 @@ class Revising(Replicating):
         name: tuple[str, str],
         found: Found,
         change: Callable[[Record], Record],
+        staged: Collection[int] | None,
         deadline: float,
     ) -> Record:
         """`name`: of the record; an older version has one of its own."""
@@ -110,6 +127,7 @@ class Revising(Replicating):
                 name[1],
                 lambda epoch, base: records.replace(revised, epoch=epoch, base=base),
                 shards=shards,
+                staged=staged,
                 condition=unchanged(read),
                 deadline=deadline,
             )
@@ -117,11 +135,6 @@ class Revising(Replicating):
             return written
 
         return await self._parts.same_data.commit(found, found.key, commit, deadline=deadline)
-
-    async def protection(
-        self, bucket: str, key: str, record: Record, *, deadline: float
-    ) -> Protection:
-        return await self._parts.object_lock.read(bucket, key, record, deadline=deadline)
 
     async def protect(
         self,
@@ -134,7 +147,7 @@ class Revising(Replicating):
         deadline: float,
     ) -> Protection:
         async def find() -> Record:
-            return await self.head(bucket, key, version=version, deadline=deadline)
+            return await self._reads.head(bucket, key, version=version, deadline=deadline)
 
         async def touch(record: Record) -> None:
             known = public_id(record)

@@ -5,30 +5,24 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from node.errors import CodedError
-from node.objects.api import (
-    NO_CONDITIONS,
-    Body,
-    ByteRange,
-    CompletedPart,
-    Conditions,
-    NewObject,
-    PartInfo,
-    PartListing,
-    UploadInfo,
-    UploadListing,
-)
-from node.objects.bodies import ReadingBody
-from node.objects.conditions import check_source, write_condition
+from node.errors import CodedError, PreconditionFailed
+from node.model.conditions import check_source, write_condition
+from node.model.listings import CompletedPart, PartInfo, PartListing, UploadInfo, UploadListing
+from node.model.objects import NO_CONDITIONS, Body, ByteRange, Conditions, NewObject
+from node.model.versions import VERSIONING
 from node.objects.reader import resolve_range
-from node.objects.sets import SetView
-from node.objects.use_cases.writing import Writing
+from node.objects.use_cases.parts import Parts
 from node.protocol import epoch as ep
 from node.protocol.record import Record
+from node.quorum.sets import SetView
+from node.shards.bodies import ReadingBody
 
 
-class Uploading(Writing):
+class Uploads:
     """Parts come in any order; completing writes the object."""
+
+    def __init__(self, parts: Parts) -> None:
+        self._parts = parts
 
     async def create_upload(
         self, bucket: str, key: str, new: NewObject, *, deadline: float
@@ -106,33 +100,53 @@ class Uploading(Writing):
         parts: tuple[CompletedPart, ...],
         *,
         checksums: dict[str, str],
+        kind: str = "",
         size: int | None = None,
+        customer_key: bytes = b"",
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
         info = await self._parts.buckets.get(bucket, deadline=deadline)
+        wanted = write_condition(conditions)
+
+        def once(there: Record | None) -> None:
+            """A repetition makes no second version."""
+            if there is not None and there.system.get("upload_id") == upload_id:
+                raise PreconditionFailed()
+            if wanted is not None:
+                wanted(there)
 
         async def write(
             view: SetView, make: Callable[[bytes, bytes], Record], deadline: float
         ) -> Record:
             counts = make(ep.ZERO, ep.ZERO).size  # parts count in the bucket from now on
             await self._parts.quotas.admit(info, counts, deadline=deadline)
-            written = await self._write(
+            written = await self._parts.commits.commit(
                 view,
                 info,
                 key,
                 make,
-                condition=write_condition(conditions),
+                condition=once if VERSIONING in info.settings else wanted,
                 deadline=deadline,
             )
             assert written is not None
             return written
 
         return await self._parts.multipart.complete(
-            info, key, upload_id, parts, checksums, write, size=size, deadline=deadline
+            info,
+            key,
+            upload_id,
+            parts,
+            checksums,
+            write,
+            kind=kind,
+            size=size,
+            customer_key=customer_key,
+            deadline=deadline,
         )
 
     async def abort_upload(self, bucket: str, key: str, upload_id: str, *, deadline: float) -> None:
+        await self._parts.buckets.get(bucket, deadline=deadline)
         await self._parts.multipart.abort(bucket, key, upload_id, deadline=deadline)
 
     async def list_parts(
@@ -145,8 +159,14 @@ class Uploading(Writing):
         limit: int = 1000,
         deadline: float,
     ) -> PartListing:
+        await self._parts.buckets.get(bucket, deadline=deadline)
         return await self._parts.uploads.list_parts(
-            bucket, key, upload_id, after=after, limit=limit, deadline=deadline
+            bucket,
+            key,
+            upload_id,
+            after=after,
+            limit=limit,
+            deadline=deadline,
         )
 
     async def list_uploads(

@@ -2,23 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 
-from node.errors import ClientError, LockContended, QuorumLost, Undecided
-from node.objects.api import NO_CONDITIONS, Body, BucketInfo, Conditions, Encryption, NewObject
-from node.objects.bodies import ReadingBody
-from node.objects.buckets import renewed, under
-from node.objects.conditions import Condition, check_source, write_condition
-from node.objects.encryption import SEALS, ObjectKey
-from node.objects.put import Stored
-from node.objects.sets import SetView
-from node.objects.use_cases.parts import UseCases
-from node.objects.versions import VERSIONING, Home
+from node.buckets.encryption import ObjectKey
+from node.buckets.quota import QUOTA
+from node.errors import ClientError, CodedError, LockContended, QuorumLost, Undecided
+from node.limits import MAX_PUT_BYTES
+from node.model.buckets import BucketInfo
+from node.model.checksums import ALGORITHMS, DEFAULT
+from node.model.cold import own_headers
+from node.model.conditions import check_source, write_condition
+from node.model.encryption import DEFAULT_ENCRYPTION, SEALS, Encryption
+from node.model.objects import NO_CONDITIONS, Body, Conditions, NewObject
+from node.objects.use_cases.parts import Parts
+from node.protocol import record as records
 from node.protocol.record import Kind, Record
+from node.quorum.coordinator import Make
+from node.shards.bodies import ReadingBody
+from node.shards.writer import Stored
 
 
-class Writing(UseCases):
+class Writes:
     """Whole objects come into being."""
+
+    def __init__(self, parts: Parts) -> None:
+        self._parts = parts
+        self._cluster = parts.cluster
+        self._clock = parts.cluster.clock
 
     async def put(
         self,
@@ -27,18 +37,19 @@ class Writing(UseCases):
         body: Body,
         new: NewObject,
         *,
+        known: BucketInfo | None = None,
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
         budget_s = deadline - self._clock.monotonic()
-        info = await self._parts.buckets.get(bucket, deadline=deadline)
-        await self._parts.quotas.admit(info, body.size, deadline=deadline)
-        view = self._cluster.view(bucket, key)
-        object_key = await self._parts.encrypter.new_key(info, new.encryption)
-        stored, system = await self._store(view, bucket, key, body, object_key, budget_s)
-        # The body took its own time; what is left to do has the whole budget again.
-        deadline = self._clock.monotonic() + budget_s
-        return await self._commit_stored(view, info, key, stored, new, system, conditions, deadline)
+        body.want(self._keepable(body.checksum))
+        info = known or await self._parts.buckets.get(bucket, deadline=deadline)
+        if QUOTA in info.settings:
+            await self._parts.quotas.admit(info, body.size, deadline=deadline)
+        object_key = None
+        if new.encryption or DEFAULT_ENCRYPTION in info.settings:
+            object_key = await self._parts.encrypter.new_key(info, new.encryption)
+        return await self._write(info, key, body, new, object_key, conditions, budget_s)
 
     async def copy(
         self,
@@ -60,74 +71,99 @@ class Writing(UseCases):
         found = await self._parts.reader.find(
             source_bucket, source_key, source_version, inline=True, deadline=deadline
         )
-        source = found.record
-        assert source is not None
+        assert found.record is not None
+        source = records.replace(found.record, headers=own_headers(found.record))
         check_source(source, source_conditions)
         if describe is None:
             new = NewObject(headers=source.headers, metadata=source.metadata, tags=source.tags)
         else:
             new = await describe(source)
+        if source.size > MAX_PUT_BYTES:
+            raise CodedError(
+                "InvalidRequest",
+                "The specified copy source is larger than the maximum allowable size for a copy source: "
+                f"{MAX_PUT_BYTES}",
+            )
         await self._parts.quotas.admit(info, source.size, deadline=deadline)
         reading = await self._parts.reader.open(
             found, 0, source.size, source_customer_key, deadline=deadline
         )
         object_key = await self._parts.encrypter.new_key(info, encryption)
-        view = self._cluster.view(bucket, key)
         try:
             body = ReadingBody(reading)
-            for algorithm in (*source.checksums, new.checksum_algorithm):
-                body.want(algorithm)
-            stored, system = await self._store(view, bucket, key, body, object_key, budget_s)
+            asked = new.checksum_algorithm
+            for algorithm in (asked,) if asked else tuple(source.checksums) or ("",):
+                body.want(self._keepable(algorithm))
+            return await self._write(info, key, body, new, object_key, conditions, budget_s)
         finally:
             await reading.close()
-        deadline = self._clock.monotonic() + budget_s
-        return await self._commit_stored(view, info, key, stored, new, system, conditions, deadline)
 
-    async def _store(
+    def _keepable(self, algorithm: str) -> str:
+        """The checksum that an object gets: the chosen one ("": none is), unless a node could not copy it then."""
+        known = bool(algorithm) and self._cluster.supports(ALGORITHMS[algorithm].level)
+        return algorithm if known else DEFAULT
+
+    async def _write(
         self,
-        view: SetView,
-        bucket: str,
+        info: BucketInfo,
         key: str,
         body: Body,
+        new: NewObject,
         object_key: ObjectKey | None,
+        conditions: Conditions,
         budget_s: float,
-    ) -> tuple[Stored, dict[str, str]]:
-        """-> what was stored, and what the record says of its encryption."""
+    ) -> Record:
+        """Stores the body, then commits its record."""
+        intake = self._parts.intake
+        view = self._cluster.view(info.name, key)
         sealing = None if object_key is None else self._parts.encrypter.sealing(body, object_key)
-        stored = await self._parts.intake.store(
+        stored = await intake.store(
             view,
-            view.geometry_for(bucket),
-            self._cluster.rotation(view, bucket, key),
+            view.geometry_for(info.name),
+            self._cluster.rotation(view, info.name, key),
             sealing or body,
             budget_s=budget_s,
         )
-        if sealing is None or object_key is None:
-            return stored, {}
-        return stored, {**object_key.system, SEALS: sealing.seal()}
+        system = new.system
+        if sealing is not None and object_key is not None:
+            system = {**system, **object_key.system, SEALS: sealing.seal()}
+        try:
+            written = await self._parts.commits.commit(
+                view,
+                info,
+                key,
+                self._record_of(info, stored, new, system),
+                shards=stored.shards,
+                staged=stored.staged,
+                condition=write_condition(conditions),
+                # The body took its own time; what is left to do has the whole budget again.
+                deadline=self._clock.monotonic() + budget_s,
+            )
+        except (ClientError, LockContended, QuorumLost, Undecided):
+            # Nothing was sent, or every attempt was proved dead. After OutcomeUnknown it must stay.
+            intake.abandon(view, stored)
+            raise
+        assert written is not None
+        if stored.part not in written.parts:  # a replica that was there already
+            intake.abandon(view, stored)
+        return written
 
-    async def _commit_stored(
-        self,
-        view: SetView,
-        info: BucketInfo,
-        key: str,
-        stored: Stored,
-        new: NewObject,
-        system: dict[str, str],
-        conditions: Conditions,
-        deadline: float,
-    ) -> Record:
-        now_ns = int(self._clock.now() * 1e9)
-        geometry = stored.geometry
+    def _record_of(
+        self, info: BucketInfo, stored: Stored, new: NewObject, system: Mapping[str, str]
+    ) -> Make:
+        mtime_ns = int(self._clock.now() * 1e9)
+        found = {**new.checksums, **stored.result.checksums}
+        checksums = {name: found[name] for name in found if self._keepable(name) == name}
 
         def make(epoch: bytes, base: bytes) -> Record:
             return Record(
                 epoch=epoch,
                 base=base,
                 kind=Kind.OBJECT,
-                mtime_ns=now_ns,
+                mtime_ns=mtime_ns,
                 bucket_generation=info.generation,
-                k=geometry.k,
-                n=geometry.n,
+                k=stored.geometry.k,
+                n=stored.geometry.n,
                 rotation=stored.rotation,
                 size=stored.part.size,
                 etag=stored.part.etag,
@@ -137,66 +173,8 @@ class Writing(UseCases):
                 metadata=new.metadata,
                 tags=new.tags,
                 owner=new.owner or info.owner,
-                checksums={**new.checksums, **stored.result.checksums},
-                system={**new.system, **system},
+                checksums=checksums,
+                system=dict(system),
             )
 
-        try:
-            written = await self._write(
-                view,
-                info,
-                key,
-                make,
-                shards=stored.shards,
-                staged=stored.staged,
-                condition=write_condition(conditions),
-                deadline=deadline,
-            )
-        except (ClientError, LockContended, QuorumLost, Undecided):
-            # Nothing was sent, or every attempt was proved dead. After OutcomeUnknown it must stay.
-            self._parts.intake.abandon(view, stored)
-            raise
-        assert written is not None
-        if stored.part not in written.parts:  # a replica that was there already
-            self._parts.intake.abandon(view, stored)
-        return written
-
-    async def _write(
-        self,
-        view: SetView,
-        info: BucketInfo,
-        key: str,
-        make: Callable[[bytes, bytes], Record],
-        *,
-        shards: dict[int, bytes] | None = None,
-        staged: frozenset[int] | None = None,
-        condition: Condition | None = None,
-        skip_absent: bool = False,
-        deadline: float,
-    ) -> Record | None:
-        home = Home(view, info.name, key)
-
-        async def attempt(known: BucketInfo) -> Record | None:
-            if VERSIONING in known.settings:
-                return await self._parts.versions.replace(
-                    home,
-                    known,
-                    make,
-                    shards=shards,
-                    staged=staged,
-                    condition=condition,
-                    deadline=deadline,
-                )
-            return await self._parts.writer.write(
-                view,
-                (known.name, key),
-                under(known, make),
-                shards=shards,
-                staged=staged,
-                condition=condition,
-                skip_absent=skip_absent,
-                former=home.former,
-                deadline=deadline,
-            )
-
-        return await renewed(self._parts.buckets, info, attempt, deadline=deadline)
+        return make

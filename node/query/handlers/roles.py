@@ -34,11 +34,15 @@ async def create(call: Call) -> Element:
             directory, msgspec.structs.replace(role, boundary=asked(call, directory))
         )
     )
-    return {"Role": answers.role(made, made.role_index[role.name])}
+    return _element(call, made, role.name)
+
+
+def _element(call: Call, directory: Directory, name: str) -> Element:
+    return {"Role": answers.role(directory, role_of(directory, name), call.directory)}
 
 
 async def get(call: Call) -> Element:
-    return {"Role": answers.role(call.identities, role_of(call.identities, call["RoleName"]))}
+    return _element(call, call.identities, call["RoleName"])
 
 
 async def every(call: Call) -> Element:
@@ -49,7 +53,8 @@ async def every(call: Call) -> Element:
         call.get("Marker"),
         call.get("MaxItems", 100),
     )
-    return {"Roles": [answers.role(call.identities, role) for role in found], **rest}
+    roles = [answers.role(call.identities, role, call.directory) for role in found]
+    return {"Roles": roles, **rest}
 
 
 async def update(call: Call) -> Element:
@@ -61,11 +66,12 @@ async def update(call: Call) -> Element:
 
 async def describe(call: Call) -> Element:
     made = await _change(call, description=call["Description"])
-    return {"Role": answers.role(made, role_of(made, call["RoleName"]))}
+    return _element(call, made, call["RoleName"])
 
 
 async def update_trust(call: Call) -> None:
-    await _change(call, trust=call["PolicyDocument"])
+    """Whoever has the names in it now is meant from now on, also where the text stays the same."""
+    await _change(call, trust=call["PolicyDocument"], principals=None)
 
 
 async def _change(call: Call, **fields: object) -> Directory:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import msgspec
 
 from iam import decide
-from iam.document import PolicyKind, parse
+from iam.document import PolicyKind
+from iam.effects import parse_new
 from iam.evaluate import Decision, Request, evaluate, load
 from iam.model import Directory, PrincipalKind, Role, iam_arn
 from iam.session import MAX_TOKEN_BYTES, Session
@@ -17,7 +18,7 @@ from node.query.errors import Refused
 from node.query.handlers import mfa
 from node.query.handlers.policies import by_arn
 from node.query.handlers.providers import provider_arn
-from node.query.shapes import Call, request_tags
+from node.query.shapes import Call, request_tags, resource_tags
 
 _HOUR_S = 3600  # the longest session of a root, and of a role taken on by a session
 _TAG = "aws:PrincipalTag/"
@@ -56,6 +57,7 @@ async def assume_role(call: Call) -> Element:
         context["sts:ExternalId"] = call["ExternalId"]
     tags, transitive = _session_tags(call)
     context |= request_tags(tags)
+    context |= resource_tags(() if role is None else role.tags)
     if transitive:
         context["sts:TransitiveTagKeys"] = transitive
     principal, mfa_s = call.caller.principal, await mfa.proved(call)
@@ -87,6 +89,7 @@ async def assume_role_with_web_identity(call: Call) -> Element:
     claims = {**token.conditions, "aws:FederatedProvider": provider}
     context = {**call.context, **claims, "sts:RoleSessionName": _session_name(call)}
     context |= request_tags(token.tags)
+    context |= resource_tags(() if role is None else role.tags)
     if token.transitive:
         context["sts:TransitiveTagKeys"] = token.transitive
     if role is None or not all(
@@ -180,7 +183,7 @@ def _assumed(
         )
     identities, policy = call.directory.identities[account], call.get("Policy")
     if policy:
-        parse(policy)
+        parse_new(policy)
     named = tuple(
         by_arn(identities, each.get("arn", "")).name for each in call.get("PolicyArns") or ()
     )

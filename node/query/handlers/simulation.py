@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from iam.document import PolicyKind
 from iam.evaluate import CompiledPolicy, Decision, Request, evaluate, load
-from iam.model import Directory, Group, Holder, iam_arn
+from iam.model import Directory, Group, Holder, iam_arn, principal_id
 from node import limits
 from node.query import answers
 from node.query.answers import Element
@@ -28,7 +28,10 @@ async def principal(call: Call) -> Element:
         return _simulated(call, policies, {}, "")
     own = {"aws:PrincipalArn": arn, "aws:PrincipalAccount": directory.account}
     if holder.name in directory.user_index and ":user/" in arn:
-        own |= {"aws:username": holder.name, "aws:userid": holder.name}
+        own |= {
+            "aws:username": holder.name,
+            "aws:userid": principal_id(directory.account, holder),
+        }
     boundary = [load(directory.policy_index[holder.boundary].document)] if holder.boundary else []
     return _simulated(call, directory.compiled_policies(holder), own, arn, boundary)
 

@@ -12,9 +12,10 @@ Only the serving thread calls in here, but for `durable`, which the syncer write
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterator
+from operator import attrgetter
 
+from node.limits import DRIVE_COMMITTED_KEPT
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol import verbs
@@ -24,6 +25,12 @@ from node.runtime.drive import rows
 from node.runtime.drive.engine import Engine
 from node.runtime.drive.faults import DriveError
 from node.runtime.drive.tallies import Tallies
+
+# What happens to shard files: (data id, new row, staged used up).
+References = list[tuple[bytes, rows.DataRow | None, bool]]
+_UNSYNCED = 1024  # rows; so many are looked through now and then
+_payload = attrgetter("payload")
+_NOTHING = Register()  # of a key that is not known
 
 
 class Catalog:
@@ -59,8 +66,10 @@ class Catalog:
         self.written = 0
         self._rows: dict[bytes, bytes | None] = {}
         self._shards: dict[bytes, bytes | None] = {}
+        self._committed: dict[bytes, Register] = {}
         self._unsynced: dict[bytes, int] = {}
-        self._unsynced_order: deque[tuple[int, bytes]] = deque()
+        self._unsynced_most = _UNSYNCED  # then those that are durable by now are forgotten
+        self._marked = 0
         self.tallies = Tallies(self)
         self.was_clean = self._open(drive_id, new_cluster, fresh=fresh)
         self.filling = self.get(rows.ROW_FILLING) is not None
@@ -92,8 +101,6 @@ class Catalog:
                     DriveFault.CORRUPT, "the catalog's format is not one of this program"
                 )
             self._migrate(stored)
-            if self.get(rows.ROW_FORGOT) is not None:
-                raise forgetful()
             clean = self.get(rows.ROW_CLEAN) is not None
         self.delete(rows.ROW_CLEAN)
         self.write_out()
@@ -192,34 +199,48 @@ class Catalog:
     # ---- what is not durable yet -----------------------------------------------------------------
     def mark(self, row: bytes) -> None:
         """The gathered batch changes this row on behalf of a synced verb."""
-        sequence = self.written + 1
-        self._unsynced[row] = sequence
-        self._unsynced_order.append((sequence, row))
-        while self._unsynced_order and self._unsynced_order[0][0] <= self.durable:
-            old, name = self._unsynced_order.popleft()
-            if self._unsynced.get(name) == old:
-                del self._unsynced[name]
+        if self._marked <= self.durable:
+            self._unsynced.clear()
+        self._unsynced[row] = self._marked = self.written + 1
+        if len(self._unsynced) >= self._unsynced_most:
+            durable = self.durable
+            self._unsynced = {name: at for name, at in self._unsynced.items() if at > durable}
+            self._unsynced_most = max(_UNSYNCED, 2 * len(self._unsynced))
 
     def unsynced(self, row: bytes) -> bool:
         """True when a power-off now could undo a change of this row that a synced verb made."""
         return self._unsynced.get(row, 0) > self.durable
 
     def anything_unsynced(self) -> bool:
-        return bool(self._unsynced_order) and self._unsynced_order[-1][0] > self.durable
+        return self._marked > self.durable
 
     # ---- registers -------------------------------------------------------------------------------
-    def load(self, key: bytes) -> tuple[Register, dict[bytes, bytes]]:
-        """A key's register, and the base of each of its entries."""
+    def load(self, key: bytes) -> Register:
+        """A key's register. The payloads of its entries are rows.EntryRow."""
         row = rows.REGISTER + key
         value = self.get(row)
         if value is None:
-            return Register(), {}
+            return _NOTHING
         data = rows.decode_register(row, value)
         undecided = self.undecided.get(key, ())
-        entries = tuple(
-            Entry(e.epoch, e.epoch not in undecided, (e.record, e.shard)) for e in data.entries
-        )
-        return Register(data.top, entries), {e.epoch: e.base for e in data.entries}
+        entries = [Entry(e.epoch, e.epoch not in undecided, e) for e in data.entries]
+        return Register(data.highest, tuple(entries))
+
+    def committed(self, key: bytes, register: Register, epoch: bytes) -> None:
+        """Stores what a commit made of a register, and remembers it: mostly the next thing said of it is "decided"."""
+        self.store(key, register)
+        self.mark(rows.REGISTER + key)
+        since_s = self.wall()
+        row = rows.undecided_row(key, epoch)
+        self._rows[row] = rows.encode_since(row, since_s)
+        self.undecided.setdefault(key, {})[epoch] = since_s
+        if len(self._committed) >= DRIVE_COMMITTED_KEPT:
+            self._committed.clear()
+        self._committed[key] = register
+
+    def load_committed(self, key: bytes) -> Register:
+        """`load`, for less where nothing happened to the key since its last commit."""
+        return self._committed.get(key) or self.load(key)
 
     def raise_floor(self, floor: bytes) -> None:
         if floor > self.floor:
@@ -227,52 +248,48 @@ class Catalog:
             self.put(rows.ROW_FLOOR, rows.seal(rows.ROW_FLOOR, floor))
             self.mark(rows.ROW_FLOOR)
 
-    def store(self, key: bytes, register: Register, bases: dict[bytes, bytes]) -> None:
+    def store(self, key: bytes, register: Register) -> None:
+        self._committed.pop(key, None)
         row = rows.REGISTER + key
-        if not register.entries and register.top <= self.floor:
+        if not register.entries and register.highest <= self.floor:
             self.delete(row)
             return
-        entries = tuple(
-            rows.EntryRow(e.epoch, bases[e.epoch], e.payload[0], e.payload[1])
-            for e in register.entries
-        )
-        self.put(row, rows.encode(row, rows.RegisterRow(register.top, entries)))
+        entries = tuple(map(_payload, register.entries))
+        self._rows[row] = rows.encode(row, rows.RegisterRow(register.highest, entries))
 
     def shard_of(self, key: bytes, entry: Entry) -> bytes:
-        field = entry.payload[1]
+        field = entry.payload.shard
         if field == rows.SHARD_NONE:
             return b""
         if field == rows.SHARD_APART:
             return self.get_shard(key + entry.epoch)
         return rows.embedded(field)
 
-    def add_undecided(self, key: bytes, epoch: bytes) -> None:
-        since_s = self.wall()
-        row = rows.undecided_row(key, epoch)
-        self.put(row, rows.encode_since(row, since_s))
-        self.undecided.setdefault(key, {})[epoch] = since_s
-
     def drop_undecided(self, key: bytes, epoch: bytes) -> None:
         epochs = self.undecided.get(key)
         if epochs is None or epochs.pop(epoch, None) is None:
             return
+        self._committed.pop(key, None)
         if not epochs:
             del self.undecided[key]
             self.alone.pop(key, None)
-        self.delete(rows.undecided_row(key, epoch))
+        self._rows[rows.undecided_row(key, epoch)] = None
 
     # ---- tombstones ------------------------------------------------------------------------------
-    def note_tombstone(self, key: bytes) -> None:
-        """A tombstone came: the collector finds it by this row. One that came again is as young as its last."""
-        row = rows.TOMBSTONE + key
-        if self.get(row) is None:
+    def note_tombstone(self, key: bytes, *, known: bool) -> None:
+        """A tombstone came: the collector finds it by this row. One that came again is as young as its last.
+
+        `known`: the key has such a row. To look for one that is not there takes as long as the rest of a delete.
+        """
+        if not known:
             self.tombstones += 1
+        row = rows.TOMBSTONE + key
         self.put(row, rows.encode_since(row, self.wall()))
 
     def hint_tombstone(self, key: bytes) -> None:
         """The scrub met a tombstone: one whose hint went lost has it again."""
         if self.get(rows.TOMBSTONE + key) is None:
-            self.note_tombstone(key)
+            self.note_tombstone(key, known=False)
 
     def drop_tombstone(self, key: bytes) -> None:
         row = rows.TOMBSTONE + key
@@ -349,32 +366,39 @@ class Catalog:
             self.delete(rows.STAGED + data_id)
 
     def plan_references(
-        self, added: rec.Record | None, gone: Iterable[Entry]
-    ) -> list[tuple[bytes, rows.DataRow | None, bool]]:
-        """What happens to shard files when a record comes and entries go: (data id, new row, staged used up).
+        self, added: rec.Record | None, gone: Collection[Entry], *, bare: bool = False
+    ) -> References:
+        """What happens to shard files when a record comes and entries go.
 
-        DriveError(NOT_FOUND) when `added` names a file that is not here.
+        DriveError(NOT_FOUND) when `added` names a file that is not here, unless it comes `bare`.
         """
+        if not gone and (added is None or added.inline or not added.parts):
+            return []
         delta: dict[bytes, int] = dict.fromkeys(data_ids(added), 1) if added is not None else {}
         for entry in gone:
-            for data_id in data_ids(rec.decode(entry.payload[0])):
+            if entry.payload.shard or not rec.names_files(entry.payload.record):
+                continue
+            for data_id in data_ids(rec.decode(entry.payload.record)):
                 delta[data_id] = delta.get(data_id, 0) - 1
+        if not delta:
+            return []
         wanted = data_ids(added) if added is not None else frozenset()
-        plan: list[tuple[bytes, rows.DataRow | None, bool]] = []
+        plan: References = []
         for data_id, change in delta.items():
             known = self.data(data_id)
             staged = self.staged.get(data_id) if data_id in wanted else None
             if known is None and staged is None:
-                if data_id in wanted:
+                if data_id not in wanted:
+                    continue
+                if not bare:
                     raise DriveError(DriveFault.NOT_FOUND, f"shard file {data_id.hex()}")
-                continue
             size = staged.size if staged is not None else known.size if known is not None else 0
             references = (known.references if known is not None else 0) + change
             row = rows.DataRow(size, references) if references > 0 else None
             plan.append((data_id, row, staged is not None))
         return plan
 
-    def apply_references(self, plan: list[tuple[bytes, rows.DataRow | None, bool]]) -> None:
+    def apply_references(self, plan: References) -> None:
         for data_id, data, staged in plan:
             if staged:
                 self.drop_staged(data_id)
@@ -385,15 +409,6 @@ class Catalog:
                 self.delete(row)
                 if data_id not in self.staged:
                     self.unlinks.append(data_id)
-
-
-def forgetful() -> DriveError:
-    """Of a drive that has lost what it acknowledged: its next answer could contradict an earlier one."""
-    return DriveError(
-        DriveFault.CORRUPT,
-        "the device has lost writes that it had reported as synced: replace it, or take it as a new drive "
-        "with `holdfast drive rebuild`",
-    )
 
 
 def data_ids(record: rec.Record) -> frozenset[bytes]:

@@ -179,7 +179,9 @@ def _yield_to_clients() -> None:
 
 
 def _unopened(error: DriveError) -> DriveError:
-    if error.fault is not DriveFault.CORRUPT:
+    """One of its files that is gone is damage here; later it means that the device was taken away."""
+    gone = "no such file or directory" in error.detail.lower()
+    if error.fault is not DriveFault.CORRUPT and not gone:
         return error
     detail = f"{error.detail}; to take the drive as a new one: `holdfast drive rebuild`"
     return DriveError(DriveFault.CORRUPT, detail)
@@ -196,6 +198,9 @@ def options_of(cache: rocksdict.Cache, *, blobs: bool) -> rocksdict.Options:
         limits.DRIVE_SHARD_MEMTABLE_BYTES if blobs else limits.DRIVE_MEMTABLE_BYTES
     )
     options.set_max_write_buffer_number(3)
+    if not blobs:  # a filter: most keys that are written are not in it
+        options.set_memtable_prefix_bloom_ratio(0.02)
+        options.set_memtable_whole_key_filtering(True)
     options.set_max_total_wal_size(4 * limits.DRIVE_SHARD_MEMTABLE_BYTES)
     options.set_max_background_jobs(2)
     # Files of new rows lie across all keys, so joining them writes the whole catalog again: rather seldom. What they

@@ -17,16 +17,18 @@ import queue
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from node import limits
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
 from node.runtime.drive import layout
+from node.runtime.drive.door import ARENA_SHIFT
 from node.runtime.drive.faults import DriveError, of_os_error
 from node.runtime.drive.writeback import start_writing
 
 REBUILD_SUFFIX = ".new"
+_NO_ARENA = memoryview(b"")
 Finish = Callable[[verbs.Reply | DriveError], None]
 Operation = Callable[[], None]
 
@@ -78,6 +80,7 @@ class Files:
         self._path = path
         self._quarantine = os.path.join(path, layout.QUARANTINE)
         self._arena = memoryview(arena)
+        self.arenas: Mapping[int, memoryview] = {}  # of the node's workers, by their numbers
         self._space = space
         self._relaxed = relaxed
         self._lock = threading.Lock()
@@ -142,6 +145,10 @@ class Files:
     def check(self, verb: verbs.ShardCheck, finish: Finish) -> None:
         self._job(lambda: self._check(verb), finish)
 
+    def salvage(self, verb: verbs.ShardCheck, whole: Callable[[], None], finish: Finish) -> None:
+        """Takes back a file that lay here before the drive was made a new one, if every block of it is right."""
+        self._job(lambda: self._salvage(verb, whole), finish)
+
     def run(self, work: Callable[[], verbs.Reply], finish: Finish) -> None:
         """Some other work on a file, on one of the threads."""
         self._job(work, finish)
@@ -156,7 +163,7 @@ class Files:
             self._jobs.put(lambda: self._leave(data_id))
 
     def leaving(self) -> tuple[bytes, ...]:
-        """Those whose removal is still in line behind other work."""
+        """Those whose removal is still in the queue behind other work."""
         return tuple(self._leaving)
 
     def remove(self, data_id: bytes) -> None:
@@ -305,11 +312,36 @@ class Files:
             raise of_os_error(error, f"shard file {verb.data_id.hex()}", writing=False) from error
         return verbs.Count(done)
 
-    def _check(self, verb: verbs.ShardCheck) -> verbs.Reply:
+    def _salvage(self, verb: verbs.ShardCheck, whole: Callable[[], None]) -> verbs.Reply:
+        target = self.path_of(verb.data_id)
+        retired = layout.shard_file(os.path.join(self._path, layout.RETIRED), verb.data_id)
+        try:
+            descriptor = os.open(retired, os.O_RDONLY | os.O_CLOEXEC)
+        except OSError as error:
+            detail = f"{verb.data_id.hex()} is not stored here"
+            raise DriveError(DriveFault.NOT_FOUND, detail) from error
+        try:
+            if not self._relaxed:  # nobody knows whether it ever was
+                os.fsync(descriptor)
+        except OSError as error:
+            raise of_os_error(error, "syncing a shard file", writing=True) from error
+        finally:
+            os.close(descriptor)
+        found = self._check(verb, retired)
+        try:
+            os.rename(retired, target)
+            if not self._relaxed:
+                layout.sync_directory(os.path.dirname(target))
+        except OSError as error:
+            raise of_os_error(error, "taking back a shard file", writing=True) from error
+        whole()
+        return found
+
+    def _check(self, verb: verbs.ShardCheck, path: str = "") -> verbs.Reply:
         from node.runtime.drive.whole import check_blocks
 
         try:
-            descriptor = os.open(self.path_of(verb.data_id), os.O_RDONLY | os.O_CLOEXEC)
+            descriptor = os.open(path or self.path_of(verb.data_id), os.O_RDONLY | os.O_CLOEXEC)
             try:
                 found = os.fstat(descriptor).st_size
                 if found != verb.size:
@@ -354,9 +386,13 @@ class Files:
             os.utime(aside)
 
     def _slab(self, offset: int, length: int) -> memoryview:
-        if offset < 0 or length < 0 or offset + length > len(self._arena):
+        arena = self._arena
+        if offset >> ARENA_SHIFT:
+            arena = self.arenas.get(offset >> ARENA_SHIFT, _NO_ARENA)
+            offset &= (1 << ARENA_SHIFT) - 1
+        if offset < 0 or length < 0 or offset + length > len(arena):
             raise DriveError(DriveFault.BAD_REQUEST, "outside of the arena")
-        return self._arena[offset : offset + length]
+        return arena[offset : offset + length]
 
     def _leave(self, data_id: bytes) -> None:
         self._remove(self.path_of(data_id))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from typing import TypeVar
 
 import msgspec
 
@@ -25,8 +26,14 @@ from node.runtime.drive.let_go import LetGo
 from node.runtime.drive.tallies import tallied
 
 Answer = tuple[verbs.Reply, bool]
+T = TypeVar("T")
 
 MAX_CATALOG_KEY_BYTES = 4096
+_ROW_BYTES = 1088  # roughly what the rows of an inline record take beside its shard
+
+_KEPT = rec.catalog_key(
+    rec.SYSTEM_BUCKET, rec.VERSION_PREFIX
+)  # versions that are not the current one
 
 
 class Keys:
@@ -41,34 +48,34 @@ class Keys:
 
     # ---- reading ---------------------------------------------------------------------------------
     def read(self, verb: verbs.Read) -> Answer:
-        register, bases = self._known(_key(verb.key))
+        register = self._known(_key(verb.key))
         return (
-            self._state(verb.key, register, bases, inline=verb.inline),
+            self._state(verb.key, register, inline=verb.inline),
             self._waits(verb.key, register),
         )
 
     def fence(self, verb: verbs.Fence) -> Answer:
         catalog = self._catalog
-        register, bases = self._known(_key(verb.key))
+        register = self._known(_key(verb.key))
         fenced = reg.fence(register, verb.epoch)
         if fenced is not register:
-            catalog.store(verb.key, fenced, bases)
+            catalog.store(verb.key, fenced)
             catalog.mark(rows.REGISTER + verb.key)
         return (
-            self._state(verb.key, fenced, bases, inline=False),
+            self._state(verb.key, fenced, inline=False),
             self._waits(verb.key, fenced),
         )
 
-    def _known(self, key: bytes) -> tuple[Register, dict[bytes, bytes]]:
+    def _known(self, key: bytes) -> Register:
         """The register of a key; FILLING where a replaced drive may have had one and has lost it.
 
         Such a drive counts as unanswered: it neither says that the key is absent nor votes on it, since
         it does not know any more what it accepted or promised before.
         """
-        register, bases = self._catalog.load(key)
+        register = self._catalog.load(key)
         if self._catalog.filling and not register.entries:
             raise DriveError(DriveFault.FILLING, "this drive was replaced and is being rebuilt")
-        return register, bases
+        return register
 
     def filled(self, verb: verbs.Filled) -> Answer:
         catalog = self._catalog
@@ -91,22 +98,22 @@ class Keys:
     def promise(self, verb: verbs.Promise) -> Answer:
         """Only of a register that this drive has lost; others know themselves what they promised."""
         catalog, key = self._catalog, _key(verb.key)
-        register, bases, lost = self._perhaps_lost(key)
-        if lost and verb.top > register.top:
+        register, lost = self._perhaps_lost(key)
+        if lost and verb.highest > register.highest:
             self._forget_lost(key)
-            catalog.store(key, Register(verb.top), bases)
+            catalog.store(key, Register(verb.highest))
             catalog.mark(rows.REGISTER + key)
         return verbs.Done(), catalog.unsynced(rows.REGISTER + key)
 
-    def _perhaps_lost(self, key: bytes) -> tuple[Register, dict[bytes, bytes], bool]:
+    def _perhaps_lost(self, key: bytes) -> tuple[Register, bool]:
         """A key's register, and whether this drive may have had another one that is gone."""
         try:
-            register, bases = self._catalog.load(key)
+            register = self._catalog.load(key)
         except DriveError as error:
             if error.fault is not DriveFault.CORRUPT:
                 raise
-            return Register(), {}, True
-        return register, bases, self._catalog.filling and not register.entries
+            return Register(), True
+        return register, self._catalog.filling and not register.entries
 
     def _forget_lost(self, key: bytes) -> None:
         """Undecided entries of a row that rotted, and what it had counted."""
@@ -115,21 +122,21 @@ class Keys:
         for epoch in tuple(self._catalog.undecided.get(key, ())):
             self._catalog.drop_undecided(key, epoch)
 
-    def _state(
-        self, key: bytes, register: Register, bases: dict[bytes, bytes], *, inline: bool
-    ) -> verbs.State:
+    def _state(self, key: bytes, register: Register, *, inline: bool) -> verbs.State:
         catalog = self._catalog
-        entries = tuple(
+        entries = [
             verbs.HeldEntry(
                 e.epoch,
-                bases[e.epoch],
+                e.payload.base,
                 e.decided,
-                e.payload[0],
+                e.payload.record,
                 catalog.shard_of(key, e) if inline else b"",
+                e.payload.shard == rows.SHARD_LOST,
             )
             for e in register.entries
-        )
-        return verbs.State(reg.effective_top(register, catalog.floor), catalog.floor, entries)
+        ]
+        floor = catalog.floor
+        return verbs.State(reg.effective_top(register, floor), floor, tuple(entries))
 
     def _waits(self, key: bytes, register: Register) -> bool:
         """An answer that names this register's top, entries or (where it is empty) the floor waits."""
@@ -140,77 +147,82 @@ class Keys:
 
     # ---- writing ---------------------------------------------------------------------------------
     def commit(self, verb: verbs.Commit) -> Answer:
-        catalog, key = self._catalog, _key(verb.key)
-        record = _record(verb.record)
-        register, bases = self._known(key)
+        catalog, key, shard = self._catalog, _key(verb.key), verb.shard
+        record = _decoded(rec.decode_for_drive, verb.record)
+        epoch = record.epoch
+        register = self._known(key)
         if verb.view < catalog.view:
             raise DriveError(
                 DriveFault.OLD_VIEW, "a drive of the set was replaced since this commit was sent"
             )
-        if register.find(record.epoch) is not None or record.epoch in self._let_go:
-            top = reg.effective_top(register, catalog.floor)
-            return verbs.Committed(True, top), self._waits(key, register)
+        if register.find(epoch) is not None or epoch in self._let_go:
+            highest = reg.effective_top(register, catalog.floor)
+            return verbs.Committed(True, highest), self._waits(key, register)
         bucket = key.partition(b"\0")[0]
         if record.bucket_generation <= catalog.generations.get(bucket, -1):
-            top = reg.effective_top(register, catalog.floor)
+            highest = reg.effective_top(register, catalog.floor)
             waits = self._waits(key, register) or catalog.unsynced(rows.BUCKET + bucket)
-            return verbs.Committed(False, top, bucket_gone=True), waits
-        entry = Entry(record.epoch, False, (verb.record, _shard_field(verb.shard)))
-        after, accepted = reg.commit(register, catalog.floor, record.base, entry)
+            return verbs.Committed(False, highest, bucket_gone=True), waits
+        row = rows.EntryRow(epoch, record.base, verb.record, _shard_field(shard))
+        after, accepted = reg.commit(register, catalog.floor, record.base, Entry(epoch, False, row))
         if not accepted:
-            top = reg.effective_top(register, catalog.floor)
-            sure = reg.never_had(register, bases, record.epoch)
-            recalls_ms = 0 if sure else self._let_go.recalls_ms
-            return verbs.Committed(False, top, recalls_ms=recalls_ms), self._waits(key, register)
-        self._need_space(record, verb.shard)
-        plan = catalog.plan_references(record, ())
-        bases[record.epoch] = record.base
-        catalog.store(key, after, bases)
-        self._put_shard(key, record.epoch, verb.shard)
+            highest = reg.effective_top(register, catalog.floor)
+            recalls_ms = 0 if _never_had(register, epoch) else self._let_go.recalls_ms
+            return verbs.Committed(False, highest, recalls_ms=recalls_ms), self._waits(
+                key, register
+            )
+        if record.inline:
+            # A delete in a versioned bucket keeps what it hides. That may use the reserve, as records without data of
+            # their own do: else nobody could make room.
+            if not key.startswith(_KEPT):
+                self._space.need(len(shard) + _ROW_BYTES)
+        elif isinstance(record, rec.Record):
+            catalog.apply_references(catalog.plan_references(record, ()))
+        catalog.committed(key, after, epoch)
+        if row.shard == rows.SHARD_APART:
+            catalog.put_shard(key + epoch, shard)
         if record.kind == rec.Kind.TOMBSTONE:
-            catalog.note_tombstone(key)
-        catalog.add_undecided(key, record.epoch)
+            catalog.note_tombstone(key, known=_has_tombstone(register.entries))
         if not register.entries:
-            catalog.alone[key] = (record.epoch, rec.counted(record))
-        catalog.apply_references(plan)
-        catalog.mark(rows.REGISTER + key)
-        return verbs.Committed(True, after.top), True
+            catalog.alone[key] = (epoch, rec.counted(record))
+        return verbs.Committed(True, after.highest), True
 
     def repair(self, verb: verbs.Repair) -> Answer:
         catalog, key = self._catalog, _key(verb.key)
-        record = _record(verb.record)
+        record = _decoded(rec.decode, verb.record)
         # A rotten row is a key this drive has lost, as a replaced drive has: repair rebuilds both.
-        register, bases, lost = self._perhaps_lost(key)
+        register, lost = self._perhaps_lost(key)
         if lost:
-            if not verb.top or (catalog.filling and not verb.refill):
+            if not verb.highest or (catalog.filling and not verb.refill):
                 self._known(key)  # says why not
-            register = reg.fence(register, verb.top)
+            register = reg.fence(register, verb.highest)
         known = register.find(record.epoch)
-        field = _shard_field(verb.shard)
+        field = rows.SHARD_LOST if verb.bare and record.inline else _shard_field(verb.shard)
         if not verb.shard and known is not None:
-            field = known.payload[1]
-        entry = Entry(record.epoch, True, (verb.record, field))
+            field = known.payload.shard
+        entry = Entry(
+            record.epoch, True, rows.EntryRow(record.epoch, record.base, verb.record, field)
+        )
         after, gone, verdict = reg.repair(register, catalog.floor, entry)
         if verdict in (reg.Repaired.BELOW_FLOOR, reg.Repaired.SUPERSEDED):
             waits = self._waits(key, register) or catalog.unsynced(rows.ROW_FLOOR)
             return verbs.RepairDone(verdict), waits
         if verb.shard:  # the record alone may use the reserve
-            self._need_space(record, verb.shard)
+            self._space.need(len(verb.shard) + _ROW_BYTES)
         if known is not None:
             gone = (*gone, known)  # its references are counted anew, with those of the record
-        plan = catalog.plan_references(record, gone)
+        plan = catalog.plan_references(record, gone, bare=verb.bare)
         catalog.alone.pop(key, None)  # an older version may come in below an undecided one
-        bases[record.epoch] = record.base
         if lost:
             self._forget_lost(key)
         catalog.tallies.change(key, tallied(register), tallied(after))
-        self._forget(key, gone, keep=record.epoch)
-        catalog.store(key, after, bases)
+        self._forget(key, gone, after, keep=record.epoch)
+        catalog.store(key, after)
         catalog.drop_undecided(key, record.epoch)
-        if verb.shard:
-            self._put_shard(key, record.epoch, verb.shard)
+        if len(verb.shard) > DRIVE_EMBEDDED_SHARD_BYTES:
+            catalog.put_shard(key + record.epoch, verb.shard)
         if record.kind == rec.Kind.TOMBSTONE:
-            catalog.note_tombstone(key)
+            catalog.note_tombstone(key, known=catalog.get(rows.TOMBSTONE + key) is not None)
         catalog.apply_references(plan)
         catalog.mark(rows.REGISTER + key)
         return verbs.RepairDone(verdict), True
@@ -239,19 +251,19 @@ class Keys:
             catalog.tallies.change(key, rec.NOTHING, alone[1])
             catalog.drop_undecided(key, epoch)
             return
-        register, bases = catalog.load(key)
+        register = catalog.load_committed(key)
         after, gone = reg.decided(register, epoch)
         plan = catalog.plan_references(None, gone) if gone else []
         catalog.tallies.change(key, tallied(register), tallied(after))
         catalog.drop_undecided(key, epoch)
         if gone:
-            self._forget(key, gone)
-            catalog.store(key, after, bases)
+            self._forget(key, gone, after)
+            catalog.store(key, after)
             catalog.apply_references(plan)
 
     def discard(self, verb: verbs.Discard) -> Answer:
         catalog, key = self._catalog, _key(verb.key)
-        register, bases = catalog.load(key)
+        register = catalog.load(key)
         found = register.find(verb.epoch)
         if found is None:
             return verbs.Done(), False
@@ -259,8 +271,8 @@ class Keys:
             raise DriveError(DriveFault.BAD_REQUEST, "a decided version is never dead")
         after, gone = reg.discard(register, verb.epoch)
         plan = catalog.plan_references(None, gone)
-        self._forget(key, gone)
-        catalog.store(key, after, bases)
+        self._forget(key, gone, after)
+        catalog.store(key, after)
         catalog.apply_references(plan)
         return verbs.Done(), False
 
@@ -279,9 +291,12 @@ class Keys:
     def _collect(self, key: bytes, epoch: bytes) -> bool:
         """-> whether the answer waits for a flush."""
         catalog = self._catalog
-        register, _ = catalog.load(key)
+        register = catalog.load(key)
         found = register.find(epoch)
-        if found is not None and _record(found.payload[0]).kind != rec.Kind.TOMBSTONE:
+        if (
+            found is not None
+            and _decoded(rec.decode, found.payload.record).kind != rec.Kind.TOMBSTONE
+        ):
             raise DriveError(DriveFault.BAD_REQUEST, "only tombstones are collected")
         after, floor = reg.collect(register, catalog.floor, epoch)
         if after is None:
@@ -302,7 +317,7 @@ class Keys:
 
     def _standing(self, key: bytes, epoch: bytes) -> verbs.StandingKind:
         try:
-            register, _ = self._catalog.load(key)
+            register = self._catalog.load(key)
         except DriveError:
             return verbs.StandingKind.LACKING  # the row is rotten; repair rebuilds it
         if not register.entries:
@@ -336,21 +351,18 @@ class Keys:
         return verbs.Done(), False
 
     # ---- parts of the above ----------------------------------------------------------------------
-    def _need_space(self, record: rec.Record, shard: bytes) -> None:
-        if record.kind != rec.Kind.TOMBSTONE:
-            self._space.need(len(shard) + _row_bytes(record))
-
-    def _put_shard(self, key: bytes, epoch: bytes, shard: bytes) -> None:
-        if len(shard) > DRIVE_EMBEDDED_SHARD_BYTES:
-            self._catalog.put_shard(key + epoch, shard)
-
-    def _forget(self, key: bytes, gone: tuple[Entry, ...], *, keep: bytes = b"") -> None:
-        """Drops what belongs to entries that go: their flags and their shards in rows of their own."""
+    def _forget(
+        self, key: bytes, gone: tuple[Entry, ...], left: Register, *, keep: bytes = b""
+    ) -> None:
+        """Drops what belongs to entries that go: their flags, their hints, their shards in rows of their own."""
+        if _has_tombstone(gone) and not _has_tombstone(left.entries):
+            self._catalog.drop_tombstone(key)
         for entry in gone:
             if entry.epoch == keep:
                 continue
-            self._catalog.drop_undecided(key, entry.epoch)
-            if entry.payload[1] == rows.SHARD_APART:
+            if not entry.decided:
+                self._catalog.drop_undecided(key, entry.epoch)
+            if entry.payload.shard == rows.SHARD_APART:
                 self._catalog.delete_shard(key + entry.epoch)
             self._remember(entry.epoch)
 
@@ -358,9 +370,19 @@ class Keys:
         self._let_go.add(epoch)
 
 
-def _row_bytes(record: rec.Record) -> int:
-    """Roughly what a record's rows take."""
-    return 1024 + 64 * len(record.parts)
+def _has_tombstone(entries: tuple[Entry, ...]) -> bool:
+    for entry in entries:  # noqa: SIM110 - there is mostly one, and a generator costs more than it
+        if rec.is_tombstone(entry.payload.record):
+            return True
+    return False
+
+
+def _never_had(register: Register, epoch: bytes) -> bool:
+    """Whether what is held shows that `epoch`, which is not, was never taken here and replaced.
+
+    What replaces a version was written on it or on something later.
+    """
+    return bool(register.entries) and register.entries[0].payload.base < epoch
 
 
 def _key(key: bytes) -> bytes:
@@ -369,9 +391,9 @@ def _key(key: bytes) -> bytes:
     return key
 
 
-def _record(data: bytes) -> rec.Record:
+def _decoded(decode: Callable[[bytes], T], data: bytes) -> T:
     try:
-        return rec.decode(data)
+        return decode(data)
     except (rec.RecordError, msgspec.MsgspecError) as error:
         raise DriveError(DriveFault.CORRUPT, str(error)) from error
 

@@ -3,24 +3,28 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import threading
 import time
 
 import msgspec
 
+from node.config.reserve import Reserve
 from node.limits import DRIVE_FULL_S, DRIVE_MESSAGE_BYTES, DRIVE_TIGHT_FRACTION
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
-from node.reserve import Reserve
 from node.runtime.drive.faults import DriveError, of_os_error
 
 FORMAT_NAME = "format.json"
 FORMAT_TEMPORARY = "format.json.new"
 IDENTITY_NAME = "identity"
 CHECK_NAME = "check"
+SPENT = "spent"  # in RETIRED: the drive was filled since
 CATALOG, SHARDS, QUARANTINE = "catalog", "shards", "quarantine"
-RETIRED = "retired"  # what lay here before the drive was made a new one; the operator deletes it
+RETIRED = (
+    "retired"  # what lay here before the drive was made a new one; whole shard files are taken back
+)
 FORMAT_VERSION = (
     2  # node.store.format.VERSION, the newest; a drive process knows nothing of that module
 )
@@ -39,10 +43,14 @@ def drive_id_of(data: bytes) -> bytes:
     """The 16-byte id inside format.json; DriveError(CORRUPT)."""
     try:
         drive_id = bytes.fromhex(msgspec.json.decode(data, type=_Format).drive_id)
+        if len(drive_id) != 16 or not any(drive_id):
+            raise ValueError("drive_id is not 16 bytes")
     except (msgspec.MsgspecError, ValueError) as error:
-        raise DriveError(DriveFault.CORRUPT, f"{FORMAT_NAME}: {error}") from error
-    if len(drive_id) != 16 or not any(drive_id):
-        raise DriveError(DriveFault.CORRUPT, f"{FORMAT_NAME}: drive_id is not 16 bytes")
+        raise DriveError(
+            DriveFault.CORRUPT,
+            f"{FORMAT_NAME} is damaged ({error}): put it back, or take the drive as a new one with "
+            "`holdfast drive rebuild`",
+        ) from error
     return drive_id
 
 
@@ -60,6 +68,7 @@ def check_version(data: bytes) -> None:
 def retire(path: str) -> None:
     """Moves everything of ours aside into RETIRED, so that the drive is empty. May be repeated after a crash."""
     aside = os.path.join(path, RETIRED)
+    drop_retired(path, math.inf)
     try:
         if os.path.exists(os.path.join(aside, FORMAT_NAME)):
             raise DriveError(
@@ -76,6 +85,33 @@ def retire(path: str) -> None:
         sync_directory(aside)
     except OSError as error:
         raise of_os_error(error, "moving the old content aside", writing=True) from error
+
+
+def awaits_new_drive(path: str) -> bool:
+    """Whether what lay here was set aside, and the new drive has not come: something went wrong between the two."""
+    aside = os.path.join(path, RETIRED)
+    return os.path.exists(os.path.join(aside, FORMAT_NAME)) and not (
+        os.path.exists(os.path.join(aside, SPENT))
+        or os.path.exists(os.path.join(path, FORMAT_NAME))
+    )
+
+
+def retired_is_spent(path: str) -> None:
+    """The new drive has all that it should: what is left of the old one may go."""
+    with contextlib.suppress(OSError):  # there is none, or the operator deletes it
+        os.close(
+            os.open(
+                os.path.join(path, RETIRED, SPENT), os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600
+            )
+        )
+
+
+def drop_retired(path: str, before_s: float) -> None:
+    """What was spent before then goes to quarantine, from where it is deleted a day later."""
+    aside = os.path.join(path, RETIRED)
+    with contextlib.suppress(OSError):  # there is none, or it is not spent
+        if os.stat(os.path.join(aside, SPENT)).st_mtime < before_s:
+            os.rename(aside, os.path.join(path, QUARANTINE, f"{RETIRED}-{int(1000 * time.time())}"))
 
 
 def is_formed(data: bytes) -> bool:

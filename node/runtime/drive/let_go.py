@@ -30,8 +30,8 @@ class LetGo:
         while next(iter(self._since.values())) < now - DRIVE_RECALL_S:
             self._since.popitem(last=False)
         if len(self._since) > DRIVE_LET_GO_KEPT:
-            self._since.popitem(last=False)
-            self._complete_since = now
+            _, since = self._since.popitem(last=False)
+            self._complete_since = max(self._complete_since, since)
 
     @property
     def recalls_ms(self) -> int:

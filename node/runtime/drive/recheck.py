@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable
 
-from node.runtime.drive import layout
+from node.runtime.drive import layout, lost_tail
 from node.runtime.drive.faults import DriveError, of_os_error
 from node.runtime.drive.whole import check_blocks
 
@@ -24,6 +24,8 @@ def drop_cached(directory: str) -> None:
         for entry in os.scandir(directory):
             if entry.is_file(follow_symlinks=False):
                 _drop_cached(entry.path)
+                if entry.name.endswith(".log") or entry.name.startswith("MANIFEST-"):
+                    lost_tail.cut(entry.path)
     except FileNotFoundError:
         return  # a catalog that is gone is for whoever opens it to say
     except OSError as error:

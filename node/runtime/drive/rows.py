@@ -18,6 +18,7 @@ row in the wrong place both fail.
 from __future__ import annotations
 
 import struct
+from typing import TypeVar
 
 import msgspec
 from xxhash import xxh3_64_digest, xxh3_64_intdigest
@@ -25,6 +26,8 @@ from xxhash import xxh3_64_digest, xxh3_64_intdigest
 from node.protocol import epoch as ep
 from node.protocol.verbs import DriveFault, ScrubState, Tally
 from node.runtime.drive.faults import DriveError
+
+T = TypeVar("T")
 
 CATALOG_FORMAT = 1
 
@@ -44,18 +47,21 @@ ROW_FORGOT = META + b"forgot"  # writes that were synced are gone: it must not v
 
 SHARD_NONE = b""
 SHARD_APART = b"\x01"  # in a row of its own
+SHARD_LOST = b"\x02"  # the record came alone
 _EMBEDDED = b"\x00"
 
 
-class EntryRow(msgspec.Struct, array_like=True, frozen=True):
+class EntryRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """A version as a register's row has it, and the payload of the register's entry."""
+
     epoch: bytes
     base: bytes
     record: bytes
-    shard: bytes  # SHARD_NONE, SHARD_APART or a zero byte and the shard
+    shard: bytes  # SHARD_NONE, SHARD_APART, SHARD_LOST, or a zero byte and the shard
 
 
-class RegisterRow(msgspec.Struct, array_like=True, frozen=True):
-    top: bytes
+class RegisterRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    highest: bytes
     entries: tuple[EntryRow, ...]
 
 
@@ -75,13 +81,14 @@ class StagedRow(msgspec.Struct, array_like=True, frozen=True):
     since_s: float
 
 
-# MessagePack of a RegisterRow with one entry, between its top and the entry's epoch: arrays of one and of four,
-# and the head of 24 bytes.
+# MessagePack of a RegisterRow with one entry, between its highest epoch and the entry's epoch: arrays of one and of
+# four, and the head of 24 bytes.
 _ONE_ENTRY = slice(3 + ep.EPOCH_BYTES, 7 + ep.EPOCH_BYTES)
 _ITS_EPOCH = slice(_ONE_ENTRY.stop, _ONE_ENTRY.stop + ep.EPOCH_BYTES)
 _ONE_ENTRY_HEAD = b"\x91\x94\xc4\x18"
 
 _encoder = msgspec.msgpack.Encoder()
+_LOST_AT_THE_END = _encoder.encode(SHARD_LOST)
 _register = msgspec.msgpack.Decoder(RegisterRow)
 _queue = msgspec.msgpack.Decoder(QueueRow)
 _scrub = msgspec.msgpack.Decoder(ScrubState)
@@ -94,13 +101,13 @@ _GENERATION = struct.Struct(">q")
 
 def seal(row: bytes, payload: bytes) -> bytes:
     """The value of `row`: payload and checksum."""
-    return payload + xxh3_64_digest(payload, seed=xxh3_64_intdigest(row))
+    return payload + xxh3_64_digest(payload, xxh3_64_intdigest(row))
 
 
 def unseal(row: bytes, value: bytes) -> bytes:
     """The payload of a row; DriveError(CORRUPT) when it is rotten."""
     payload = value[:-8]
-    if len(value) < 8 or xxh3_64_digest(payload, seed=xxh3_64_intdigest(row)) != value[-8:]:
+    if len(value) < 8 or xxh3_64_digest(payload, xxh3_64_intdigest(row)) != value[-8:]:
         raise DriveError(DriveFault.CORRUPT, f"catalog row {row[:1].decode()}:{row[1:].hex()}")
     return payload
 
@@ -109,7 +116,7 @@ def encode(row: bytes, value: msgspec.Struct) -> bytes:
     return seal(row, _encoder.encode(value))
 
 
-def _decode(row: bytes, value: bytes, decoder: msgspec.msgpack.Decoder[msgspec.Struct]) -> object:
+def _decode(row: bytes, value: bytes, decoder: msgspec.msgpack.Decoder[T]) -> T:
     payload = unseal(row, value)
     try:
         return decoder.decode(payload)
@@ -120,7 +127,7 @@ def _decode(row: bytes, value: bytes, decoder: msgspec.msgpack.Decoder[msgspec.S
 
 
 def decode_register(row: bytes, value: bytes) -> RegisterRow:
-    return _decode(row, value, _register)  # type: ignore[arg-type,return-value]
+    return _decode(row, value, _register)
 
 
 def newest_epoch(row: bytes, value: bytes) -> bytes:
@@ -132,24 +139,31 @@ def newest_epoch(row: bytes, value: bytes) -> bytes:
     return entries[-1].epoch if entries else b""
 
 
+def is_bare(row: bytes, value: bytes) -> bool:
+    """Whether a register's newest entry has lost its inline shard. That field is the last of a row."""
+    if not value.endswith(_LOST_AT_THE_END, 0, -8):
+        return False  # nearly all: without decoding them
+    return decode_register(row, value).entries[-1].shard == SHARD_LOST
+
+
 def decode_queue(row: bytes, value: bytes) -> QueueRow:
-    return _decode(row, value, _queue)  # type: ignore[arg-type,return-value]
+    return _decode(row, value, _queue)
 
 
 def decode_data(row: bytes, value: bytes) -> DataRow:
-    return _decode(row, value, _data)  # type: ignore[arg-type,return-value]
+    return _decode(row, value, _data)
 
 
 def decode_staged(row: bytes, value: bytes) -> StagedRow:
-    return _decode(row, value, _staged)  # type: ignore[arg-type,return-value]
+    return _decode(row, value, _staged)
 
 
 def decode_scrub(row: bytes, value: bytes) -> ScrubState:
-    return _decode(row, value, _scrub)  # type: ignore[arg-type,return-value]
+    return _decode(row, value, _scrub)
 
 
 def decode_tally(row: bytes, value: bytes) -> Tally:
-    return _decode(row, value, _tally)  # type: ignore[arg-type,return-value]
+    return _decode(row, value, _tally)
 
 
 def encode_since(row: bytes, since_s: float) -> bytes:

@@ -59,10 +59,12 @@ class Scans:
         undecided = self._catalog.undecided
         skip = len(base)
         listed: list[verbs.Listed] = []
-        sent_bytes = 0  # of whole records: one of a large multipart object takes a megabyte
+        sent_bytes = 0  # of whole records: one of a large multipart object takes two megabytes
         while (item := cursor.item()) is not None:
             row, value = item
-            full = len(listed) >= limit or sent_bytes >= SCAN_PAGE_BYTES
+            full = len(listed) >= limit or (
+                sent_bytes > 0 and sent_bytes + len(value) > SCAN_PAGE_BYTES
+            )
             if full and not _splits_group(listed, row[skip:], verb):
                 return verbs.Page(tuple(listed), True)
             entries = rows.decode_register(row, value).entries
@@ -91,10 +93,11 @@ class Scans:
         return verbs.Page(tuple(listed), False)
 
     def entries(self, verb: verbs.Entries) -> tuple[verbs.Reply, bool]:
-        """Keys with entries. A key whose row is rotten has kind 0 and an empty epoch: it needs a repair."""
+        """Keys with entries. One whose row is rotten, or whose data is lost, has kind 0 and an empty epoch: it needs a
+        repair."""
         catalog = self._catalog
         catalog.write_out()
-        if verb.known and not verb.tops and self._raw_digest(verb) == verb.known:
+        if verb.known and not verb.epochs and self._raw_digest(verb) == verb.known:
             return verbs.RawPage((), catalog.floor, False, True), catalog.anything_unsynced()
         limit = min(max(verb.limit, 0), MAX_PAGE)
         found: list[verbs.RawEntry] = []
@@ -104,7 +107,7 @@ class Scans:
             if len(found) >= limit or named > _MAX_PAGE_DATA:
                 more = True
                 break
-            entry = self._raw(row, value, tops=verb.tops)
+            entry = self._raw(row, value, epochs=verb.epochs)
             if entry is not None:
                 found.append(entry)
                 named += len(entry.data)
@@ -123,27 +126,33 @@ class Scans:
                 return verbs.digest_of(names, more=True)
             try:
                 rows.unseal(row, value)  # a rotten row must not pass for the write that it once was
-                if epoch := rows.newest_epoch(row, value):
+                if rows.is_bare(row, value):
+                    names.append(row[1:])
+                elif epoch := rows.newest_epoch(row, value):
                     names.append(row[1:] + epoch)
             except DriveError:
                 names.append(row[1:])
         return verbs.digest_of(names, more=False)
 
-    def _raw(self, row: bytes, value: bytes, *, tops: bool) -> verbs.RawEntry | None:
+    def _raw(self, row: bytes, value: bytes, *, epochs: bool) -> verbs.RawEntry | None:
         key = row[1:]
         try:
             register = rows.decode_register(row, value)
             if not register.entries:
-                return verbs.RawEntry(key, register.top, b"", False, 0, False) if tops else None
+                return (
+                    verbs.RawEntry(key, register.highest, b"", False, 0, False) if epochs else None
+                )
             newest = register.entries[-1]
             record = rec.decode(newest.record)
         except (DriveError, rec.RecordError):
             return verbs.RawEntry(key, ep.ZERO, b"", False, 0, False)
+        if newest.shard == rows.SHARD_LOST:
+            return verbs.RawEntry(key, register.highest, b"", False, 0, False)
         data = [(data_id, self._catalog.size_of(data_id)) for data_id in sorted(data_ids(record))]
         decided = newest.epoch not in self._catalog.undecided.get(key, ())
         alone = len(register.entries) == 1
         return verbs.RawEntry(
-            key, register.top, newest.epoch, decided, record.kind, alone, tuple(data)
+            key, register.highest, newest.epoch, decided, record.kind, alone, tuple(data)
         )
 
     def tombstones(self, verb: verbs.Tombstones) -> tuple[verbs.Reply, bool]:
@@ -172,7 +181,7 @@ class Scans:
     def _old_tombstone(self, key: bytes) -> bytes | None:
         """The epoch of a tombstone that stands decided and alone. A hint that is none any more is dropped."""
         try:
-            register, _ = self._catalog.load(key)
+            register = self._catalog.load(key)
             buried = [entry for entry in register.entries if _buried(entry)]
         except (DriveError, rec.RecordError):
             return None  # a rotten row is found by the scrub and rebuilt by repair
@@ -226,7 +235,7 @@ class Scans:
 
 
 def _buried(entry: Entry) -> bool:
-    return rec.decode(entry.payload[0]).kind == rec.Kind.TOMBSTONE
+    return rec.decode(entry.payload.record).kind == rec.Kind.TOMBSTONE
 
 
 def _start(verb: verbs.Scan) -> bytes:
@@ -271,4 +280,5 @@ def _listed(
         record.owner,
         newest.record if whole else b"",
         record.checksums,
+        rec.storage_class_of(record),
     )

@@ -44,8 +44,8 @@ class Scrubs:
             keys += 1
             size_bytes += len(value)
             try:
-                register, _ = catalog.load(key)
-                records = [(entry, rec.decode(entry.payload[0])) for entry in register.entries]
+                register = catalog.load(key)
+                records = [(entry, rec.decode(entry.payload.record)) for entry in register.entries]
             except (DriveError, rec.RecordError):
                 faults.append((key, ep.ZERO, "row"))
                 records = []

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import mmap
+import os
 import socket
 import struct
 import threading
@@ -23,9 +24,11 @@ from node import limits
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
 from node.runtime.drive import layout
+from node.runtime.drive.engine import Engine
 from node.runtime.drive.faults import DriveError
 from node.runtime.drive.store import DriveOptions, Outlet, Store
 from node.runtime.drive.syncer import Encoded
+from node.runtime.drive.watermarks import believe
 from node.runtime.drive.witness import Witness
 
 HEAD = struct.Struct(">II")
@@ -33,6 +36,7 @@ DRIVE_ID_BYTES = 16
 NO_DRIVE = bytes(DRIVE_ID_BYTES)
 _RECEIVE_BYTES = 256 * 1024
 _CLOSE_S = 2.0
+_DAMAGED = frozenset({DriveFault.CORRUPT, DriveFault.FORGETFUL})
 
 
 class Server:
@@ -69,6 +73,10 @@ class Server:
             if not received:
                 break
             rest = self._take(rest + received if rest else received)
+        self._close()
+
+    def _close(self) -> None:
+        """The node is gone: everything that is written is kept."""
         if self._store is not None and self._condemned is None:
             self._store.close(_CLOSE_S)
 
@@ -92,7 +100,7 @@ class Server:
     def _one(self, call: int, drive_id: bytes, payload: memoryview) -> None:
         try:
             verb = verbs.decode_verb(payload)
-            if self._condemned is not None and not isinstance(verb, verbs.Retire):
+            if self._condemned is not None and not isinstance(verb, verbs.Retire | verbs.Believe):
                 raise DriveError(self._verdict(), self._condemned.detail)
             store = self._store
             if store is not None and drive_id == store.drive_id:
@@ -105,7 +113,7 @@ class Server:
                 self._try_open()
                 store = self._store
             if store is None or isinstance(
-                verb, verbs.FormatRead | verbs.FormatWrite | verbs.Retire
+                verb, verbs.FormatRead | verbs.FormatWrite | verbs.Retire | verbs.Believe
             ):
                 self._now.append((call, verbs.encode(self._without_store(drive_id, verb))))
                 return
@@ -159,12 +167,12 @@ class Server:
 
     def _verdict(self) -> DriveFault:
         """What a condemned drive answers. One with a damaged catalog is not opened again: it would soon end so."""
-        damaged = self._condemned is not None and self._condemned.fault is DriveFault.CORRUPT
-        return DriveFault.CORRUPT if damaged else DriveFault.CONDEMNED
+        damaged = self._condemned is not None and self._condemned.fault in _DAMAGED
+        return self._condemned.fault if self._condemned and damaged else DriveFault.CONDEMNED
 
     def _let_go_of_damaged(self) -> None:
         """A drive that is served with a damaged catalog is closed, so that it can be made a new one."""
-        damage = self._condemned if self._verdict() is DriveFault.CORRUPT else None
+        damage = self._condemned if self._verdict() in _DAMAGED else None
         if self._store is None or (damage := damage or self._store.damage) is None:
             return
         store, self._store = self._store, None
@@ -201,18 +209,39 @@ class Server:
                 return self._format(drive_id, verb.data)
             case verbs.Retire():
                 self._let_go_of_damaged()
-                if self._store is not None or self._closed.fault is not DriveFault.CORRUPT:
+                if self._store is not None or self._closed.fault not in _DAMAGED:
                     why = "it can be opened" if self._store is not None else str(self._closed)
                     raise DriveError(DriveFault.BAD_REQUEST, f"not a damaged drive: {why}")
                 layout.retire(self._options.path)
                 self._closed = DriveError(DriveFault.UNFORMATTED)
                 return verbs.Done()
+            case verbs.Believe():
+                return self._believe(verb)
             case verbs.Check() if drive_id == NO_DRIVE and self._unformatted():
                 # Nothing is written where a cluster has not been formed.
                 space = layout.Space(self._options.path, self._options.reserve)
                 total, free = space.refresh()
-                return verbs.Usage(total, free, 0, 0, 0, 0.0, reserve_bytes=space.reserve_bytes)
+                return verbs.Usage(
+                    total, free, 0, 0, 0, 0.0, reserve_bytes=space.reserve_bytes, formatted=False
+                )
         raise self._closed
+
+    def _believe(self, verb: verbs.Believe) -> verbs.Reply:
+        self._let_go_of_damaged()
+        is_open = self._store is not None
+        if is_open or self._closed.fault is not DriveFault.FORGETFUL:
+            raise DriveError(DriveFault.BAD_REQUEST, "this drive has forgotten nothing")
+        engine = Engine(os.path.join(self._options.path, layout.CATALOG))
+        try:
+            believe(engine, verb.watermarks)
+        finally:
+            engine.close()
+        self._witness.meet(NO_DRIVE, empty=True)  # what it remembers is not to count either
+        self._closed = DriveError(DriveFault.UNFORMATTED)
+        self._try_open()
+        if self._store is None:
+            raise self._closed
+        return verbs.Done()
 
     def _unformatted(self) -> bool:
         return self._closed.fault is DriveFault.UNFORMATTED

@@ -14,11 +14,12 @@ from dataclasses import dataclass
 from functools import partial
 
 from node import limits
+from node.config.reserve import DEFAULT_RESERVE, Reserve
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
-from node.reserve import DEFAULT_RESERVE, Reserve
 from node.runtime.drive import layout, recheck, rows, sweep
-from node.runtime.drive.catalog import Catalog, forgetful
+from node.runtime.drive.ballast import Ballast
+from node.runtime.drive.catalog import Catalog
 from node.runtime.drive.engine import Engine, LockedError
 from node.runtime.drive.faults import DriveError
 from node.runtime.drive.files import Files
@@ -26,8 +27,21 @@ from node.runtime.drive.keys import Keys
 from node.runtime.drive.remains import Remains
 from node.runtime.drive.scans import Scans
 from node.runtime.drive.scrub import Scrubs
+from node.runtime.drive.several import several
 from node.runtime.drive.syncer import Encoded, Syncer
+from node.runtime.drive.watermarks import Memory, forgetful
 from node.runtime.drive.witness import Witness
+
+# What a drive answers before the node has heard how far it had come.
+_BEFORE_IT_VOTES = (
+    verbs.Remember,
+    verbs.Check,
+    verbs.FormatRead,
+    verbs.FormatWrite,
+    verbs.Retire,
+    verbs.IdentityRead,
+    verbs.IdentityWrite,
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,16 +97,20 @@ class Store:
                     "`holdfast drive rebuild`",
                 )
             witness.meet(drive_id, empty=not there)
+            self._space = layout.Space(options.path, options.reserve)
+            self._ballast = Ballast(catalog, self._space)
+            self._ballast.balance()
             layout.make_directories(options.path)
             if not options.relaxed:
                 layout.probe(options.path)
             if witness.doubted:
                 recheck.drop_cached(catalog)
-            self._space = layout.Space(options.path, options.reserve)
-            self._space.refresh()
-            engine = Engine(catalog)
+            engine = self._ballast.opened(lambda: Engine(catalog))
+            found = engine.sequence()
             try:
                 _hold_against(engine, witness)
+                if engine.get(rows.ROW_FORGOT) is not None:
+                    raise forgetful()
                 self.catalog = Catalog(
                     engine, drive_id, time.time, new_cluster=new_cluster, fresh=fresh
                 )
@@ -108,6 +126,10 @@ class Store:
         self._syncer = Syncer(self.catalog, outlet.send, self._sync_failed, witness)
         self._scans = Scans(self.catalog)
         self._keys = Keys(self.catalog, self._space, time.monotonic)
+        if not there or options.relaxed:  # it has acknowledged nothing that could be missing
+            witness.vouch()
+        self._memory = Memory(self.catalog, drive_id, witness, found)
+        self._vouched = False
         self._small = self._small_verbs()
         self._identity = layout.IdentityCopy(options.path)
         self._remains = Remains(self._owned, options.unlink_after_s)
@@ -138,16 +160,23 @@ class Store:
             verbs.Standing: keys.standing,
             verbs.Scrub: scrubs.page,
             verbs.ScrubMark: scrubs.mark,
-            verbs.Filled: keys.filled,
+            verbs.Filled: self._filled,
             verbs.ShardKeep: self._keep,
             verbs.Tallies: self.catalog.tallies.tell,
             verbs.Recount: self.catalog.tallies.recount,
+            verbs.Remember: self._memory.remember,
         }
 
     # ---- the serving thread ------------------------------------------------------------------------
     def small(self, verb: object) -> tuple[verbs.Reply, bool] | None:
         """The answer of a verb that is done here and now, and whether it waits; None for one on files."""
+        if type(verb) is verbs.Several:
+            return several(self.small, verb)
         function = self._small.get(type(verb))
+        if not self._vouched and not isinstance(verb, _BEFORE_IT_VOTES):
+            self._vouched = self._memory.vouched
+            if not self._vouched:
+                raise DriveError(DriveFault.FILLING, "the other nodes were not heard yet")
         return None if function is None else function(verb)
 
     def large(self, call: int, verb: object) -> None:
@@ -169,12 +198,16 @@ class Store:
             case verbs.ShardRead():
                 self.files.read(verb, finish)
             case verbs.ShardCheck():
-                if not self._owned(verb.data_id):
+                if not self._owned(verb.data_id) and self.catalog.filling and verb.deep:
+                    whole = partial(self._became_whole, verb.data_id, verb.size)
+                    self.files.salvage(verb, whole, partial(self._finish_synced, call))
+                elif not self._owned(verb.data_id):
                     # Written by an upload that gave up, or on its way out: whole perhaps, and not stored.
                     raise DriveError(
                         DriveFault.NOT_FOUND, f"{verb.data_id.hex()} is not stored here"
                     )
-                self.files.check(verb, finish)
+                else:
+                    self.files.check(verb, finish)
             case verbs.ShardScan():
                 self.files.scan(verb, finish)
             case verbs.IdentityRead():
@@ -220,6 +253,11 @@ class Store:
         elif changed and not waiting and not here:
             self._syncer.touch()
 
+    def _filled(self, verb: verbs.Filled) -> tuple[verbs.Reply, bool]:
+        answer = self._keys.filled(verb)
+        layout.retired_is_spent(self._options.path)
+        return answer
+
     def _owned(self, data_id: bytes) -> bool:
         return data_id in self.catalog.staged or self.catalog.data(data_id) is not None
 
@@ -248,6 +286,7 @@ class Store:
         self._next_housekeeping = now + limits.DRIVE_HOUSEKEEPING_S
         for data_id in self.files.idle(limits.DRIVE_STAGE_IDLE_S):
             self.files.drop(data_id, lambda _: None)
+        layout.drop_retired(self._options.path, time.time() - limits.DRIVE_RETIRED_KEEP_S)
         old = time.time() - limits.DRIVE_STAGED_KEEP_S
         for data_id, staged in list(self.catalog.staged.items()):
             if staged.since_s < old:
@@ -335,6 +374,7 @@ class Store:
                 DriveFault.WRONG_DRIVE, "format.json is another one now", condemns=True
             )
         took_s = layout.probe(path)
+        self._ballast.balance()
         total, free = self._space.refresh()
         catalog = self.catalog
         return verbs.Usage(
@@ -349,6 +389,7 @@ class Store:
             self._space.reserve_bytes,
             self._space.full,
             catalog.tallies.counted_s,
+            self._memory.vouched,
         )
 
     def _recheck(self) -> None:

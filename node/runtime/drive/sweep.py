@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shutil
+import stat
 from collections.abc import Callable
 
 from node.limits import DRIVE_QUARANTINE_KEEP_S
@@ -60,7 +62,11 @@ def purge_quarantine(path: str, now_s: float, keep_s: float = DRIVE_QUARANTINE_K
     with contextlib.suppress(OSError), os.scandir(os.path.join(path, layout.QUARANTINE)) as entries:
         for entry in list(entries):
             with contextlib.suppress(OSError):
-                if now_s - entry.stat(follow_symlinks=False).st_mtime > keep_s:
-                    os.unlink(entry.path)
+                found = entry.stat(follow_symlinks=False)
+                if now_s - found.st_mtime > keep_s:
+                    if stat.S_ISDIR(found.st_mode):  # of a drive that was made a new one
+                        shutil.rmtree(entry.path, ignore_errors=True)
+                    else:
+                        os.unlink(entry.path)
                     removed += 1
     return removed

@@ -57,16 +57,19 @@ class Syncer:
     def flush_here(self) -> None:
         """For the serving thread: what it has written is durable on return. DriveError condemns."""
         written = self._catalog.written
-        self._flush()
+        self._flush(answers=True)
         # Never lowered by much: the syncer's thread may set an older one, which only means one flush more.
         self._catalog.durable = max(self._catalog.durable, written)
 
-    def _flush(self) -> None:
+    def _flush(self, *, answers: bool) -> None:
+        """`answers`: some wait for it."""
         began = time.monotonic()
         engine = self._catalog.engine
         newest = engine.sequence()
         engine.flush()
         self._witness.synced(newest)
+        if answers:
+            self._witness.acknowledged = newest
         self._flush_s += (time.monotonic() - began - self._flush_s) * _WEIGHT
 
     def answer(self, answers: Sequence[Encoded]) -> None:
@@ -111,7 +114,7 @@ class Syncer:
                 self._lazy_until = None
                 written = self._catalog.written
             try:
-                self._flush()
+                self._flush(answers=bool(answers))
             except DriveError as error:
                 self._fail(error, answers)
                 return

@@ -3,7 +3,7 @@
 Theory of operation. A key counts by its decided version, if that is an object: what is undecided, deleted or a
 delete marker counts nothing. A register and the tally of its bucket change in one batch, so a power-off takes both
 back or neither. Drives that hold the same registers have the same tallies; what the cluster makes of them is in
-node.objects.usage.
+node.buckets.usage.
 
 A recount walks over all registers, a page at a time, while the drive serves: what changes behind its place is added
 to what it has found, what changes before it will be met. So it ends with the exact tallies of that moment. It is how
@@ -12,8 +12,8 @@ a catalog from before there were tallies gets them, and one in which a row had r
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator
+from typing import Protocol
 
 import msgspec
 
@@ -23,10 +23,8 @@ from node.protocol.record import NOTHING, Counted
 from node.protocol.register import Register
 from node.protocol.verbs import Tally
 from node.runtime.drive import rows
+from node.runtime.drive.engine import Engine
 from node.runtime.drive.faults import DriveError
-
-if TYPE_CHECKING:
-    from node.runtime.drive.catalog import Catalog
 
 _MAX_PAGE = 10_000
 _NONE = [0, 0, 0, 0]
@@ -40,6 +38,20 @@ class _Recount:
         self.after = b""  # the last key that was counted
         self.keys = 0
         self.found: dict[bytes, _Numbers] = {}
+
+
+class Catalog(Protocol):
+    """Of node.runtime.drive.catalog."""
+
+    engine: Engine
+    wall: Callable[[], float]
+    filling: bool
+    undecided: dict[bytes, dict[bytes, float]]
+
+    def get(self, row: bytes) -> bytes | None: ...
+    def put(self, row: bytes, value: bytes) -> None: ...
+    def delete(self, row: bytes) -> None: ...
+    def write_out(self) -> bool: ...
 
 
 class Tallies:
@@ -79,7 +91,7 @@ class Tallies:
         place = rec.counted_in(key)
         if place is None:
             return
-        change = Counted(after[0] - before[0], after[1] - before[1])
+        change = after[0] - before[0], after[1] - before[1]
         _add(self._tallies, place, change)
         self._changed.add(place[0])
         if self._recount is not None and key <= self._recount.after:
@@ -162,7 +174,7 @@ def tallied(register: Register) -> Counted:
     """What a register counts: only its oldest entry can be decided."""
     if not register.entries or not register.entries[0].decided:
         return NOTHING
-    return rec.counted_of(register.entries[0].payload[0])
+    return rec.counted_of(register.entries[0].payload.record)
 
 
 def _add(tallies: dict[bytes, _Numbers], place: tuple[bytes, bool], change: Counted) -> None:

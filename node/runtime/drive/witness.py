@@ -20,7 +20,7 @@ _DRIVE = struct.Struct("=16s")
 _NUMBER = struct.Struct("=Q")
 _TIME = struct.Struct("=d")
 _FILE = struct.Struct("=16sd")
-_DURABLE_AT, _DOUBTED_AT, _COUNT_AT, _FILES_AT = 16, 24, 32, 64
+_DURABLE_AT, _DOUBTED_AT, _COUNT_AT, _VOUCHED_AT, _FILES_AT = 16, 24, 32, 40, 64
 _FILES = (BYTES - _FILES_AT) // _FILE.size
 
 
@@ -30,6 +30,7 @@ class Witness:
     def __init__(self, memory: mmap.mmap | None = None) -> None:
         """`memory`: BYTES that other processes of this drive had, or will have; its own if there is none."""
         self._memory = memory if memory is not None else mmap.mmap(-1, BYTES)
+        self.acknowledged = 0  # number of the last write that an answer of this process waited for
         self._lock = threading.Lock()
 
     def meet(self, drive_id: bytes, *, empty: bool) -> None:
@@ -48,6 +49,14 @@ class Witness:
         with self._lock:
             if number > self.durable:
                 _NUMBER.pack_into(self._memory, _DURABLE_AT, number)
+
+    @property
+    def vouched(self) -> bool:
+        """Whether the node has heard of the others that this drive knows all it should."""
+        return bool(self._memory[_VOUCHED_AT])
+
+    def vouch(self) -> None:
+        self._memory[_VOUCHED_AT] = 1
 
     def file_synced(self, data_id: bytes) -> None:
         """A shard file became whole. The last 168 are remembered."""

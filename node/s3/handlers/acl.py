@@ -5,14 +5,15 @@ from __future__ import annotations
 from iam.errors import AuthError
 from iam.model import canonical_id
 from node.errors import CodedError
-from node.objects.grants import ACL, grants_of
+from node.model.grants import ACL, grants_of
 from node.protocol import record as records
 from node.protocol.record import Record
-from node.s3 import acl
-from node.s3.access import ENFORCED, OWNERSHIP, PREFERRED, BucketRules
-from node.s3.codec import NAMESPACE, XML_DECLARATION, escape
+from node.s3.authorization import acl
+from node.s3.authorization.access import OWNERSHIP
+from node.s3.bucket_rules import ENFORCED, PREFERRED, BucketRules
 from node.s3.handlers.configuration import OWNERSHIPS, forget, lists_are_off, ownership_text
 from node.s3.handlers.records import described, revised
+from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.replies import owner_element
 from node.s3.shapes import Reply, Request, xml_reply
 
@@ -47,20 +48,20 @@ async def reset_bucket(request: Request, text: str) -> None:
     """A bucket's owner has created it again: as in us-east-1, its list is the one of that request."""
     if text:
         rules = await request.services.access.rules(request.bucket, deadline=request.deadline)
-        await _check(request, rules, text)
+        await _check(request, rules, text, request.owner)
         await request.allow("s3:PutBucketAcl", request.bucket)
     await _keep(request, text)
 
 
 async def get_object(request: Request) -> Reply:
     record = await described(request)
-    info = await request.store.known_bucket(request.bucket, deadline=request.deadline)
+    info = await request.info()
     return await _reply(request, record.system.get(ACL, ""), record.owner or info.owner)
 
 
 async def put_object(request: Request) -> Reply:
     record = await described(request)
-    info = await request.store.known_bucket(request.bucket, deadline=request.deadline)
+    info = await request.info()
     rules = await request.services.access.rules(request.bucket, deadline=request.deadline)
     text = await _asked_for(request, rules, record.owner or info.owner, info.owner)
 
@@ -99,18 +100,20 @@ async def _asked_for(request: Request, rules: BucketRules, owner: str, bucket_ow
         raise CodedError("UnexpectedContent", "This request does not support content")
     if text is None:
         text = acl.read(request.document, owner_id)
-    await _check(request, rules, text)
+    await _check(request, rules, text, owner)
     return text
 
 
-async def _check(request: Request, rules: BucketRules, text: str) -> None:
+async def _check(request: Request, rules: BucketRules, text: str, owner: str) -> None:
+    """`owner`: of what gets the list. Owners may be listed when they are gone; others have to be there."""
     if rules.ownership == ENFORCED or (text and not rules.acls_in_force):
         raise CodedError("AccessControlListNotSupported", "The bucket does not allow ACLs")
     if "BlockPublicAcls" in rules.blocked and acl.is_public(text):
         raise AuthError("AccessDenied", "Public ACLs are blocked by the BlockPublicAcls setting")
+    owners = (canonical_id(owner), canonical_id(rules.owner))
     for grant in grants_of(text, "") if text else ():
         grantee = grant.grantee
-        if "/" in grantee:
+        if "/" in grantee or grantee in owners:
             continue
         if not await request.services.identity.name_of(grantee, deadline=request.deadline):
             raise CodedError("InvalidArgument", "Invalid id", ArgumentValue=grantee)
@@ -121,9 +124,9 @@ async def of_new_object(request: Request) -> tuple[str, dict[str, str]]:
 
     Where no lists are in force, the bucket's owner has it, and also what nobody in particular wrote.
     """
-    info = await request.store.known_bucket(request.bucket, deadline=request.deadline)
+    info = await request.info()
     owner = request.owner or info.owner
-    rules = await request.services.access.rules(request.bucket, deadline=request.deadline)
+    rules = await request.services.access.rules_of(info, deadline=request.deadline)
     canned = request.headers.get("x-amz-acl")
     harmless = (None, "bucket-owner-full-control", "" if rules.ownership == ENFORCED else "private")
     owners_alone = canned in harmless and not any(
@@ -134,7 +137,7 @@ async def of_new_object(request: Request) -> tuple[str, dict[str, str]]:
     text = acl.wanted(request.headers, canonical_id(owner), canonical_id(info.owner))
     if text is None:
         return owner, {}
-    await _check(request, rules, text)
+    await _check(request, rules, text, owner)
     await request.allow("s3:PutObjectAcl", request.bucket, request.key)
     if rules.ownership == PREFERRED and canned == "bucket-owner-full-control":
         return info.owner, {}

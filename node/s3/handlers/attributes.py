@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 from node import limits
+from node.buckets.encryption import check_customer_key
 from node.errors import CodedError
-from node.objects.encryption import check_customer_key
+from node.model.cold import storage_class
 from node.protocol.record import Record
-from node.s3 import codec, encryption
-from node.s3.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.handlers.records import described
-from node.s3.replies import checksum_elements, last_modified, version_header
+from node.s3.messages import codec, encryption
+from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
+from node.s3.replies import checksum_elements, checksum_type, last_modified, version_header
 from node.s3.shapes import Reply, Request, xml_reply
 
 _KNOWN = ("ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize")
 
 
 async def get_attributes(request: Request) -> Reply:
-    await request.allow("s3:GetObject", request.bucket, request.key)
+    version = "Version" if "versionId" in request.query else ""
+    await request.allow(f"s3:GetObject{version}", request.bucket, request.key)
     wanted = [
         name
         for item in request.headers.get("x-amz-object-attributes", "").split(",")
@@ -37,11 +39,14 @@ async def get_attributes(request: Request) -> Reply:
     if "ETag" in wanted:
         text += f"<ETag>{escape(record.etag)}</ETag>"
     if "Checksum" in wanted and record.checksums:
-        text += f"<Checksum>{checksum_elements(record.checksums)}</Checksum>"
+        # Without the number of parts, which is said beside it.
+        sums = {name: value.partition("-")[0] for name, value in record.checksums.items()}
+        kind = f"<ChecksumType>{checksum_type(record.checksums)}</ChecksumType>"
+        text += f"<Checksum>{checksum_elements(sums, with_type=False)}{kind}</Checksum>"
     if "ObjectParts" in wanted and "-" in record.etag:
         text += _parts(request, record)
     if "StorageClass" in wanted:
-        text += "<StorageClass>STANDARD</StorageClass>"
+        text += f"<StorageClass>{storage_class(record)}</StorageClass>"
     if "ObjectSize" in wanted:
         text += f"<ObjectSize>{record.size}</ObjectSize>"
     reply = xml_reply(

@@ -6,20 +6,27 @@ from collections.abc import Callable
 
 from node import limits
 from node.errors import BucketAlreadyExists, CodedError
-from node.objects.grants import ACL
-from node.objects.protection import OBJECT_LOCK
-from node.objects.replication import REPLICATION
-from node.objects.versions import ENABLED, SUSPENDED, VERSIONING
-from node.s3 import codec, documents, grammar
-from node.s3 import headers as wire
-from node.s3.codec import NAMESPACE, XML_DECLARATION, escape
+from node.model.grants import ACL
+from node.model.protection import OBJECT_LOCK
+from node.model.replication import REPLICATION
+from node.model.versions import ENABLED, SUSPENDED, VERSIONING
+from node.s3.authorization.access import OWNERSHIP
 from node.s3.handlers import object_lock
 from node.s3.handlers.acl import of_new_bucket, reset_bucket
 from node.s3.handlers.configuration import TAGGING, tagging_text, tags_of
+from node.s3.messages import codec, documents, grammar
+from node.s3.messages import headers as wire
+from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.replies import owner_element
 from node.s3.shapes import Reply, Request, xml_reply
 
 _DEFAULT_REGION = "us-east-1"
+_SETTING_NEEDS = {
+    OBJECT_LOCK: "s3:PutBucketObjectLockConfiguration",
+    VERSIONING: "s3:PutBucketVersioning",
+    OWNERSHIP: "s3:PutBucketOwnershipControls",
+    ACL: "s3:PutBucketAcl",
+}
 
 
 async def list_buckets(request: Request) -> Reply:
@@ -30,7 +37,7 @@ async def list_buckets(request: Request) -> Reply:
         limit = codec.integer(query["max-buckets"], "max-buckets", 1, limits.MAX_BUCKETS_LISTED)
     after = codec.parse_list_token(token) if (token := query.get("continuation-token")) else ""
     region = query.get("bucket-region")
-    mine = _is_seen_by(request)
+    mine = seen_by(request)
     found = sorted(
         (
             bucket
@@ -59,7 +66,7 @@ async def list_buckets(request: Request) -> Reply:
     )
 
 
-def _is_seen_by(request: Request) -> Callable[[str], bool]:
+def seen_by(request: Request) -> Callable[[str], bool]:
     """Whether the caller's account owns a bucket, by its owner. Root sees those of all accounts."""
     caller, account_of = request.caller, request.services.identity.account_of
     assert caller is not None
@@ -75,6 +82,7 @@ async def create(request: Request) -> Reply:
     store, bucket, owner = request.store, request.bucket, request.owner
     settings = of_new_bucket(request) | object_lock.of_new_bucket(request.headers)
     settings |= await _tags_of_new_bucket(request)
+    await _check_settings(request, settings)
     try:
         await store.create_bucket(bucket, owner, settings=settings, deadline=request.deadline)
     except BucketAlreadyExists:
@@ -97,6 +105,13 @@ async def create(request: Request) -> Reply:
         if settings.get(ACL) != info.settings.get(ACL):
             await reset_bucket(request, settings.get(ACL, ""))
     return Reply(headers=[(b"Location", f"/{bucket}".encode("ascii"))])
+
+
+async def _check_settings(request: Request, settings: dict[str, str]) -> None:
+    """What the bucket is to have from its beginning needs the permission to set it."""
+    needed = [action for name, action in _SETTING_NEEDS.items() if name in settings]
+    for action in needed:
+        await request.services.access.check_new(request, action)
 
 
 async def _tags_of_new_bucket(request: Request) -> dict[str, str]:

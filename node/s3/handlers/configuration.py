@@ -11,17 +11,22 @@ from dataclasses import dataclass, replace
 from xml.etree.ElementTree import Element
 
 from node import limits
+from node.buckets import access_log
+from node.buckets.access_log import Dates, Target
+from node.config.levels import COLD
 from node.errors import CodedError, NoSuchBucket
-from node.objects import access_log, lifecycle_rules, notifications, replication
-from node.objects.access_log import Dates, Target
-from node.objects.encryption import DEFAULT_ENCRYPTION, Method, key_name
-from node.objects.grants import ACL
-from node.objects.versions import ENABLED, VERSIONING
-from node.s3 import access, cors, grammar, requester_pays
-from node.s3 import headers as wire
-from node.s3.codec import NAMESPACE, XML_DECLARATION, escape
-from node.s3.documents import malformed
-from node.s3.grammar import Grammar
+from node.model import lifecycle_rules, notifications, replication
+from node.model.encryption import DEFAULT_ENCRYPTION, Method, key_name
+from node.model.grants import ACL
+from node.model.versions import ENABLED, VERSIONING
+from node.s3 import bucket_rules as rules
+from node.s3 import cors
+from node.s3.authorization import access, requester_pays
+from node.s3.messages import grammar
+from node.s3.messages import headers as wire
+from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
+from node.s3.messages.documents import malformed
+from node.s3.messages.grammar import Grammar
 from node.s3.shapes import Reply, Request, xml_reply
 
 
@@ -155,7 +160,7 @@ PUBLIC_ACCESS_BLOCK = Configuration(
 
 
 # ---- ownership ---------------------------------------------------------------------------------------
-OWNERSHIPS = (access.ENFORCED, access.PREFERRED, access.WRITER)
+OWNERSHIPS = (rules.ENFORCED, rules.PREFERRED, rules.WRITER)
 
 
 def ownership_text(ownership: str) -> str:
@@ -178,7 +183,7 @@ def _check_ownership(document: Element) -> None:
 
 
 def _check_lists(settings: Mapping[str, str]) -> None:
-    enforced = access.ownership_of(settings) == access.ENFORCED
+    enforced = access.ownership_of(settings) == rules.ENFORCED
     if enforced and settings.get(ACL):
         raise lists_are_off()
 
@@ -192,7 +197,7 @@ OWNERSHIP = Configuration(
         "OwnershipControlsNotFoundError",
         "The bucket ownership controls were not found",
     ),
-    default=f"<Rule><ObjectOwnership>{access.ENFORCED}</ObjectOwnership></Rule>",
+    default=f"<Rule><ObjectOwnership>{rules.ENFORCED}</ObjectOwnership></Rule>",
     fits=_check_lists,
 )
 
@@ -231,7 +236,7 @@ _LIFECYCLE_MINIMUM = f"{lifecycle_rules.LIFECYCLE}-minimum"
 
 
 async def get_lifecycle(request: Request) -> Reply:
-    """With the smallest size for transitions. There are none here, but clients wait until they read what they set."""
+    """With the smallest size for transitions, which clients wait to read as they set it."""
     reply = await LIFECYCLE.get(request)
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     minimum = info.settings.get(_LIFECYCLE_MINIMUM, _MINIMA[0])
@@ -245,6 +250,16 @@ async def put_lifecycle(request: Request) -> Reply:
         raise CodedError(
             "InvalidArgument", f"{_MINIMUM} is one of {', '.join(_MINIMA)}", ArgumentName=_MINIMUM
         )
+    rules = lifecycle_rules.checked(
+        grammar.read(request.document, LIFECYCLE.root, LIFECYCLE.grammar)
+    )
+    for name in {each.storage_class for rule in rules if rule for each in rule.transitions}:
+        if name not in request.services.storage_classes:
+            raise CodedError(
+                "NotImplemented",
+                f"There is no storage class {name[:100]} in HOLDFAST_STORAGE_CLASSES of this server",
+            )
+        await request.store.require(COLD, deadline=request.deadline)
     kept = replace(LIFECYCLE, derived=lambda _: {_LIFECYCLE_MINIMUM: minimum})
     reply = await kept.put(request)
     reply.headers.append((_MINIMUM.encode(), minimum.encode()))
@@ -378,7 +393,7 @@ async def put_notification(request: Request) -> Reply:
 
 
 def _default_encryption(document: Element) -> dict[str, str]:
-    """The bucket's setting that node.objects.encryption goes by."""
+    """The bucket's setting that node.buckets.encryption goes by."""
     for blocked in document.iterfind("{*}Rule/{*}BlockedEncryptionTypes/{*}EncryptionType"):
         if blocked.text != "NONE":
             raise CodedError("NotImplemented", "Blocking a type of encryption is not implemented")
@@ -455,21 +470,3 @@ REPLICATION = Configuration(
         "The replication configuration was not found",
     ),
 )
-
-
-async def put_replication(request: Request) -> Reply:
-    """Its destinations must be at endpoints that this server has."""
-    document = grammar.read(request.document, REPLICATION.root, REPLICATION.grammar)
-    rules = replication.checked(document)
-    for rule in rules:
-        target = rule.destination.partition("/")[0]
-        if target not in request.services.replication_targets:
-            raise CodedError(
-                "InvalidRequest",
-                f"There is no replication target {target} in HOLDFAST_REPLICATION_TARGETS: write the "
-                "destination as arn:aws:s3:TARGET::BUCKET",
-            )
-    reply = await REPLICATION.put(request)
-    if any(rule.existing for rule in rules):
-        await request.store.resync(request.bucket, deadline=request.deadline)
-    return reply

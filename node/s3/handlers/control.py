@@ -6,10 +6,10 @@ from collections.abc import Callable
 from urllib.parse import parse_qsl
 
 from node import limits
-from node.s3 import documents, grammar
-from node.s3 import headers as wire
-from node.s3.codec import XML_DECLARATION
 from node.s3.handlers.configuration import TAGGING, tag_elements, tagging_text, tags_of
+from node.s3.messages import documents, grammar
+from node.s3.messages import headers as wire
+from node.s3.messages.codec import XML_DECLARATION
 from node.s3.shapes import Reply, Request, xml_reply
 
 _NAMESPACE = "http://awss3control.amazonaws.com/doc/2018-08-20/"

@@ -5,17 +5,18 @@ from __future__ import annotations
 from dataclasses import replace
 
 from node import limits
-from node.errors import CodedError, IsDeleteMarker, NoSuchKey
-from node.objects.api import NewObject
+from node.errors import CodedError, IsDeleteMarker, NoSuchKey, NoSuchVersion
+from node.model import names
+from node.model.objects import NewObject
 from node.protocol.record import Record
-from node.s3 import codec, encryption, routing
-from node.s3 import headers as wire
-from node.s3.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.handlers.announcing import announce
 from node.s3.handlers.keeping import keeping_headers
 from node.s3.handlers.objects import new_object
 from node.s3.handlers.records import reveal_missing
-from node.s3.replies import Headers, checksum_elements, own_headers, version_asked
+from node.s3.messages import codec, encryption
+from node.s3.messages import headers as wire
+from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, Headers, escape
+from node.s3.replies import checksum_elements, own_headers, version_asked
 from node.s3.shapes import Reply, Request, xml_reply
 
 _SOURCE = "x-amz-copy-source-"
@@ -33,8 +34,8 @@ _NEW_KEEPING = frozenset(
 async def _source(request: Request) -> tuple[str, str, str]:
     """The source's bucket, key and version ("": the current one), once the caller may read it."""
     bucket, key, version = wire.copy_source(request.headers["x-amz-copy-source"])
-    routing.check_bucket_name(bucket)
-    routing.check_key(key)
+    names.check_bucket_name(bucket)
+    names.check_key(key)
     version = version_asked(version or None)
     action = "s3:GetObjectVersion" if version else "s3:GetObject"
     await request.allow(action, bucket, key, version)
@@ -78,7 +79,9 @@ async def copy_object(request: Request) -> Reply:
             "changing the object's metadata, storage class, website redirect location or encryption "
             "attributes.",
         )
-    given = await new_object(request)
+    name = "x-amz-checksum-algorithm"
+    algorithm = wire.checksum_algorithm(request.headers.get(name, ""), name)
+    given = replace(await new_object(request), checksum_algorithm=algorithm)
 
     async def describe(source: Record) -> NewObject:
         """What the copy is: as the request says, and the rest as its source."""
@@ -113,7 +116,7 @@ async def copy_object(request: Request) -> Reply:
             conditions=wire.write_conditions(request.headers),
             deadline=request.deadline,
         )
-    except NoSuchKey:
+    except (NoSuchKey, NoSuchVersion):
         await reveal_missing(request, bucket, key)
         raise
     except IsDeleteMarker as error:
@@ -151,7 +154,7 @@ async def copy_part(request: Request) -> Reply:
             source_conditions=conditions,
             deadline=request.deadline,
         )
-    except NoSuchKey:
+    except (NoSuchKey, NoSuchVersion):
         await reveal_missing(request, bucket, key)
         raise
     except IsDeleteMarker as error:

@@ -7,27 +7,34 @@ smallest part's size: one piece is put as it is, more of them become a multipart
 from __future__ import annotations
 
 import asyncio
+import re
+from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import replace
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
 from iam.post_policy import PostPolicy
 from node import limits
 from node.errors import CodedError, HoldfastError, Shed
-from node.objects.api import Body, CompletedPart, NewObject
-from node.objects.bodies import BytesBody
+from node.model import names
+from node.model.checksums import Digest, new_digest, text_of
+from node.model.listings import CompletedPart
+from node.model.objects import Body, NewObject
 from node.protocol.record import Record
-from node.s3 import encryption, grammar, routing
-from node.s3 import headers as wire
-from node.s3.body import RequestBody, open_body
-from node.s3.codec import XML_DECLARATION, escape
-from node.s3.context import condition_context
-from node.s3.forms import Form
+from node.s3.authorization.context import condition_context
 from node.s3.handlers.announcing import announce
 from node.s3.handlers.configuration import TAGGING_GRAMMAR, tags_of
 from node.s3.handlers.objects import new_object
-from node.s3.replies import checksum_headers, etag_header, own_headers, text_header
+from node.s3.messages import encryption, grammar, members
+from node.s3.messages import headers as wire
+from node.s3.messages.body import RequestBody, check_claims, open_body
+from node.s3.messages.codec import XML_DECLARATION, escape, text_header
+from node.s3.messages.forms import Form
+from node.s3.replies import checksum_headers, etag_header, own_headers
 from node.s3.shapes import Reply, Request
+from node.shards.bodies import BytesBody
 
+_HEADER_NAME = re.compile(r"[!#$%&'*+.^_`|~0-9a-z-]+")
 _PIECE_BYTES = limits.MIN_PART_BYTES
 
 
@@ -65,13 +72,14 @@ async def _admit(request: Request, form: Form, fields: dict[str, str]) -> PostPo
     filename = form.filename.replace("\\", "/").rpartition("/")[2]
     fields["key"] = fields["key"].replace("${filename}", filename)
     request.key = fields["key"]
-    routing.check_key(request.key)
+    names.check_key(request.key)
     request.auth, policy = await request.services.identity.authenticate_form(
         {**fields, "bucket": request.bucket}, deadline=request.deadline
     )
     request.caller = request.auth.caller
     kept = ("content-length", "referer", "user-agent")
     request.headers = {n: v for n, v in request.headers.items() if n in kept} | _headers(fields)
+    members.check(request.headers)
     if not request.caller.is_root:
         request.context = condition_context(request)
     await request.allow("s3:PutObject", request.bucket, request.key)
@@ -85,6 +93,11 @@ def _headers(fields: dict[str, str]) -> dict[str, str]:
         for name, value in fields.items()
         if name in wire.STORED_HEADERS or name.startswith("x-amz-")
     }
+    for name in headers:
+        if not _HEADER_NAME.fullmatch(name):
+            raise CodedError(
+                "InvalidArgument", "No header can have this name.", ArgumentName=name[:100]
+            )
     if fields.get("acl"):
         headers["x-amz-acl"] = fields["acl"]
     if fields.get("tagging"):
@@ -123,9 +136,32 @@ async def _put(
     )
 
 
+class _Piece(BytesBody):
+    """A piece of a file whose whole is digested beside it."""
+
+    def __init__(self, data: bytes, whole: Mapping[str, Digest]) -> None:
+        super().__init__(data)
+        self._whole = whole.values()
+
+    def digest(self, view: memoryview) -> None:
+        super().digest(view)
+        for digest in self._whole:
+            digest.update(view)
+
+
+def _claimed(request: Request) -> dict[str, str]:
+    """The checksum that the form has for its file. One that is only named is not proved."""
+    name = "x-amz-checksum-algorithm"
+    algorithm = wire.checksum_algorithm(request.headers.get(name, ""), name)
+    found = wire.claimed_checksums(request.headers)
+    if algorithm and algorithm not in found:
+        raise CodedError("InvalidRequest", f"The form names {algorithm} and has no such checksum.")
+    return found
+
+
 def _checked(request: Request, data: bytes) -> Body:
     """The file as a body that proves the checksum of the form."""
-    claimed = wire.claimed_checksums(request.headers)
+    claimed = _claimed(request)
     if not claimed:
         return BytesBody(data)
 
@@ -139,11 +175,11 @@ async def _put_in_parts(
     request: Request, form: Form, policy: PostPolicy | None, new: NewObject, piece: bytes
 ) -> Record:
     store, bucket, key, deadline = request.store, request.bucket, request.key, request.deadline
-    if wire.claimed_checksums(request.headers):
-        raise wire.not_implemented(
-            "x-amz-checksum", f"A form's checksum is for files below {_PIECE_BYTES} bytes"
-        )
-    upload = await store.create_upload(bucket, key, new, deadline=deadline)
+    claimed = _claimed(request)
+    whole = {algorithm: new_digest(algorithm) for algorithm in claimed}
+    upload = await store.create_upload(
+        bucket, key, replace(new, checksums=claimed), deadline=deadline
+    )
     parts: list[CompletedPart] = []
     size = 0
     try:
@@ -157,7 +193,7 @@ async def _put_in_parts(
                 key,
                 upload.upload_id,
                 number,
-                BytesBody(piece),
+                _Piece(piece, whole),
                 customer_key=encryption.customer_key(request.headers),
                 deadline=deadline,
             )
@@ -166,6 +202,7 @@ async def _put_in_parts(
         await form.finish()
         if policy is not None:
             policy.check_size(size)
+        check_claims(claimed, {name: text_of(digest) for name, digest in whole.items()})
     except Exception:
         with suppress(HoldfastError):
             await store.abort_upload(bucket, key, upload.upload_id, deadline=deadline)

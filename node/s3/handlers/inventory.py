@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from node import limits
 from node.errors import CodedError, NoSuchBucket
-from node.objects.inventory_manifest import data_key
-from node.objects.inventory_rules import Inventory, checked, documents_of, keep
-from node.s3 import codec, grammar
-from node.s3.codec import NAMESPACE, XML_DECLARATION
+from node.model.inventory_manifest import data_key
+from node.model.inventory_rules import Inventory, checked, documents_of, keep
+from node.s3.messages import codec, grammar
+from node.s3.messages.codec import NAMESPACE, XML_DECLARATION
 from node.s3.shapes import Reply, Request, xml_reply
 
 ROOT = "InventoryConfiguration"

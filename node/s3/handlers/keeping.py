@@ -9,32 +9,36 @@ from urllib.parse import quote
 from iam.errors import AuthError
 from node import limits
 from node.errors import ClientError, Unavailable
-from node.objects.api import BucketInfo
-from node.objects.lifecycle_rules import LIFECYCLE, expiry, rules_of
-from node.objects.protection import OBJECT_LOCK
-from node.objects.versions import VERSIONING
+from node.model.buckets import BucketInfo
+from node.model.lifecycle_rules import LIFECYCLE, expiry, rules_of
+from node.model.protection import OBJECT_LOCK
+from node.model.versions import VERSIONING
 from node.protocol.record import Record
-from node.s3 import codec
 from node.s3.handlers import object_lock
-from node.s3.replies import Headers
+from node.s3.messages import codec
+from node.s3.messages.codec import Headers
 from node.s3.shapes import Request
 
 
 async def keeping_headers(request: Request, record: Record, *, read: bool = False) -> Headers:
-    """For an answer about this version. `read`: by GET and HEAD, who are told of the null version and of its
-    protection, too.
+    """For an answer about this version. `read`: by GET and HEAD, who are told of the null version, its protection and
+    the number of its tags, too.
 
     An object whose bucket cannot be asked now is given without them.
     """
+    if request.known is not None and not request.known.settings and not record.tags:
+        return []
     found: Headers = []
     with suppress(Unavailable, ClientError, TimeoutError):
         # Not a nearer deadline: others share the read of a bucket, and may wait longer for it.
         async with asyncio.timeout(limits.HEADERS_PATIENCE_S):
-            info = await request.store.known_bucket(request.bucket, deadline=request.deadline)
+            info = await request.info()
             if LIFECYCLE in info.settings and "versionId" not in request.query:
                 found += _expiration(request, info, record)
             if read and VERSIONING in info.settings and not record.version_id:
                 found.append((b"x-amz-version-id", b"null"))
+            if read and record.tags:
+                found += await _tag_count(request, record)
             if read and OBJECT_LOCK in info.settings:
                 found += await _protection(request, record)
     return found
@@ -49,6 +53,15 @@ def _expiration(request: Request, info: BucketInfo, record: Record) -> Headers:
     date = codec.http_date(end[0] // 1_000_000_000)
     text = f'expiry-date="{date}", rule-id="{quote(end[1])}"'
     return [(b"x-amz-expiration", text.encode())]
+
+
+async def _tag_count(request: Request, record: Record) -> Headers:
+    """For who may read the tags."""
+    version = "Version" if "versionId" in request.query else ""
+    with suppress(AuthError):
+        await request.allow(f"s3:GetObject{version}Tagging", request.bucket, request.key)
+        return [(b"x-amz-tagging-count", str(len(record.tags)).encode())]
+    return []
 
 
 async def _protection(request: Request, record: Record) -> Headers:

@@ -7,9 +7,10 @@ from dataclasses import dataclass
 
 from node import limits
 from node.errors import CodedError
-from node.objects.api import ListedObject, ListedVersion, Listing
-from node.s3 import codec
-from node.s3.codec import NAMESPACE, XML_DECLARATION, escape
+from node.model.cold import storage_class
+from node.model.listings import ListedObject, ListedVersion, Listing
+from node.s3.messages import codec
+from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.replies import checksum_kinds, owner_element, version_asked
 from node.s3.shapes import Reply, Request, xml_reply
 
@@ -81,7 +82,8 @@ def _contents(objects: tuple[ListedObject, ...], spell: Callable[[str], str], ow
         [
             f"<Contents><Key>{spell(one.key)}</Key><LastModified>{iso(one.mtime_ns)}</LastModified>"
             f"<ETag>&quot;{one.etag}&quot;</ETag>{checksum_kinds(one.checksums)}<Size>{one.size}</Size>"
-            f"{owner_element(one.owner) if owner else ''}<StorageClass>STANDARD</StorageClass></Contents>"
+            f"{owner_element(one.owner) if owner else ''}"
+            f"<StorageClass>{one.storage_class or 'STANDARD'}</StorageClass></Contents>"
             for one in objects
         ]
     )
@@ -157,7 +159,7 @@ async def list_versions(request: Request) -> Reply:
         limit=asked.limit,
         deadline=request.deadline,
     )
-    info = await request.store.known_bucket(request.bucket, deadline=request.deadline)
+    info = await request.info()
     spell = asked.spell
     text = asked.head(request, "KeyMarker", marker)
     text += f"<VersionIdMarker>{escape(version_marker)}</VersionIdMarker>"
@@ -184,5 +186,5 @@ def _version(one: ListedVersion, spell: Callable[[str], str], bucket_owner: str)
     return (
         f"<Version>{text}<ETag>&quot;{one.etag}&quot;</ETag>{checksum_kinds(one.record.checksums)}"
         f"<Size>{one.size}</Size>"
-        f"{owner_element(one.owner)}<StorageClass>STANDARD</StorageClass></Version>"
+        f"{owner_element(one.owner)}<StorageClass>{storage_class(one.record)}</StorageClass></Version>"
     )

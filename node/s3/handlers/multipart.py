@@ -7,15 +7,15 @@ from urllib.parse import quote
 
 from node import limits
 from node.errors import CodedError
-from node.objects.api import UploadListing
-from node.s3 import codec, documents, encryption
-from node.s3 import headers as wire
-from node.s3.body import open_body
-from node.s3.codec import NAMESPACE, XML_DECLARATION, escape
+from node.model.listings import UploadListing
 from node.s3.handlers.announcing import announce
 from node.s3.handlers.keeping import keeping_headers
 from node.s3.handlers.listing import common_prefixes, list_query, truncated
 from node.s3.handlers.objects import new_object
+from node.s3.messages import codec, documents, encryption
+from node.s3.messages import headers as wire
+from node.s3.messages.body import open_body
+from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.replies import (
     checksum_elements,
     checksum_headers,
@@ -85,7 +85,9 @@ async def complete(request: Request) -> Reply:
         request.query["uploadId"],
         parts,
         checksums=_object_checksums(headers),
+        kind=wire.checksum_kind(headers),
         size=_object_size(headers),
+        customer_key=encryption.customer_key(headers),
         conditions=wire.write_conditions(headers),
         deadline=request.deadline,
     )

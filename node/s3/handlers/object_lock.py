@@ -7,9 +7,9 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from node import limits
-from node.errors import CodedError, NoSuchKey
-from node.objects.api import Aspect
-from node.objects.protection import (
+from node.errors import CodedError
+from node.model.objects import Aspect
+from node.model.protection import (
     OBJECT_LOCK,
     UNPROTECTED,
     DefaultRetention,
@@ -18,11 +18,11 @@ from node.objects.protection import (
     default_retention,
     written_with,
 )
-from node.objects.versions import ENABLED, VERSIONING
-from node.s3 import codec, grammar
-from node.s3.codec import NAMESPACE, XML_DECLARATION
-from node.s3.documents import malformed
-from node.s3.handlers.records import described, reveal_missing
+from node.model.versions import ENABLED, VERSIONING
+from node.s3.handlers.records import described
+from node.s3.messages import codec, grammar
+from node.s3.messages.codec import NAMESPACE, XML_DECLARATION
+from node.s3.messages.documents import malformed
 from node.s3.replies import version_asked
 from node.s3.shapes import Reply, Request, xml_reply
 
@@ -109,7 +109,7 @@ def of_new_bucket(headers: Mapping[str, str]) -> dict[str, str]:
 
 
 async def _check_bucket(request: Request) -> None:
-    info = await request.store.known_bucket(request.bucket, deadline=request.deadline)
+    info = await request.info()
     if OBJECT_LOCK not in info.settings:
         info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if OBJECT_LOCK not in info.settings:
@@ -179,18 +179,14 @@ async def _protect(
     request: Request, change: Callable[[Protection], Protection], aspect: Aspect
 ) -> None:
     version = version_asked(request.query.get("versionId"))
-    try:
-        await request.store.protect(
-            request.bucket,
-            request.key,
-            change,
-            aspect=aspect,
-            version=version,
-            deadline=request.deadline,
-        )
-    except NoSuchKey:
-        await reveal_missing(request)
-        raise
+    await request.store.protect(
+        request.bucket,
+        request.key,
+        change,
+        aspect=aspect,
+        version=version,
+        deadline=request.deadline,
+    )
 
 
 def _not_set() -> CodedError:
@@ -229,7 +225,11 @@ async def of_new_object(request: Request) -> dict[str, str]:
         except CodedError as error:
             raise CodedError("InvalidArgument", "Unknown wormMode directive.") from error
         now_ns = int(request.services.clock.now() * 1e9)
-        protection = Protection(mode=mode, until_ns=_until(headers[_UNTIL], now_ns))
+        try:
+            until_ns = _until(headers[_UNTIL], now_ns)
+        except CodedError as error:
+            raise CodedError("InvalidArgument", str(error), ArgumentName=_UNTIL) from error
+        protection = Protection(mode=mode, until_ns=until_ns)
     if hold := headers.get(_HOLD):
         if hold not in ("ON", "OFF"):
             raise CodedError("InvalidArgument", "Legal Hold must be either of 'ON' or 'OFF'")
@@ -250,7 +250,7 @@ def _until(text: str, now_ns: int) -> int:
         when = datetime.fromisoformat(text.strip())
         seconds = (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp()
     except (ValueError, OverflowError):
-        raise malformed("RetainUntilDate must be a date like 2030-01-31T00:00:00Z") from None
+        raise malformed("The retain until date must be provided in ISO 8601 format") from None
     until_ns = round(seconds * 1000) * 1_000_000
     if until_ns <= now_ns:
         raise CodedError("InvalidArgument", "The retain until date must be in the future!")

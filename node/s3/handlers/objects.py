@@ -1,34 +1,26 @@
-"""Objects: put, get, head, delete, delete many."""
+"""Objects: put, get, head, delete."""
 
 from __future__ import annotations
 
-import asyncio
-
-from iam.errors import AuthError
 from node import limits
+from node.buckets.encryption import check_customer_key
 from node.errors import (
-    ClientError,
     CodedError,
-    HoldfastError,
     InvalidPartNumber,
-    NoSuchKey,
-    PreconditionFailed,
 )
-from node.objects.api import ByteRange, Conditions, NewObject
-from node.objects.encryption import check_customer_key
-from node.objects.versions import public_id
+from node.model.objects import ByteRange, Conditions, NewObject
+from node.model.replication import REPLICA_HEADER
+from node.model.versions import public_id
 from node.protocol.record import Kind, Record
-from node.s3 import codec, documents, encryption, errors, routing
-from node.s3 import headers as wire
-from node.s3.body import open_body
-from node.s3.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.handlers import acl, object_lock
 from node.s3.handlers.announcing import announce, announce_removal
 from node.s3.handlers.keeping import keeping_headers
-from node.s3.handlers.records import reveal_missing
 from node.s3.handlers.replicas import of_replica
+from node.s3.messages import codec, encryption
+from node.s3.messages import headers as wire
+from node.s3.messages.body import open_body
+from node.s3.messages.codec import Headers
 from node.s3.replies import (
-    Headers,
     checksum_headers,
     checksum_type,
     etag_header,
@@ -36,7 +28,7 @@ from node.s3.replies import (
     own_headers,
     version_asked,
 )
-from node.s3.shapes import Reply, Request, xml_reply
+from node.s3.shapes import Reply, Request
 
 
 async def new_object(request: Request) -> NewObject:
@@ -46,14 +38,19 @@ async def new_object(request: Request) -> NewObject:
     tags = wire.tagging(headers["x-amz-tagging"]) if headers.get("x-amz-tagging") else {}
     if tags:
         await request.allow("s3:PutObjectTagging", request.bucket, request.key)
-    protection = await object_lock.of_new_object(request)
+    protection: dict[str, str] = {}
+    if object_lock.is_asked_for(headers):
+        protection = await object_lock.of_new_object(request)
     owner, system = await acl.of_new_object(request)
+    system |= protection
+    if REPLICA_HEADER in headers:
+        system |= await of_replica(request, "s3:ReplicateObject")
     return NewObject(
         headers=wire.stored_headers(headers),
         metadata=wire.metadata(headers),
         tags=tags,
         owner=owner,
-        system=system | protection | await of_replica(request, "s3:ReplicateObject"),
+        system=system,
         encryption=encryption.wanted(headers),
     )
 
@@ -71,15 +68,18 @@ async def put(request: Request) -> Reply:
         headers,
         request.auth.auth,
         request.auth.verification,
-        max_bytes=limits.MAX_OBJECT_BYTES,
+        max_bytes=limits.MAX_PUT_BYTES,
         wanted_algorithm=wanted,
         into=request.receive_into,
     )
+    if wanted not in ("", body.checksum):
+        raise CodedError("BadDigest", f"The checksum you sent is no {wanted}, which you announced.")
     record = await request.store.put(
         request.bucket,
         request.key,
         body,
         new,
+        known=request.known,
         conditions=conditions,
         deadline=request.deadline,
     )
@@ -99,22 +99,18 @@ async def get(request: Request) -> Reply:
     version = version_asked(request.query.get("versionId"))
     byte_range, part_number = _range_and_part(request)
     conditions = wire.conditions(request.headers)
-    try:
-        if byte_range is not None and "if-range" in request.headers:
-            byte_range = await _if_range(request, byte_range)
-        reading = await request.store.get(
-            request.bucket,
-            request.key,
-            byte_range=byte_range,
-            part_number=part_number,
-            version=version,
-            customer_key=encryption.customer_key(request.headers),
-            conditions=conditions,
-            deadline=request.deadline,
-        )
-    except NoSuchKey:
-        await reveal_missing(request)
-        raise
+    if byte_range is not None and "if-range" in request.headers:
+        byte_range = await _if_range(request, byte_range)
+    reading = await request.store.get(
+        request.bucket,
+        request.key,
+        byte_range=byte_range,
+        part_number=part_number,
+        version=version,
+        customer_key=encryption.customer_key(request.headers),
+        conditions=conditions,
+        deadline=request.deadline,
+    )
     try:
         record = reading.record
         length = reading.end - reading.start
@@ -124,7 +120,7 @@ async def get(request: Request) -> Reply:
         headers.append((b"Content-Length", str(length).encode()))
         if partial and length:
             headers.append(_content_range(reading.start, reading.end, record.size))
-        headers.extend(_part_headers(request, record, part_number, partial))
+        headers.extend(_part_headers(request, record, part_number, partial and length > 0))
     except BaseException:
         await reading.close()
         raise
@@ -184,17 +180,13 @@ async def head(request: Request) -> Reply:
     encryption.refuse_choice(request.headers)
     version = version_asked(request.query.get("versionId"))
     byte_range, part_number = _range_and_part(request)
-    try:
-        record = await request.store.head(
-            request.bucket,
-            request.key,
-            version=version,
-            conditions=wire.conditions(request.headers),
-            deadline=request.deadline,
-        )
-    except NoSuchKey:
-        await reveal_missing(request)
-        raise
+    record = await request.store.head(
+        request.bucket,
+        request.key,
+        version=version,
+        conditions=wire.conditions(request.headers),
+        deadline=request.deadline,
+    )
     check_customer_key(record, encryption.customer_key(request.headers))
     start, end = 0, record.size
     if part_number is not None:
@@ -207,11 +199,7 @@ async def head(request: Request) -> Reply:
     headers.append((b"Content-Length", str(end - start).encode()))
     if partial:
         headers.append(_content_range(start, end, record.size))
-    headers.extend(
-        _part_headers(
-            request, record, part_number, part_number is not None or byte_range is not None
-        )
-    )
+    headers.extend(_part_headers(request, record, part_number, partial))
     return Reply(status=206 if partial else 200, headers=headers)
 
 
@@ -250,61 +238,3 @@ async def delete(request: Request) -> Reply:
     elif version:
         headers.append((b"x-amz-version-id", version.encode()))
     return Reply(status=204, headers=headers)
-
-
-async def delete_many(request: Request) -> Reply:
-    """Each key by itself: authorized, deleted, and reported."""
-    quiet, entries = documents.delete_entries(request.document)
-    await request.store.head_bucket(request.bucket, deadline=request.deadline)
-    results: list[str] = [""] * len(entries)
-    places = iter(range(len(entries)))
-
-    async def worker() -> None:
-        for place in places:  # one iterator for all workers: each takes the next entry
-            results[place] = await _delete_one(request, entries[place], quiet)
-
-    async with asyncio.TaskGroup() as group:
-        for _ in range(min(limits.DELETES_IN_FLIGHT, len(entries))):
-            group.create_task(worker())
-    return xml_reply(
-        f'{XML_DECLARATION}<DeleteResult xmlns="{NAMESPACE}">{"".join(results)}</DeleteResult>'
-    )
-
-
-async def _delete_one(request: Request, entry: documents.DeleteEntry, quiet: bool) -> str:
-    version = f"<VersionId>{escape(entry.version_id)}</VersionId>" if entry.version_id else ""
-    name = f"<Key>{escape(entry.key)}</Key>{version}"
-    action = "s3:DeleteObjectVersion" if entry.version_id else "s3:DeleteObject"
-    try:
-        routing.check_key(entry.key)
-        await request.allow(
-            action, request.bucket, entry.key, version_asked(entry.version_id or None)
-        )
-        conditions = Conditions(if_match=(entry.etag,) if entry.etag else ())
-        gone = await request.store.delete(
-            request.bucket,
-            entry.key,
-            version=version_asked(entry.version_id or None),
-            conditions=conditions,
-            bypass_governance=await object_lock.bypasses_governance(request, entry.key),
-            deadline=request.deadline,
-        )
-        await announce_removal(request, gone, entry.version_id, entry.key)
-        if gone is not None and gone.kind == Kind.MARKER:
-            name += (
-                "<DeleteMarker>true</DeleteMarker>"
-                f"<DeleteMarkerVersionId>{public_id(gone)}</DeleteMarkerVersionId>"
-            )
-    except NoSuchKey:
-        if entry.etag:
-            return _delete_error(name, PreconditionFailed())
-    except (AuthError, ClientError, HoldfastError) as error:
-        return _delete_error(name, error)
-    return "" if quiet else f"<Deleted>{name}</Deleted>"
-
-
-def _delete_error(name: str, error: Exception) -> str:
-    fault = errors.translate(error)
-    return (
-        f"<Error>{name}<Code>{fault.code}</Code><Message>{escape(fault.message)}</Message></Error>"
-    )

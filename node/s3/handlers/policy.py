@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
-from iam.document import PolicyKind, parse
+from iam.actions import doubts
+from iam.document import PolicyKind
+from iam.effects import parse_new
 from iam.errors import AuthError, MalformedPolicy
+from iam.ids import invalid_principal
 from iam.public import is_public
 from node.errors import CodedError
-from node.s3 import acl
-from node.s3.access import POLICY, PUBLIC_ACCESS_BLOCK, blocked_flags
-from node.s3.codec import NAMESPACE, XML_DECLARATION
+from node.observe.log import get_logger
+from node.s3.authorization import acl, principals
+from node.s3.authorization.access import PUBLIC_ACCESS_BLOCK, blocked_flags
+from node.s3.authorization.principals import POLICY
 from node.s3.handlers.configuration import forget
+from node.s3.messages.codec import NAMESPACE, XML_DECLARATION
 from node.s3.shapes import Reply, Request, xml_reply
+
+_log = get_logger("holdfast.policies")
 
 
 async def get(request: Request) -> Reply:
@@ -19,14 +26,17 @@ async def get(request: Request) -> Reply:
         raise CodedError(
             "NoSuchBucketPolicy", "The bucket policy does not exist", BucketName=request.bucket
         )
-    return Reply(
-        headers=[(b"Content-Type", b"application/json")], body=info.settings[POLICY].encode()
-    )
+    identity, ids = request.services.identity, principals.known(info) or ()
+    text = identity.policy_shown(info.settings[POLICY], ids)
+    return Reply(headers=[(b"Content-Type", b"application/json")], body=text.encode())
 
 
 async def put(request: Request) -> Reply:
     try:
-        document = parse(request.document, PolicyKind.RESOURCE, bucket=request.bucket)
+        document = parse_new(request.document, PolicyKind.RESOURCE, bucket=request.bucket)
+        named = await request.services.identity.principals_of(document, deadline=request.deadline)
+        if named.missing:
+            raise invalid_principal(named.missing[0])
     except MalformedPolicy as error:
         raise CodedError("MalformedPolicy", str(error)) from None
     public = is_public(document)
@@ -37,9 +47,11 @@ async def put(request: Request) -> Reply:
             raise AuthError(
                 "AccessDenied", "Public policies are blocked by the BlockPublicPolicy setting"
             )
-        settings[POLICY] = document.text
+        principals.keep(settings, document, named.ids)
 
     await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
+    if said := doubts(document):
+        _log.warning("a policy may not do what it says", bucket=request.bucket, doubts=said)
     return Reply(status=204)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from iam.sigv4 import RequestParts
 from node.errors import CodedError
 from node.s3 import cors
 from node.s3.shapes import Reply, Request
@@ -14,6 +15,9 @@ async def preflight(request: Request) -> Reply:
         raise CodedError("BadRequest", "Insufficient information. Origin request header needed.")
     if not method:
         raise CodedError("BadRequest", "Invalid Access-Control-Request-Method: null")
+    if cors.is_let_in(request.query, origin):
+        await _check_signature(request, method)
+        return Reply(headers=cors.OF_URL.headers_for(origin, cors.requested_headers(headers)))
     rules = await request.services.access.rules(request.bucket, deadline=request.deadline)
     if not rules.cors_rules:
         raise CodedError("AccessForbidden", "CORSResponse: CORS is not enabled for this bucket.")
@@ -27,3 +31,15 @@ async def preflight(request: Request) -> Reply:
             "are not whitelisted by the resource's CORS spec.",
         )
     return Reply(headers=rule.headers_for(origin, requested))
+
+
+async def _check_signature(request: Request, method: str) -> None:
+    """Of the request that is to come, which is presigned and so known already. AuthError."""
+    parts = RequestParts(
+        method,
+        request.raw_path,
+        request.raw_query,
+        request.header_list,
+        request.bucket if request.virtual_host else "",
+    )
+    await request.services.identity.authenticate(parts, deadline=request.deadline)

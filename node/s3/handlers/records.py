@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from node.errors import NoSuchKey
 from node.protocol.record import Record
 from node.s3.replies import version_asked
 from node.s3.shapes import Request
@@ -19,22 +18,14 @@ async def reveal_missing(request: Request, bucket: str = "", key: str = "") -> N
 async def described(request: Request) -> Record:
     """The record of the version that the request names."""
     version = version_asked(request.query.get("versionId"))
-    try:
-        return await request.store.head(
-            request.bucket, request.key, version=version, deadline=request.deadline
-        )
-    except NoSuchKey:
-        await reveal_missing(request)
-        raise
+    return await request.store.head(
+        request.bucket, request.key, version=version, deadline=request.deadline
+    )
 
 
 async def revised(request: Request, change: Callable[[Record], Record]) -> Record:
     """The same version, described anew (ObjectStore.revise)."""
     version = version_asked(request.query.get("versionId"))
-    try:
-        return await request.store.revise(
-            request.bucket, request.key, change, version=version, deadline=request.deadline
-        )
-    except NoSuchKey:
-        await reveal_missing(request)
-        raise
+    return await request.store.revise(
+        request.bucket, request.key, change, version=version, deadline=request.deadline
+    )

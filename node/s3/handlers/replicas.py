@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from node.errors import CodedError
-from node.objects.replication import REPLICA_HEADER, arriving, parsed_replica
-from node.objects.versions import ENABLED, VERSIONING
+from node.model.replication import REPLICA_HEADER, arriving, parsed_replica
+from node.model.versions import ENABLED, VERSIONING
 from node.s3.shapes import Request
 
 
@@ -16,7 +16,7 @@ async def of_replica(request: Request, action: str) -> dict[str, str]:
     replica = parsed_replica(text)
     replica.check(request.services.clock.now())
     await request.allow(action, request.bucket, request.key)
-    info = await request.store.known_bucket(request.bucket, deadline=request.deadline)
+    info = await request.info()
     if info.settings.get(VERSIONING) != ENABLED:
         info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if info.settings.get(VERSIONING) != ENABLED:

@@ -9,14 +9,14 @@ from http import HTTPStatus
 
 from iam.errors import AuthError
 from node.errors import ClientError, CodedError, HoldfastError
-from node.objects.names import check_key
+from node.model.names import check_key
 from node.s3 import errors, website
-from node.s3 import headers as wire
-from node.s3.codec import escape_told
 from node.s3.errors import Fault
 from node.s3.handlers import objects
 from node.s3.handlers.configuration import Configuration
-from node.s3.replies import Headers
+from node.s3.handlers.performing import perform
+from node.s3.messages import headers as wire
+from node.s3.messages.codec import Headers, escape_told
 from node.s3.shapes import Reply, Request
 from node.s3.website import Site
 
@@ -58,7 +58,7 @@ async def page(request: Request) -> Reply:
 
 
 async def _site(request: Request) -> Site:
-    info = await request.store.known_bucket(request.bucket, deadline=request.deadline)
+    info = await request.info()
     text = info.settings.get(website.WEBSITE)
     if text is None:
         raise CodedError(*CONFIGURATION.missing)
@@ -87,7 +87,7 @@ async def _object(request: Request, key: str) -> Reply:
     check_key(key)  # an index makes it longer
     request.key = key
     await request.allow("s3:GetObject", request.bucket, key)
-    reply = await (objects.head if request.method == "HEAD" else objects.get)(request)
+    reply = await perform(request, objects.head if request.method == "HEAD" else objects.get)
     location = dict(reply.headers).get(wire.REDIRECT_LOCATION.encode())
     if location is None:
         return reply

@@ -1,0 +1,64 @@
+"""DeleteObjects: a thousand keys in one request, in a plain bucket or one that keeps versions."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import http.client
+import time
+from collections.abc import Callable
+from typing import Any
+
+from bench import machine
+from bench.cluster import DevCluster
+from bench.signer import Query, Signer
+
+KEYS = 1000
+_SETTLED_S = 1.0  # what follows the answer is part of the price
+_VERSIONED = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+
+
+def send(cluster: DevCluster, method: str, path: str, query: Query, body: bytes) -> tuple[int, str]:
+    """-> status and answer."""
+    host = cluster.endpoints[0].removeprefix("http://")
+    signer = Signer(cluster.access_key, cluster.secret_key, "us-east-1")
+    sha = hashlib.sha256(body).hexdigest()
+    target, lines = signer.header(method, host, path, query, sha)
+    headers = dict(line.split(": ", 1) for line in lines.splitlines())
+    md5 = hashlib.md5(body, usedforsecurity=False).digest()
+    headers["Content-MD5"] = base64.b64encode(md5).decode()
+    connection = http.client.HTTPConnection(host, timeout=120)
+    try:
+        connection.request(method, target, body, headers)
+        answer = connection.getresponse()
+        return answer.status, answer.read().decode()
+    finally:
+        connection.close()
+
+
+def measure(
+    cluster: DevCluster, name: str, versioned: bool, fill: Callable[[str], object]
+) -> dict[str, Any]:
+    """`fill(bucket)` writes KEYS objects whose names are their numbers."""
+    bucket = f"bench-{name}"
+    made = send(cluster, "PUT", f"/{bucket}", (), b"")[0]
+    if versioned:
+        made = send(cluster, "PUT", f"/{bucket}", [("versioning", "")], _VERSIONED)[0]
+    fill(bucket)
+    keys = "".join(f"<Object><Key>{number:08d}</Key></Object>" for number in range(KEYS))
+    document = f"<Delete><Quiet>true</Quiet>{keys}</Delete>".encode()
+    time.sleep(_SETTLED_S)
+    pids = cluster.pids()
+    before, began = machine.cpu_ticks(pids), time.perf_counter()
+    status, answer = send(cluster, "POST", f"/{bucket}", [("delete", "")], document)
+    took_s = time.perf_counter() - began
+    time.sleep(_SETTLED_S)
+    user, system = machine.cpu_between(before, machine.cpu_ticks(pids))
+    errors = answer.count("<Error>") + (made != 200) + (status != 200)
+    return {
+        "server_cpu_ms_per_op": round((user + system) * 1e3 / KEYS, 3),
+        "max_ms": round(took_s * 1e3, 1),
+        "ops_s": round(KEYS / took_s, 1),
+        "errors": errors,
+        "error_sample": answer[:300] if errors else "",
+    }

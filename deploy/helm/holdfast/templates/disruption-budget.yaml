@@ -1,0 +1,12 @@
+{{- if .Values.disruptionBudget }}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ include "holdfast.fullname" . }}
+  labels: {{- include "holdfast.labels" . | nindent 4 }}
+spec:
+  # Of all pools and sites together.
+  maxUnavailable: {{ include "holdfast.sparesOne" . | empty | ternary 0 1 }}
+  selector:
+    matchLabels: {{- include "holdfast.selector" . | nindent 6 }}
+{{- end }}

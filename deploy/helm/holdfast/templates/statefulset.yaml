@@ -1,0 +1,180 @@
+{{- $fullname := include "holdfast.fullname" . }}
+{{- $domain := include "holdfast.domain" . }}
+{{- $certificate := include "holdfast.certificate" . }}
+{{- $scheme := include "holdfast.scheme" . }}
+{{- range include "holdfast.sets" . | fromJsonArray }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .name }}
+  labels: {{- include "holdfast.labels" $ | nindent 4 }}
+spec:
+  serviceName: {{ $fullname }}-nodes
+  replicas: {{ .nodes }}
+  podManagementPolicy: Parallel # nodes wait for each other when a cluster forms; upgrades go one by one all the same
+  updateStrategy:
+    type: RollingUpdate
+  selector:
+    matchLabels:
+      {{- include "holdfast.selector" $ | nindent 6 }}
+      holdfast/set: {{ .name }}
+  template:
+    metadata:
+      labels:
+        {{- include "holdfast.labels" $ | nindent 8 }}
+        holdfast/set: {{ .name }}
+      {{- with $.Values.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      # `holdfast node stop --wait` may take twice ten minutes, and a node's own end some seconds.
+      terminationGracePeriodSeconds: {{ include "holdfast.sparesOne" $ | empty | ternary 30 1260 }}
+      {{- with $.Values.image.pullSecrets }}
+      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with $.Values.priorityClassName }}
+      priorityClassName: {{ . }}
+      {{- end }}
+      {{- with merge (deepCopy .nodeSelector) $.Values.nodeSelector }}
+      nodeSelector: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with $.Values.tolerations }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      affinity:
+        podAntiAffinity:
+          {{- if eq $.Values.antiAffinity "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "holdfast.selector" $ | nindent 18 }}
+          {{- else }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "holdfast.selector" $ | nindent 20 }}
+          {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1500
+        runAsGroup: 1500
+        fsGroup: 1500
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: holdfast
+          image: "{{ $.Values.image.repository }}:{{ $.Values.image.tag | default $.Chart.AppVersion }}"
+          imagePullPolicy: {{ $.Values.image.pullPolicy }}
+          command: [holdfast]
+          args: [serve]
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: HOLDFAST_VOLUMES
+              value: {{ include "holdfast.volumes" $ | quote }}
+            - name: HOLDFAST_NODE
+              value: $(POD_NAME).{{ $domain }}:9002
+            - name: HOLDFAST_ENDPOINT # for the commands
+              value: {{ $scheme }}://$(POD_NAME).{{ $domain }}:9000
+            - name: HOLDFAST_ROOT_USER_FILE
+              value: /etc/holdfast/secrets/root-user
+            - name: HOLDFAST_ROOT_PASSWORD_FILE
+              value: /etc/holdfast/secrets/root-password
+            - name: HOLDFAST_CLUSTER_SECRET_FILE
+              value: /etc/holdfast/secrets/cluster-secret
+            - name: HOLDFAST_CLUSTER_SECRET_PREVIOUS
+              valueFrom:
+                secretKeyRef: {name: {{ include "holdfast.secrets" $ }}, key: cluster-secret-previous, optional: true}
+            - name: HOLDFAST_MEMORY_LIMIT
+              value: {{ $.Values.memoryLimit | quote }}
+            {{- with $.Values.parity }}
+            - name: HOLDFAST_PARITY
+              value: {{ . | quote }}
+            {{- end }}
+            {{- if $certificate }}
+            - name: HOLDFAST_TLS_CERTIFICATE
+              value: /etc/holdfast/tls/tls.crt
+            - name: HOLDFAST_TLS_KEY
+              value: /etc/holdfast/tls/tls.key
+            - name: HOLDFAST_TLS_CA
+              value: /etc/holdfast/tls/ca.crt
+            {{- end }}
+            {{- range $name, $value := $.Values.settings }}
+            - name: HOLDFAST_{{ upper $name }}
+              value: {{ $value | quote }}
+            {{- end }}
+            {{- with $.Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          ports:
+            - {name: s3, containerPort: 9000}
+            - {name: console, containerPort: 9001}
+            - {name: peers, containerPort: 9002}
+          startupProbe:
+            httpGet: {path: /health/live, port: s3, scheme: {{ upper $scheme }}}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 150
+          livenessProbe:
+            httpGet: {path: /health/live, port: s3, scheme: {{ upper $scheme }}}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          # Reads: nodes that can only read must go on doing so.
+          readinessProbe:
+            httpGet: {path: /health/ready, port: s3, scheme: {{ upper $scheme }}}
+            periodSeconds: 5
+            timeoutSeconds: 3
+            failureThreshold: 2
+          {{- if include "holdfast.sparesOne" $ }}
+          lifecycle:
+            preStop:
+              exec: # a node goes when the cluster can spare it, whoever ends it: an upgrade, a drain, or somebody by hand
+                command: [sh, -c, 'exec holdfast node stop --wait "$HOLDFAST_NODE"']
+          {{- end }}
+          resources: {{- toYaml $.Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            {{- range untilStep 1 (int (add1 .drives)) 1 }}
+            - {name: disk{{ . }}, mountPath: /data/disk{{ . }}}
+            {{- end }}
+            - {name: secrets, mountPath: /etc/holdfast/secrets, readOnly: true}
+            {{- if $certificate }}
+            - {name: tls, mountPath: /etc/holdfast/tls, readOnly: true}
+            {{- end }}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - name: secrets
+          secret: {secretName: {{ include "holdfast.secrets" $ }}, defaultMode: 0440}
+        {{- if $certificate }}
+        - name: tls
+          secret: {secretName: {{ $certificate }}, defaultMode: 0440}
+        {{- end }}
+        - name: tmp
+          emptyDir: {}
+  volumeClaimTemplates:
+    {{- $set := . }}
+    {{- range untilStep 1 (int (add1 .drives)) 1 }}
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: disk{{ . }}
+        labels: {{- include "holdfast.selector" $ | nindent 10 }}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- if $set.paths }}
+        storageClassName: {{ $fullname }}-local
+        {{- else if $set.storageClass }}
+        storageClassName: {{ $set.storageClass }}
+        {{- end }}
+        resources: {requests: {storage: {{ $set.size }}}}
+    {{- end }}
+{{- end }}

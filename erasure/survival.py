@@ -1,0 +1,51 @@
+"""What a cluster of several pools survives: every object lies in one of them, so the weakest pool counts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from erasure.geometry import tolerance
+
+Shape = tuple[int, int, int]  # nodes, drives of each, parity
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Survival:
+    """So many nodes, whichever they are, or so many drives of one set may be dark."""
+
+    read_nodes: int
+    read_drives: int
+    write_nodes: int
+    write_drives: int
+
+    def is_less_than(self, other: Survival) -> bool:
+        """In any respect."""
+        return (
+            self.read_nodes < other.read_nodes
+            or self.read_drives < other.read_drives
+            or self.write_nodes < other.write_nodes
+            or self.write_drives < other.write_drives
+        )
+
+    def __str__(self) -> str:
+        return (
+            f"reads with {_dark(self.read_nodes, self.read_drives)} dark; "
+            f"writes with {_dark(self.write_nodes, self.write_drives)} dark"
+        )
+
+
+def survival(pools: Iterable[Shape]) -> Survival:
+    """Of all these pools together; there is at least one."""
+    every = [tolerance(*pool) for pool in pools]
+    return Survival(
+        read_nodes=min(each.read_nodes_dark for each in every),
+        read_drives=min(each.read_drives_dark for each in every),
+        write_nodes=min(each.write_nodes_dark for each in every),
+        write_drives=min(each.write_drives_dark for each in every),
+    )
+
+
+def _dark(nodes: int, drives: int) -> str:
+    some = f"{drives} drive{'s' * (drives != 1)} of a set"
+    return f"any {nodes} node{'s' * (nodes > 1)} or {some}" if nodes else f"{some}, but no node,"

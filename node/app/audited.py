@@ -1,0 +1,118 @@
+"""The audit log around the API layers of a node. Without HOLDFAST_AUDIT none of this is in the way of a request."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, Protocol
+
+from node.config.settings import Settings
+from node.errors import ConfigError, Unavailable
+from node.features.audit_log import AuditLog, Outbox, PlainFile, to_syslog, to_webhook
+from node.http.asgi import Receive, Scope, Send
+from node.http.proxies import sender
+from node.observe import audit
+from node.observe.audit import Deed
+from node.observe.log import get_logger
+from node.observe.metrics import Metrics
+from node.runtime.ports import Clock
+from node.s3.errors import refusal
+
+_CLAIM = re.compile(
+    rb"(?:Credential=|X-Amz-Credential=|AWSAccessKeyId=|AWS )([A-Za-z0-9._@+-]{1,128})"
+)
+_AGENT_CHARACTERS = 200
+
+
+def make_log(settings: Settings, post: Any, clock: Clock, metrics: Metrics) -> AuditLog | None:
+    """None where none is wanted. ConfigError where it cannot be."""
+    if settings.audit is None:
+        return None
+    address = settings.audit.value
+    if address.startswith("/"):
+        place: PlainFile | Outbox = PlainFile(Path(address))
+        send = None
+    else:
+        assert settings.audit_outbox is not None
+        try:
+            place = Outbox(Path(settings.audit_outbox))
+        except OSError as error:
+            raise ConfigError(f"HOLDFAST_AUDIT_OUTBOX cannot be used: {error}") from error
+        send = to_syslog(address) if address.startswith("syslog:") else to_webhook(address, post)
+    return AuditLog(
+        place,
+        send,
+        refuses=settings.audit_when_full == "refuse",
+        clock=clock,
+        observer=metrics,
+        log=get_logger("holdfast.audit"),
+    )
+
+
+class Lines(Protocol):
+    """Who takes the lines of requests: AuditLog, or in a worker its node (node.app.worker). `refuses`: while `full`."""
+
+    refuses: bool
+
+    @property
+    def full(self) -> bool: ...
+
+    def note(self, line: bytes) -> None: ...
+
+    async def run(self) -> None: ...
+
+    async def stop(self) -> None: ...
+
+
+class Audited:
+    """An ASGI application whose requests are noted; it has whatever else `app` has."""
+
+    def __init__(self, app: Any, log: Lines, clock: Clock, settings: Settings) -> None:
+        self._app = app
+        self._log = log
+        self._clock = clock
+        self._settings = settings
+        self._free: frozenset[str] = getattr(app, "own_paths", frozenset())  # health and metrics
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._app, name)
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] != "http":
+            await self._app(scope, receive, send)
+            return
+        if self._log.full and self._log.refuses and scope["path"] not in self._free:
+            await _refuse(send)
+            return
+        began, headers = self._clock.monotonic(), dict(scope["headers"])
+        deed = Deed(
+            time=datetime.fromtimestamp(self._clock.now(), UTC).isoformat(timespec="milliseconds"),
+            node=self._settings.node,
+            client=sender(scope, self._settings.trusted_proxies)[0],
+            method=scope["method"],
+            path=scope["raw_path"].decode("latin-1"),
+            agent=headers.get(b"user-agent", b"").decode("latin-1")[:_AGENT_CHARACTERS],
+        )
+        length = headers.get(b"content-length", b"")
+        deed.received_bytes = int(length) if length.isdigit() and len(length) < 19 else 0
+        token = audit.present.set(deed)
+        try:
+            await self._app(scope, receive, send)
+        finally:
+            audit.present.reset(token)
+            if audit.is_one(deed):
+                deed.seconds = round(self._clock.monotonic() - began, 6)
+                if not deed.who:
+                    claim = _CLAIM.search(
+                        headers.get(b"authorization", b"") or scope["query_string"]
+                    )
+                    deed.key, deed.claimed = (claim[1].decode(), True) if claim else ("", False)
+                self._log.note(audit.line_of(deed))
+
+
+async def _refuse(send: Send) -> None:
+    status, headers, body = refusal(Unavailable("the audit log takes no more lines"))
+    headers = [*headers, (b"Content-Length", str(len(body)).encode())]
+    await send({"type": "http.response.start", "status": status, "headers": headers})
+    await send({"type": "http.response.body", "body": body})

@@ -1,0 +1,605 @@
+"""The only place where things meet: one node, built from its settings.
+
+Start order: drives and the peer port first (a peer may be forming the cluster and needs our drives), the
+S3 port at once (health answers while the node waits), then forming, then the engine. Until the engine
+is there, every request is answered 503 and the health pages say what is awaited.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from importlib.metadata import version
+from typing import Any
+
+from erasure.codec import backend_name
+from node.app.audited import Audited, Lines, make_log
+from node.app.certificate import Trust
+from node.app.crew.crew import NOBODY, Crew
+from node.app.crew.overheard import Overheard
+from node.app.crew.workplace import Workplace
+from node.app.engine import Engine
+from node.app.jobs import jobs
+from node.app.later import Later, NotReady
+from node.app.machine import Machine, WebServer, of_this_system
+from node.cluster.drive_access import Handshake, NodeDrives
+from node.cluster.forming import Forming
+from node.cluster.membership import Membership, Status
+from node.cluster.pools import CAPACITY, FREE, LEVEL, LISTED, REVISION
+from node.cluster.topology import build_topology
+from node.config.settings import Settings
+from node.config.volumes import digest_of
+from node.console.loading import LateConsole
+from node.errors import CannotListen, HoldfastError
+from node.guard.guard import Guard
+from node.guard.memory import divide
+from node.identity.code_flow import CodeFlow
+from node.identity.openid import Issuers
+from node.limits import (
+    CONSOLE_LOAD_S,
+    DRAIN_S,
+    DRIVE_BULK_GROUPS,
+    GIB,
+    HANDSHAKE_ASK_S,
+    HANDSHAKE_INTERVAL_S,
+    LAST_WORDS_S,
+    RECENT_REQUESTS,
+    REVISION_LOOK_S,
+)
+from node.madmin.door import Door
+from node.observe.alerts import Alerts
+from node.observe.health import Health, Snapshot
+from node.observe.history import History
+from node.observe.log import get_logger, request_id
+from node.observe.metrics import Metrics
+from node.observe.recent import Ring, TracedRequest
+from node.peer.inbound import Inbound, PeerContext
+from node.query.api import QueryApi
+from node.query.inside import Inside
+from node.quorum.epochs import KnownEpochs
+from node.rpc.auth import ClusterKeys, Roster
+from node.rpc.client import Peers, Trouble
+from node.rpc.link import Identity as LinkIdentity
+from node.rpc.methods import Method
+from node.runtime.drive_client import DriveSettings
+from node.runtime.ports import Pulse
+from node.runtime.shutdown import Ending
+from node.runtime.turns import in_company
+from node.s3.app import create_app
+from node.status.facts import Facts
+from node.status.health import snapshot
+from node.store.boot import Finding
+from node.store.drive_gate import DriveGate, DriveService, DriveState, LocalDrive
+from node.store.format import Format, FormatError
+
+_ENGINE_METHODS = (
+    Method.PREPARE,
+    Method.COMMIT,
+    Method.FINISH,
+    Method.VERBS,
+    Method.LOCK,
+    Method.IDENTITY,
+    Method.INFO,
+    Method.ADMIN,
+    Method.BUCKET,
+)
+
+_CALM = frozenset({DriveState.ONLINE, DriveState.STARTING, DriveState.UNFORMATTED})
+
+
+class Superseded(HoldfastError):
+    """A peer has heard of a later start of this node (`current`): the clock was set back since."""
+
+    def __init__(self, current: int) -> None:
+        super().__init__(
+            f"a peer knows this node by a later start ({current}): the clock was set back"
+        )
+        self.current = current
+
+
+class Node:
+    """One running node."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        machine: Machine | None = None,
+        *,
+        above: int = 0,
+        ending: Ending | None = None,
+        workplace: Callable[[Sequence[DriveService]], Workplace] | None = None,
+        incarnation: int | None = None,
+        number: int = 0,
+    ) -> None:
+        """`above`: an incarnation that peers know this node by; this one is later, whatever the clock says.
+
+        `ending`: of its process, which operators may ask the node for. `workplace`: where its workers are at home,
+        by its drives.
+        `incarnation`, `number`: of a process that is such a worker (node.app.worker).
+        """
+        self.settings = settings
+        self.ending = ending or Ending()
+        self.machine = machine = machine or of_this_system(settings.tls)
+        self.clock = machine.clock
+        self.rng = machine.rng
+        self.cpu = machine.cpu
+        self.metrics = Metrics(clock=self.clock)
+        self.metrics.build_info(version("holdfast"), backend_name())
+        self.log = get_logger("holdfast.node")
+        self.guard = Guard(self.clock, self.rng, self.metrics, enabled=settings.guarded)
+        self.engine: Engine | None = None
+        self.number = number
+        self.incarnation = incarnation or max(int(self.clock.now() * 1000), above + 1)
+        self._failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._tasks: list[asyncio.Task[None]] = []
+        others = tuple(name for name in settings.node_names if name != settings.node)
+        secret = settings.cluster_secret or settings.root_password
+        previous = settings.previous_cluster_secret
+        me = LinkIdentity(
+            node=settings.node,
+            incarnation=self.incarnation,
+            keys=ClusterKeys(secret.value.encode(), previous.value.encode() if previous else None),
+        )
+        roster = Roster()
+        self.memory = divide(settings.memory_limit_bytes, settings.workers)
+        self.arena = machine.arena(self.memory.arena_bytes)
+        drives = DriveSettings(
+            relaxed=settings.durability == "relaxed",
+            reserve=settings.drive_reserve,
+            shared=workplace is not None,
+        )
+        services = [machine.drive(path, self.arena, drives) for path in settings.local_paths]
+        self.gate = DriveGate(
+            list(zip(settings.local_paths, services, strict=True)),
+            self.guard,
+            self.clock,
+            self.metrics,
+            max(1, DRIVE_BULK_GROUPS // settings.workers) if number else DRIVE_BULK_GROUPS,
+        )
+        self.crew: Crew | None = None
+        self.epochs = KnownEpochs()
+        self.tell_of_bucket: Callable[[bytes, float], Awaitable[object]] | None = None
+        self.tell_of_identities: Callable[[bytes, float], Awaitable[object]] | None = None
+        pulse: Pulse = machine.pulse
+        if workplace is not None:
+            self.crew = crew = Crew(self, workplace(services), self.memory.arena_bytes)
+            self.epochs = crew.epochs
+            self.tell_of_bucket = crew.tell_of_bucket
+            self.tell_of_identities = crew.tell_of_identities
+            pulse = Overheard(pulse, crew.heard)
+        self.metrics.memory(self._used_bytes, settings.memory_limit_bytes)
+        self.metrics.workers_serving(int(self.crew is None))
+        self.peers = Peers(
+            me=me,
+            peers=others,
+            wire=machine.wire,
+            guard=self.guard,
+            clock=self.clock,
+            rng=self.rng,
+            roster=roster,
+            request_id=request_id.get,
+        )
+        self.membership = Membership(
+            me=me,
+            peers=others,
+            pulse=pulse,
+            links=self.peers,
+            clock=self.clock,
+            observer=self.metrics,
+            roster=roster,
+        )
+        self.guard.ask_before_opening(lambda target: self.membership.may_open(target, self.guard))
+        self.drives = NodeDrives(settings.node, self.gate, self.peers)
+        self.forming = Forming(
+            settings=settings,
+            access=self.drives,
+            clock=self.clock,
+            rng=self.rng,
+            may_be_taken=self._may_be_taken,
+            log=get_logger("holdfast.forming"),
+        )
+        self.handshake = Handshake(settings.node, self.gate, self.forming)
+        self.inbound = Inbound(
+            me=me,
+            peers=others,
+            handlers=self._handlers(),
+            upload=self._upload,
+            download=self._download,
+            roster=roster,
+            clock=self.clock,
+            rng=self.rng,
+            set_request_id=request_id.set,
+            on_life=self.membership.heard,
+        )
+        self.health = Health(self._snapshot)
+        self.facts: Facts = Facts(self)
+        self.trace: Ring[TracedRequest] = Ring(RECENT_REQUESTS)
+        self.history = History(self.metrics, self.clock)
+        self.alerts = Alerts(settings.node, self.metrics, self.clock)
+        self.issuers = Issuers(machine.fetch, self.guard, self.clock)
+        self._madmin = LateConsole(self._make_madmin, self.cpu)
+        self.s3 = self._s3_app()
+        self.console = LateConsole(self._make_console, self.cpu)
+        self.audit = self._audit_log()
+        on_beat = self.membership.receive if self.crew is None else self._on_beat
+        self._grpc = machine.peer_server(self.inbound.accept, on_beat)
+        self.trust = (
+            None
+            if machine.certificates is None
+            else Trust(
+                machine.certificates,
+                settings.node,
+                self._grpc,
+                self.peers,
+                cpu=self.cpu,
+                clock=self.clock,
+                metrics=self.metrics,
+                log=get_logger("holdfast.tls"),
+            )
+        )
+        self.servers: list[WebServer] = []
+
+    # ---- life -----------------------------------------------------------------------------------
+    async def start(self) -> None:
+        """Listens and begins to look for its cluster; ConfigError when a port cannot be had."""
+        self.gate.start()
+        self.membership.on_change(self._on_member)
+        self.peers.on_trouble(self._on_trouble)
+        self.gate.on_state(self._on_drive)
+        self.gate.on_full(self._on_full)
+        host, port = self.settings.peer_listen
+        try:
+            await self._grpc.start(host, port)
+            if self.crew is None:
+                await self._listen(self.s3, *self.settings.s3_listen)
+            else:
+                await self.crew.listen(*self.settings.s3_listen)
+            await self._listen(self.console, *self.settings.console_listen)
+        except (OSError, RuntimeError) as error:
+            raise CannotListen(f"cannot listen: {error}") from error
+        if self.crew is not None:
+            self.crew.start()
+        self.peers.start()
+        self.membership.start()
+        self.membership.publish(LEVEL, self.settings.feature_level)
+        self.membership.publish(LISTED, digest_of(self.settings.volumes))
+        self._spawn(self._bring_up())
+        self._spawn(self._load_console())
+        if self.peers.peers:
+            self._spawn(self._shake_hands())
+        if self.trust is not None:
+            self._spawn(self.trust.run())
+        if self.audit is not None:
+            self._spawn(self.audit.run())
+
+    async def _listen(self, app: Any, host: str, port: int) -> None:
+        server = self.machine.web_server(self.audited(app), host, port)
+        await server.start()
+        self.servers.append(server)
+
+    def _audit_log(self) -> Lines | None:
+        return make_log(self.settings, self.machine.post, self.clock, self.metrics)
+
+    def audited(self, app: Any) -> Any:
+        """The same, with a line in the audit log for each request, where there is such a log."""
+        if self.audit is None:
+            return app
+        return Audited(app, self.audit, self.clock, self.settings)
+
+    def _store(self) -> Any:
+        return Later(lambda: self.engine and self.engine.started and self.engine.migration.store)
+
+    def _migrations(self) -> Any:
+        engine = self.engine
+        if engine is None or not engine.started:
+            return None
+        from node.migration.migrations import Migrations  # with the console's models
+
+        there = engine.migration
+        return Migrations(
+            engine.objects,
+            there.job_store,
+            there.sources,
+            self.s3.services,
+            engine.pools.below,
+            self.clock,
+        )
+
+    def _identity(self, awaited: Callable[[], str] = str) -> Any:
+        """`awaited`: what the node waits for, where those who ask may know."""
+        return Later(lambda: self.engine and self.engine.started and self.engine.identity, awaited)
+
+    async def _load_console(self) -> None:
+        await self.clock.sleep(CONSOLE_LOAD_S)
+        try:
+            await self.console.application()
+            await self._madmin.application()
+        except (OSError, ImportError) as error:  # the program is gone from under us: S3 goes on
+            self.log.error("the console cannot be loaded", reason=str(error))
+
+    def _make_console(self) -> Any:
+        # Late, with all that they need: see node.console.loading.
+        from node.console.app import create_console
+        from node.status.cluster_view import ClusterView
+
+        return create_console(
+            self._store(),
+            self._identity(lambda: snapshot(self).hindrance),
+            self.s3.inside,
+            Inside(
+                self._identity(),
+                self.issuers,
+                self.clock,
+                self.settings.trusted_proxies,
+                self._logins(),
+            ),
+            Later(lambda: self.engine and self.engine.started and self.engine.documents),
+            ClusterView(self, self.facts),
+            Later(self._migrations),
+            self.metrics,
+            self.clock,
+            self.rng,
+            self.settings,
+            self.guard,
+            log=get_logger("holdfast.console"),
+        )
+
+    def _logins(self) -> CodeFlow:
+        logins, machine = self.settings.openid_logins, self.machine
+        return CodeFlow(logins, self.issuers, machine.request, self.guard, self.clock, self.rng)
+
+    def _make_madmin(self) -> Any:
+        # Late for the same reason: it tells of the cluster in the console's terms.
+        from node.madmin.api import MadminApi
+        from node.madmin.restarting import Restarts
+        from node.madmin.sealing import Sealer
+        from node.madmin.shapes import Services
+        from node.status.cluster_view import ClusterView
+
+        view, log = ClusterView(self, self.facts), get_logger("holdfast.madmin")
+        proxies = self.settings.trusted_proxies
+        services = Services(
+            store=self._store(),
+            judge=Inside(self._identity(), self.issuers, self.clock, proxies),
+            view=view,
+            restarts=Restarts(view, self.clock, log),
+            clock=self.clock,
+            region=self.settings.region,
+        )
+        return MadminApi(
+            services,
+            self._identity(),
+            Sealer(self.cpu, self.rng),
+            self.guard,
+            self.metrics,
+            self.clock,
+            self.rng,
+            log=log,
+        )
+
+    def _s3_app(self) -> Any:
+        app = create_app(
+            self._store(),
+            self._identity(),
+            self.metrics,
+            self.clock,
+            self.rng,
+            self.settings,
+            self.health,
+            self.guard,
+            log=get_logger("holdfast.s3"),
+            trace=self.trace,
+            request_bytes=self.memory.request_bytes,
+        )
+        app.query = QueryApi(
+            self._identity(),
+            self.issuers,
+            self.guard,
+            self.metrics,
+            self.clock,
+            self.rng,
+            trusted_proxies=self.settings.trusted_proxies,
+            log=get_logger("holdfast.query"),
+        )
+        app.madmin = Door(self._madmin)
+        return app
+
+    async def _bring_up(self) -> None:
+        cluster = await self.forming.run()
+        topology = build_topology(self.settings, cluster)
+        self.engine = Engine(self, topology)
+        self.forming.on_change(self._on_format)
+        await self.engine.start(partial(jobs, self))
+        self.log.info(
+            "the node serves",
+            cluster_id=cluster.cluster_id,
+            parity=topology.parity,
+            durability=topology.durability,
+            codec=backend_name(),
+            workers=self.settings.workers,
+        )
+
+    async def stop(self) -> None:
+        """In-flight requests end or are told; locks are released; bounded."""
+        ending = [server.stop(DRAIN_S) for server in self.servers]
+        if self.crew is not None:
+            ending.append(self.crew.stop(DRAIN_S + LAST_WORDS_S))
+        await asyncio.gather(*ending)
+        for task in self._tasks:
+            task.cancel()
+        for task in self._tasks:
+            with contextlib.suppress(asyncio.CancelledError, HoldfastError, FormatError):
+                await task
+        if self.audit is not None:
+            await self.audit.stop()
+        if self.engine is not None:
+            await self.engine.stop()
+        self.membership.stop()
+        await self.peers.stop()
+        await self._grpc.stop(0.5)
+        self.gate.stop()
+        self.arena.close()
+        self.cpu.close()
+
+    def _spawn(self, work: Awaitable[None]) -> None:
+        task: asyncio.Task[None] = asyncio.ensure_future(work)
+        self._tasks.append(task)
+        task.add_done_callback(self._on_end)
+
+    def _on_end(self, task: asyncio.Task[None]) -> None:
+        if task.cancelled() or self._failed.done():
+            return
+        if (error := task.exception()) is not None:
+            self._failed.set_exception(error)
+
+    async def until_failed(self) -> None:
+        """Ends only when the node cannot go on; raises why (FormatError: what to do)."""
+        await self._failed
+
+    # ---- what it says for its workers, too --------------------------------------------------------
+    def _snapshot(self) -> Snapshot:
+        found = snapshot(self)
+        if self.crew is None or found.hindrance or not self.crew.awaited:
+            return found
+        return replace(found, hindrance="its workers are starting")
+
+    def _used_bytes(self) -> int:
+        workers = 0 if self.crew is None else self.crew.used_bytes()
+        return self.machine.memory() + workers
+
+    def activity(self) -> tuple[int, int]:
+        """Client requests under way at the node, and how many there were since its start."""
+        running, begun = self.guard.requests.activity()
+        if self.crew is not None:
+            elsewhere = self.crew.activity()
+            return running + elsewhere[0], begun + elsewhere[1]
+        return running, begun
+
+    def workers_go_by(self) -> tuple[int, int]:
+        """The oldest view and placement that requests of workers go by."""
+        return (NOBODY, NOBODY) if self.crew is None else self.crew.goes_by()[1:]
+
+    def _on_beat(self, beat: bytes) -> bytes:
+        answer = self.membership.receive(beat)
+        assert self.crew is not None
+        self.crew.heard("", beat, 0.0)
+        return answer
+
+    # ---- what forming and peers tell ------------------------------------------------------------
+    async def _may_be_taken(self, path: str) -> bool:
+        return await self.cpu.run(self.machine.may_be_taken, path)
+
+    def _on_format(self, cluster: Format, drives: tuple[Finding, ...]) -> None:
+        if self.crew is not None:
+            self.crew.shaped(cluster, drives)
+        if self.engine is not None:
+            self.engine.adopt(build_topology(self.settings, cluster), drives)
+
+    async def _shake_hands(self) -> None:
+        """Compares this node with each peer now and then; a difference keeps it unready and is named.
+
+        A peer whose heartbeats tell of a newer shape of the cluster is asked at once.
+        """
+        met: dict[str, float] = {}
+        while True:
+            now, alive = self.clock.monotonic(), self.membership.alive()
+            due = [
+                p for p in alive if now - met.get(p, -HANDSHAKE_INTERVAL_S) >= HANDSHAKE_INTERVAL_S
+            ]
+            due += [peer for peer in alive if peer not in due and self._is_ahead(peer)][:1]
+            met.update(dict.fromkeys(due, now))
+            if due:
+                await self._shake_all_hands(due, now + HANDSHAKE_ASK_S)
+            cluster = self.forming.cluster
+            if cluster is not None:
+                if self.forming.stored_revision < cluster.revision:
+                    await self.forming.store()
+                revision = self.forming.stored_revision
+                if self.crew is not None:
+                    revision = min(revision, self.crew.goes_by()[0])
+                self.membership.publish(REVISION, revision)
+            if due or not self.membership.published(CAPACITY):
+                usages = [drive.usage for drive in self.gate.local_drives() if drive.usage]
+                total_bytes = sum(usage.total_bytes for usage in usages)
+                self.membership.publish(CAPACITY, total_bytes // GIB)
+                self.membership.publish(FREE, sum(usage.free_bytes for usage in usages) // GIB)
+            await self.clock.sleep(in_company(self.clock.monotonic(), REVISION_LOOK_S))
+
+    async def _shake_all_hands(self, peers: list[str], deadline: float) -> None:
+        """Together and briefly: one that is frozen must not keep news of the others from this node."""
+        handshakes = [self.handshake.shake_hands(p, self.peers, deadline=deadline) for p in peers]
+        for result in await asyncio.gather(*handshakes, return_exceptions=True):
+            if isinstance(result, BaseException) and not isinstance(result, HoldfastError):
+                raise result
+
+    def _is_ahead(self, peer: str) -> bool:
+        heard = self.forming.heard_revision
+        return self.membership.said(peer, REVISION) > heard
+
+    def _on_member(self, peer: str, old: Status, new: Status) -> None:
+        say = self.log.info if new is Status.UP else self.log.warning
+        say("a peer's state changed", peer=peer, before=str(old), now=str(new))
+        if new is Status.DEAD:
+            self.inbound.drop(peer)
+        elif new is Status.UP:
+            self.inbound.superseded(peer)
+
+    def _on_drive(self, drive: LocalDrive) -> None:
+        if drive.state is DriveState.UNFORMATTED and self.engine is None:
+            return  # whose drives these are is found out now: healthy ones look like this until then
+        say = self.log.warning if drive.state not in _CALM else self.log.info
+        say(
+            "a drive's state changed",
+            drive=drive.path,
+            now=drive.state.name.lower(),
+            reason=drive.detail,
+        )
+
+    def _on_full(self, drive: LocalDrive) -> None:
+        assert drive.usage is not None
+        if not drive.usage.full:
+            self.log.info("a drive has room again", drive=drive.path)
+            return
+        self.log.warning(
+            "a drive is full: it refuses new data, reads and deletes go on",
+            drive=drive.path,
+            free_bytes=drive.usage.free_bytes,
+            reserve_bytes=drive.usage.reserve_bytes,
+            remedy="delete objects or foreign files, or lower HOLDFAST_DRIVE_RESERVE",
+        )
+
+    def _on_trouble(self, peer: str, trouble: Trouble) -> None:
+        self.log.warning("no link to a peer", peer=peer, reason=trouble.message)
+        if trouble.current >= self.incarnation and not self._failed.done():
+            self._failed.set_exception(Superseded(trouble.current))
+
+    # ---- inbound calls --------------------------------------------------------------------------
+    def _handlers(self) -> dict[Method, Any]:
+        async def forming(context: PeerContext, payload: bytes) -> bytes:
+            return await self.handshake.handle(context.peer, payload, deadline=context.deadline)
+
+        def info(context: PeerContext, payload: bytes) -> bytes:
+            return self.facts.on_info(context, payload)
+
+        async def admin(context: PeerContext, payload: bytes) -> bytes:
+            return await self.facts.on_admin(context, payload)
+
+        def later(method: Method) -> Callable[[PeerContext, bytes], Any]:
+            return lambda context, payload: self._ready().handlers[method](context, payload)
+
+        engine = {method: later(method) for method in _ENGINE_METHODS}
+        return {**engine, Method.FORMING: forming, Method.INFO: info, Method.ADMIN: admin}
+
+    def _ready(self) -> Engine:
+        if self.engine is None:
+            raise NotReady("the node is not ready yet")
+        return self.engine
+
+    async def _upload(self, context: PeerContext, header: bytes, data: Any) -> bytes:
+        return await self._ready().storage.upload(context, header, data)
+
+    def _download(self, context: PeerContext, header: bytes) -> Any:
+        return self._ready().storage.download(context, header)

@@ -1,0 +1,47 @@
+"""Heartbeats that a node's own process gets, for its workers to hear as well."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from node.runtime.ports import Pulse
+
+
+class Overheard:
+    """node.runtime.ports.Pulse: another one, and `heard(peer, beat, round trip)` for each answer."""
+
+    def __init__(self, pulse: Pulse, heard: Callable[[str, bytes, float], None]) -> None:
+        self._pulse = pulse
+        self._heard = heard
+
+    def start(
+        self,
+        peers: Sequence[str],
+        interval_s: float,
+        make: Callable[[str], bytes],
+        answered: Callable[[str, bytes, float], None],
+    ) -> None:
+        def both(peer: str, beat: bytes, rtt_s: float) -> None:
+            answered(peer, beat, rtt_s)
+            self._heard(peer, beat, rtt_s)
+
+        self._pulse.start(peers, interval_s, make, both)
+
+    def kick(self, peer: str) -> None:
+        self._pulse.kick(peer)
+
+    def stop(self) -> None:
+        self._pulse.stop()
+
+
+class Silent:
+    """Of a worker: its node speaks for it."""
+
+    def start(self, *_: object) -> None:
+        pass
+
+    def kick(self, peer: str) -> None:
+        pass
+
+    def stop(self) -> None:
+        pass

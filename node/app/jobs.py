@@ -1,0 +1,130 @@
+"""What a node does by itself, again and again: one row for each job. Their bounds: node.guard.policy.JOBS."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from node.app.engine import Engine, Host
+from node.app.runner import Job
+from node.limits import (
+    ACCESS_LOG_LOOK_S,
+    CENSUS_PAUSE_S,
+    CENSUS_TURN_S,
+    COLLECT_INTERVAL_S,
+    EVENTS_PAUSE_S,
+    FILL_PAUSE_S,
+    FORMING_REPORT_S,
+    GAUGES_PAUSE_S,
+    INVENTORY_PAUSE_S,
+    KEY_USE_PAUSE_S,
+    LIFECYCLE_PAUSE_S,
+    MIGRATION_PAUSE_S,
+    MOVE_PAUSE_S,
+    PAUSE_READ_S,
+    PAUSE_REFRESH_S,
+    PEER_FACTS_S,
+    POOLS_STEP_S,
+    READINGS_TOLD_S,
+    REPAIR_INTERVAL_S,
+    RESYNC_PAUSE_S,
+    SCRUB_INTERVAL_S,
+    SETTLE_INTERVAL_S,
+    SMART_INTERVAL_S,
+    UPLOAD_SWEEP_S,
+    USAGE_REFRESH_S,
+)
+from node.s3.authorization.principals import Conversion
+from node.store.drive_gate import DriveState
+
+Turn = Callable[[], Awaitable[object]]
+
+
+def jobs(node: Host, engine: Engine, conversion: Conversion) -> tuple[Job, ...]:
+    """Of a node whose `engine` has its identities."""
+    pause, now = engine.pause, node.clock.monotonic
+
+    async def heal() -> None:
+        if not pause.known:
+            await pause.refresh(deadline=now() + PAUSE_READ_S)
+        await engine.repairs.round()
+
+    async def fill() -> None:
+        await engine.renewer.turn()
+        if pause.known:
+            await engine.rebuilder.turn()
+
+    async def move() -> None:
+        if pause.known:
+            await engine.mover.turn()
+
+    async def usage(deadline: float) -> None:
+        total = await engine.usages.refresh(deadline=deadline)
+        if total is not None:
+            objects = total.objects + total.older_versions
+            node.metrics.holds(objects, total.size_bytes + total.older_bytes)
+        await engine.recounter.turn()
+
+    async def smart() -> None:
+        for drive in node.gate.local_drives():
+            if drive.state is DriveState.ONLINE:
+                fails = await node.machine.smart(drive.path)
+                if fails is not None:
+                    node.metrics.drives_condition.set_warned(drive.path, fails)
+
+    async def gauges() -> None:
+        engine.gauge()
+        node.history.turn()
+        node.alerts.turn(node.facts.time_elsewhere)
+
+    return (
+        # the cluster itself
+        job("gauges", GAUGES_PAUSE_S, gauges),
+        Job("peer_facts", PEER_FACTS_S, node.facts.poll, node.facts.is_due),
+        job("drive_review", FORMING_REPORT_S, node.forming.review),
+        job("pools", POOLS_STEP_S, engine.pools.turn, engine.pools.is_due),
+        job("smart", SMART_INTERVAL_S, smart),
+        # repair
+        Job("pause", PAUSE_REFRESH_S, lambda deadline: pause.refresh(deadline=deadline)),
+        job("heal", REPAIR_INTERVAL_S, heal),
+        job("settle", SETTLE_INTERVAL_S, engine.resolver.round),
+        job("collect", COLLECT_INTERVAL_S, engine.collector.turn),
+        job("fill", FILL_PAUSE_S, fill),
+        job("census", CENSUS_PAUSE_S, lambda: engine.proof.turn(now() + CENSUS_TURN_S)),
+        job("scrub", SCRUB_INTERVAL_S, engine.scrubber.turn),
+        job("move", MOVE_PAUSE_S, move),
+        Job(
+            "upload_sweep",
+            UPLOAD_SWEEP_S,
+            lambda deadline: engine.upload_sweep.round(deadline=deadline),
+        ),
+        # what buckets ask for
+        Job("usage", USAGE_REFRESH_S, usage),
+        job("lifecycle", LIFECYCLE_PAUSE_S, engine.lifecycle.turn),
+        job("cold", LIFECYCLE_PAUSE_S, engine.cold.turn),
+        job("inventory", INVENTORY_PAUSE_S, engine.inventories.turn),
+        job("events", EVENTS_PAUSE_S, engine.delivery.turn, engine.delivery.is_due),
+        job("replication", EVENTS_PAUSE_S, engine.replication.turn, engine.replication.is_due),
+        job("resync", RESYNC_PAUSE_S, engine.resync.turn),
+        job("migrate", MIGRATION_PAUSE_S, engine.migration.worker.turn),
+        Job("identity_refresh", KEY_USE_PAUSE_S, conversion.turn, conversion.is_due),
+        *jobs_of_clients(engine),
+    )
+
+
+def jobs_of_clients(engine: Engine) -> tuple[Job, ...]:
+    """What follows from the requests that this very process has served."""
+    return (
+        Job("readings", READINGS_TOLD_S, engine.under_way.tell, engine.under_way.is_due),
+        job("access_log", ACCESS_LOG_LOOK_S, engine.objects.access_log.deliver),
+        Job(
+            "key_uses",
+            KEY_USE_PAUSE_S,
+            lambda deadline: engine.identity.store_uses(deadline=deadline),
+            engine.identity.uses.is_due,
+        ),
+    )
+
+
+def job(name: str, pause_s: float, turn: Turn, is_due: Callable[[], bool] = lambda: True) -> Job:
+    """One whose turn has bounds of its own."""
+    return Job(name, pause_s, lambda _deadline: turn(), is_due)

@@ -1,0 +1,86 @@
+"""The clock's way in: jobs that run again and again, each through the guard with its own policy row."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Protocol
+
+from node.errors import HoldfastError
+from node.guard.guard import Guard
+from node.guard.policy import JOBS
+from node.runtime.ports import Clock, Rng
+from node.runtime.turns import in_company
+
+
+class Log(Protocol):
+    def warning(self, event: str, **fields: object) -> object: ...
+
+    def exception(self, event: str, **fields: object) -> object: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """`work(deadline)`; `name` is the key of its row in JOBS. `pause_s` lies between the end of a run and the next.
+
+    `is_due`, asked before, spares a run through the guard where there is nothing to do.
+    """
+
+    name: str
+    pause_s: float
+    work: Callable[[float], Awaitable[object]]
+    is_due: Callable[[], bool] = lambda: True
+
+
+class Runner:
+    """One of the four chokepoints: what a job raises ends that run, never the job."""
+
+    def __init__(self, guard: Guard, clock: Clock, rng: Rng, log: Log) -> None:
+        self._guard = guard
+        self._clock = clock
+        self._rng = rng
+        self._log = log
+        self._tasks: list[asyncio.Task[None]] = []
+        self.jobs: list[Job] = []
+
+    def start(self, job: Job) -> None:
+        assert job.name in JOBS, f"the job {job.name} has no policy"
+        self.jobs.append(job)
+        self._tasks.append(
+            asyncio.get_running_loop().create_task(self._run(job), name=f"job {job.name}")
+        )
+
+    async def stop(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        for task in self._tasks:
+            with contextlib.suppress(asyncio.CancelledError):
+                await task
+
+    async def once(self, job: Job) -> None:
+        """One run, ended by its policy's bound; what it raises is logged."""
+        policy = JOBS[job.name]
+        deadline = self._clock.monotonic() + policy.total_s
+        try:
+            await self._guard.run("job", job.name, policy, None, job.work, deadline=deadline)
+        except HoldfastError as error:
+            self._log.warning("a job failed", job=job.name, error=str(error))
+        except Exception:
+            self._log.exception("a job failed unexpectedly", job=job.name)
+
+    def _is_due(self, job: Job) -> bool:
+        try:
+            return job.is_due()
+        except Exception:
+            self._log.exception("a job failed unexpectedly", job=job.name)
+            return False
+
+    async def _run(self, job: Job) -> None:
+        while True:
+            if self._is_due(job):
+                await self.once(job)
+            # Jitter keeps the nodes from doing the same thing at the same moment.
+            pause_s = job.pause_s * self._rng.uniform(0.8, 1.2)
+            await self._clock.sleep(in_company(self._clock.monotonic(), pause_s))

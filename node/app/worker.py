@@ -1,0 +1,353 @@
+"""A worker: a process of a node that serves its clients beside others (node.app.crew has the node's side).
+
+It is built as a node is, and to the commit protocol it is one: it coordinates what its clients ask, has links of its
+own to all peers, and asks its node's drives over connections of its own. It has no drives' processes to care for,
+nobody asks it anything, and it does no work but its clients'. What its node alone has it asks for by messages: the lock
+server, and all that the node says of itself. It hears each heartbeat that its node hears, and judges peers when
+the node does.
+
+It ends with its node's own process, and when that keeps silent for WORKER_SILENT_S: nobody could say then what
+it may still go by.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+from typing import Any
+
+from locks.messages import Reply, Request
+from locks.messages import decode as decode_message
+from locks.messages import encode as encode_message
+from node.app.audited import Lines
+from node.app.compose import Node
+from node.app.crew import letters
+from node.app.crew.channel import Line
+from node.app.crew.crew import NOBODY, opened
+from node.app.crew.letters import Subject
+from node.app.crew.relay import Relay
+from node.app.crew.told_epochs import ToldEpochs
+from node.app.crew.workplace import Handlers
+from node.app.engine import Engine
+from node.app.jobs import job, jobs_of_clients
+from node.app.machine import Machine
+from node.app.runner import Job
+from node.cluster.lock_server import LockServer
+from node.cluster.pools import LEVEL
+from node.cluster.topology import Topology, build_topology
+from node.config.settings import Settings
+from node.errors import ConfigError, TargetFailed
+from node.identity.copies import DriveCopies
+from node.identity.replica import announced
+from node.limits import (
+    ARCHIVE_BYTES,
+    CERTIFICATE_LOOK_S,
+    GAUGES_PAUSE_S,
+    QUERY_BODY_BYTES,
+    RECENT_LOG_LINES,
+    RECENT_REQUESTS,
+    WORKER_BEGIN_S,
+    WORKER_REPORT_S,
+    WORKER_SILENT_S,
+    WORKER_TOOK,
+)
+from node.madmin.door import Door
+from node.observe.log import recent
+from node.observe.shares import Giver
+from node.query.api import QueryApi
+from node.rpc.errors import PeerRefused
+from node.runtime.turns import in_company
+from node.s3.authorization.principals import Conversion
+from node.store.format import Format, decode_format
+
+_LATE_S = 1.0  # a tick so late is this process's own standstill
+
+
+class Worker(Node):
+    """`connect(handlers)` gives the line to the node's own process."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        machine: Machine,
+        start: letters.Start,
+        connect: Callable[[Handlers], Awaitable[Line]],
+        pid: int,
+    ) -> None:
+        self._at_once = start.at_once
+        self.keks = start.keks
+        self._connect = connect
+        self._pid = pid
+        self._main: Line | None = None
+        self.stopping = asyncio.Event()
+        self._serves = asyncio.Event()
+        self._shape: tuple[Format, tuple[int, ...]] | None = None
+        self._shaped = asyncio.Event()
+        self.told_identities = 0
+        self.audit_full = False
+        self._took: deque[tuple[float, float]] = deque(maxlen=WORKER_TOOK)
+        self._lines_at = self._requests_at = 0
+        super().__init__(settings, machine, incarnation=start.incarnation, number=start.number)
+        self.epochs = self._written = ToldEpochs(all_heard=False)
+        self.tell_of_bucket = self._tell_of_bucket
+        self._counted = Giver(self.metrics)
+        self._heard_at = self.clock.monotonic()
+
+    # ---- the node's own process --------------------------------------------------------------------
+    def ask(self, subject: int, payload: bytes) -> asyncio.Future[bytes]:
+        if self._main is None:
+            raise TargetFailed("the worker has just begun")
+        return self._main.ask(subject, payload)
+
+    def tell(self, subject: int, payload: bytes) -> None:
+        if self._main is not None:
+            self._main.tell(subject, payload)
+
+    async def _tell_of_bucket(self, notice: bytes, deadline: float) -> None:
+        with contextlib.suppress(TimeoutError):  # as with a peer that keeps silent
+            async with asyncio.timeout(deadline - self.clock.monotonic()):
+                await self.ask(Subject.BUCKET, notice)
+
+    def _handlers_of_main(self) -> Handlers:
+        return {
+            Subject.NEWS: self._on_news,
+            Subject.SHAPE: self._on_shape,
+            Subject.IDENTITY: self._on_identity,
+            Subject.BUCKET: self._on_bucket,
+            Subject.STOP: self._on_stop,
+        }
+
+    def _on_news(self, payload: bytes) -> bytes:
+        news = letters.decode_news(payload)
+        self._heard_at = self.clock.monotonic()
+        for peer, beat, rtt_s in news.beats:
+            with contextlib.suppress(PeerRefused):
+                if peer:
+                    self.membership.answered(peer, beat, rtt_s)
+                else:
+                    self.membership.receive(beat)
+        self.membership.tick()
+        self.told_identities = max(self.told_identities, news.identity)
+        self.audit_full = news.audit_full
+        for set_index, key, epoch, is_object in news.written:
+            self.epochs.heard(set_index, key, epoch, is_object=is_object)
+        if written := self._written.take():
+            self.tell(Subject.WROTE, letters.encode(written))
+        return b""
+
+    def _on_shape(self, payload: bytes) -> bytes:
+        shape = letters.decode_shape(payload)
+        self._shape = decode_format(shape.format), shape.left_out
+        self.forming.cluster = self._shape[0]
+        self._shaped.set()
+        if self.engine is not None:
+            self.engine.adopt(build_topology(self.settings, self._shape[0]), ())
+            self._leave_out()
+            self._report()
+        return b""
+
+    def _leave_out(self) -> None:
+        assert self._shape is not None
+        for drive in self._shape[1]:
+            self.gate.bind(drive, b"")
+
+    async def _on_identity(self, payload: bytes) -> bytes:
+        # From now on nobody is let in by an older version.
+        self.told_identities = max(self.told_identities, announced(payload))
+        if self.engine is None or not self.engine.started:
+            return b""  # it has yet to read them
+        return await self.engine.identity.handle_spread(payload)
+
+    def _on_bucket(self, payload: bytes) -> bytes:
+        return b"" if self.engine is None else self.engine.buckets.on_changed(None, payload)
+
+    def _on_stop(self, _payload: bytes) -> bytes:
+        self.stopping.set()
+        return b""
+
+    # ---- life ----------------------------------------------------------------------------------------
+    async def start(self) -> None:
+        """Listens when it can serve, or at once where its node waits for the cluster, too."""
+        self.gate.start()
+        self._main = await self._connect(self._handlers_of_main())
+        self.peers.start()
+        self.membership.publish(LEVEL, self.settings.feature_level)
+        self._spawn(self._bring_up())
+        if not self._at_once:
+            await asyncio.wait_for(self._serves.wait(), WORKER_BEGIN_S)
+        await self._listen(self.s3, *self.settings.s3_listen)
+        self._spawn(self._go_round())
+
+    async def until_lost(self) -> None:
+        """The node's own process has ended."""
+        assert self._main is not None
+        await asyncio.shield(self._main.lost)
+
+    async def _bring_up(self) -> None:
+        await self._shaped.wait()
+        assert self._shape is not None
+        self.engine = engine = WorkerEngine(self, build_topology(self.settings, self._shape[0]))
+        self.guard.requests.took = self._note_took
+        await engine.start(partial(_jobs, self))
+        self._leave_out()
+        self._serves.set()
+        self._report()
+
+    def _note_took(self, seconds: float) -> None:
+        self._took.append((self.clock.monotonic() - seconds, seconds))
+
+    async def _go_round(self) -> None:
+        """Reports, and looks whether the node's own process is there, and the certificate still the newest."""
+        certificates, renew_at = self.machine.certificates, 0.0
+        while True:
+            pause_s = in_company(self.clock.monotonic(), WORKER_REPORT_S)
+            due = self.clock.monotonic() + pause_s
+            await self.clock.sleep(pause_s)
+            self._report()
+            now = self.clock.monotonic()
+            if now - due > _LATE_S:
+                self._heard_at = now  # what came meanwhile has not been read yet
+            elif now - self._heard_at > WORKER_SILENT_S:
+                raise TargetFailed("the node's own process keeps silent")
+            if certificates is not None and now >= renew_at:
+                renew_at = now + CERTIFICATE_LOOK_S
+                with contextlib.suppress(ConfigError, OSError):  # the node tells what is wrong
+                    await certificates.renew()
+
+    def _report(self) -> None:
+        engine = self.engine if self.engine is not None and self.engine.started else None
+        running, begun = self.guard.requests.activity()
+        lines, self._lines_at = recent.page(self._lines_at, _every, RECENT_LOG_LINES)
+        requests, self._requests_at = self.trace.page(self._requests_at, _every, RECENT_REQUESTS)
+        kept = -(-RECENT_REQUESTS // self.settings.workers)  # the node remembers no more in all
+        report = letters.Report(
+            pid=self._pid,
+            serving=engine is not None,
+            running=running,
+            begun=begun,
+            took=tuple(self._took),
+            revision=NOBODY if self._shape is None else self._shape[0].revision,
+            view=NOBODY if self.engine is None else self.engine.cluster.view_number,
+            placement=NOBODY if self.engine is None else self.engine.cluster.oldest_revision(),
+            share=self._counted.take(),
+            lines=lines,
+            requests=requests[-kept:],
+        )
+        self._took.clear()
+        self.tell(Subject.REPORT, letters.encode(report))
+
+    def _audit_log(self) -> Lines | None:
+        return None if self.settings.audit is None else NodesAudit(self)
+
+    def _s3_app(self) -> Any:
+        """Clients find the whole S3 port here; what the node says of itself its own process answers."""
+        app = super()._s3_app()
+        app.relay = Relay(self.ask)
+        app.query = Relay(self.ask, QueryApi.takes, QUERY_BODY_BYTES)
+        app.madmin = Door(Relay(self.ask, most_bytes=ARCHIVE_BYTES))
+        return app
+
+
+class NodesAudit:
+    """The audit log of a worker's node, which has each line as soon as its request has ended."""
+
+    def __init__(self, worker: Worker) -> None:
+        self.refuses = worker.settings.audit_when_full == "refuse"
+        self._worker = worker
+
+    @property
+    def full(self) -> bool:
+        return self._worker.audit_full
+
+    def note(self, line: bytes) -> None:
+        self._worker.tell(Subject.AUDIT, line)
+
+    async def run(self) -> None:
+        pass
+
+    async def stop(self) -> None:
+        pass
+
+
+class NodeLocks(LockServer):
+    """The lock server of a worker's node: this one's own table stays empty."""
+
+    def __init__(self, worker: Worker, topology: Topology) -> None:
+        super().__init__(
+            topology.me,
+            topology.lock_servers,
+            worker.incarnation,
+            worker.clock,
+            worker.membership,
+            worker.peers,
+        )
+        self._worker = worker
+
+    async def ask(self, message: Request) -> Reply:
+        return await self.answer(encode_message(message))
+
+    def answer(self, data: bytes) -> asyncio.Future[Reply]:
+        found: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
+        asked = self._worker.ask(Subject.LOCK, data)
+        asked.add_done_callback(lambda done: _pass_on(done, found))
+        return found
+
+    def tell_encoded(self, data: bytes) -> None:
+        self._worker.tell(Subject.LOCK, data)
+
+
+def _pass_on(done: asyncio.Future[bytes], found: asyncio.Future[Reply]) -> None:
+    if found.done():
+        return
+    if (error := done.exception()) is not None:
+        found.set_exception(error)
+        return
+    reply = decode_message(opened(done.result())[1])
+    if isinstance(reply, Request):
+        found.set_exception(TargetFailed("the lock server answered with a request"))
+    else:
+        found.set_result(reply)
+
+
+class WorkerEngine(Engine):
+    """The use cases of a node for the clients of one worker."""
+
+    def __init__(self, worker: Worker, topology: Topology) -> None:
+        self._worker = worker
+        super().__init__(worker, topology)
+
+    def _lock_server(self) -> LockServer:
+        return NodeLocks(self._worker, self.topology)
+
+    def _begin(self) -> None:
+        """Its node vouches for the drives, and has the lock server."""
+
+    def _known_keks(self) -> tuple[bytes, ...]:
+        return self._worker.keks
+
+    def _copies(self) -> DriveCopies:
+        return _ReadCopies(self._worker.gate, self._worker.clock)
+
+    def _newest_identities(self) -> int:
+        return max(super()._newest_identities(), self._worker.told_identities)
+
+
+class _ReadCopies(DriveCopies):
+    """Its node keeps them."""
+
+    async def keep(self, version: int, data: bytes) -> None:
+        pass
+
+
+def _jobs(worker: Worker, engine: Engine, _conversion: Conversion) -> Iterable[Job]:
+    async def judge() -> None:
+        engine.cluster.speeds.judge(worker.metrics)
+
+    return (job("gauges", GAUGES_PAUSE_S, judge), *jobs_of_clients(engine))
+
+
+def _every(_item: object) -> bool:
+    return True

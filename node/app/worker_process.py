@@ -1,0 +1,119 @@
+"""A worker's process: what it gets from its node, and its end (node.app.crew.workplace has the node's side)."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import sys
+import traceback
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import uvloop
+
+from node.app.crew import letters
+from node.app.crew.channel import Channel
+from node.app.crew.overheard import Silent
+from node.app.machine import Machine, of_this_system
+from node.app.worker import Worker
+from node.config.settings import Settings
+from node.errors import HoldfastError
+from node.http.server import HttpServer
+from node.limits import DRAIN_S
+from node.observe.log import configure, get_logger
+from node.runtime.arena import Arena
+from node.runtime.drive_client import SharedDrive
+from node.runtime.shutdown import leave
+from node.runtime.system import prepare_memory, settle_memory
+from node.s3.errors import refusal
+
+
+class NoPeers:
+    """node.app.machine.PeerServer: peers ask the node's own process."""
+
+    async def start(self, _host: str, port: int) -> int:
+        return port
+
+    async def renew(self) -> None:
+        pass
+
+    async def stop(self, grace_s: float = 0.0) -> None:
+        pass
+
+
+def serve(settings: Settings, letter: bytes, descriptors: list[int]) -> None:
+    """From the fork to the end (node.app.crew.nursery)."""
+    prepare_memory()
+    sys.setswitchinterval(0.0005)  # as in node.app.process
+    configure(settings.log_level, node=settings.node)
+    start = letters.decode_start(letter)
+    connection, hatch, listener = (socket.socket(fileno=each) for each in descriptors[:3])
+    drives = [SharedDrive(path) for path in settings.local_paths]
+
+    async def live() -> None:
+        machine = _machine(settings, start, drives, listener, descriptors[3])
+        worker = Worker(settings, machine, start, partial(Channel.over, connection), os.getpid())
+        hatch.setblocking(False)
+        asyncio.get_running_loop().add_reader(hatch.fileno(), _take_connection, hatch, drives)
+        await worker.start()
+        settle_memory()
+        ends: list[asyncio.Future[Any]] = [
+            asyncio.ensure_future(each)
+            for each in (worker.until_lost(), worker.until_failed(), worker.stopping.wait())
+        ]
+        await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+        if ends[0].done():
+            leave(0, anew=False)
+        if ends[1].done():
+            ends[1].result()
+        async with asyncio.timeout(DRAIN_S + 1.0):
+            await worker.stop()
+
+    async def to_the_end() -> None:
+        status = 1
+        try:
+            await live()
+            status = 0
+        except (HoldfastError, TimeoutError) as error:
+            get_logger("holdfast.worker").warning("a worker ends", reason=str(error))
+        except Exception:
+            traceback.print_exc()
+        leave(status, anew=False)  # without a look at threads, as in node.app.process
+
+    uvloop.run(to_the_end())
+
+
+def _machine(
+    settings: Settings,
+    start: letters.Start,
+    drives: list[SharedDrive],
+    listener: socket.socket,
+    arena: int,
+) -> Machine:
+    """What a node has, but for what its own process alone does, and what that has given."""
+    system = of_this_system(settings.tls)
+    for_clients = None if system.certificates is None else system.certificates.context
+    return replace(
+        system,
+        pulse=Silent(),
+        drive=lambda path, _arena, _settings: drives[settings.local_paths.index(path)],
+        peer_server=lambda _accept, _beat: NoPeers(),
+        web_server=lambda app, host, port: HttpServer(
+            app, host, port, refusal=refusal, tls=for_clients, listener=listener
+        ),
+        arena=partial(Arena, owner=start.number, descriptor=arena),
+    )
+
+
+def _take_connection(hatch: socket.socket, drives: list[SharedDrive]) -> None:
+    """To a drive's process that serves from now on."""
+    try:
+        data, descriptors, _, _ = socket.recv_fds(hatch, 2, 1)
+    except OSError:
+        return
+    if not data:
+        asyncio.get_running_loop().remove_reader(hatch.fileno())
+    for descriptor in descriptors:
+        drives[int.from_bytes(data, "big")].attach(socket.socket(fileno=descriptor))

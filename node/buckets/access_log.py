@@ -1,0 +1,149 @@
+"""Access logs of buckets: lines gather at each node, and go as objects into the bucket that was named for them.
+
+Theory of operation. A line waits in memory until those for its target are ACCESS_LOG_AGE_S old or
+ACCESS_LOG_OBJECT_BYTES long, and then becomes part of one object. Delivery is best effort, as with AWS: a power-off
+loses what waits, and while the target takes nothing, lines beyond ACCESS_LOG_WAITING_BYTES are dropped and counted.
+No request waits for its line.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Protocol
+
+import msgspec
+
+from node.errors import HoldfastError, NoSuchBucket
+from node.limits import (
+    ACCESS_LOG_AGE_S,
+    ACCESS_LOG_OBJECT_BYTES,
+    ACCESS_LOG_WAITING_BYTES,
+    ACCESS_LOG_WRITE_S,
+)
+from node.model.buckets import BucketInfo
+from node.runtime.ports import Clock, Rng
+
+TARGET = "logging-target"  # the bucket's setting: a Target, or "" while it is off
+
+
+class Dates(StrEnum):
+    """Whose day is in the names of partitioned logs: that of the requests, or of the delivery."""
+
+    EVENT = "EventTime"
+    DELIVERY = "DeliveryTime"
+
+
+class Target(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Where the lines of a bucket go. `dates`: None where the names are not partitioned."""
+
+    bucket: str
+    prefix: str
+    dates: Dates | None = None
+
+
+_encoder = msgspec.json.Encoder()
+_decoder = msgspec.json.Decoder(Target)
+
+
+def target_setting(target: Target | None) -> str:
+    return "" if target is None else _encoder.encode(target).decode()
+
+
+class Observer(Protocol):
+    def access_lines_dropped(self, n: int) -> None: ...
+
+
+class Log(Protocol):
+    def warning(self, event: str, **fields: object) -> object: ...
+
+
+Put = Callable[
+    [str, str, str, bytes, float], Awaitable[object]
+]  # owner, bucket, key, data, deadline
+# Owner, for buckets may change theirs; target; the day of the requests, where names have it.
+_Place = tuple[str, Target, str]
+
+
+@dataclass(slots=True)
+class _Waiting:
+    since: float
+    lines: list[bytes] = field(default_factory=list)
+    size_bytes: int = 0
+
+
+class AccessLog:
+    """The lines of one node."""
+
+    def __init__(self, put: Put, clock: Clock, rng: Rng, observer: Observer, log: Log) -> None:
+        self._put = put
+        self._clock = clock
+        self._rng = rng
+        self._observer = observer
+        self._log = log
+        self._waiting: dict[_Place, _Waiting] = {}
+        self._size_bytes = 0
+
+    def note(self, info: BucketInfo, line: Callable[[BucketInfo], str]) -> None:
+        """`line` is made only for a bucket that has a log."""
+        setting = info.settings.get(TARGET)
+        if not setting:
+            return
+        data = line(info).encode() + b"\n"
+        if self._size_bytes + len(data) > ACCESS_LOG_WAITING_BYTES:
+            self._observer.access_lines_dropped(1)
+            return
+        target = _decoder.decode(setting)
+        day = self._time("%Y/%m/%d") if target.dates is Dates.EVENT else ""
+        waiting = self._waiting.setdefault(
+            (info.owner, target, day), _Waiting(self._clock.monotonic())
+        )
+        waiting.lines.append(data)
+        waiting.size_bytes += len(data)
+        self._size_bytes += len(data)
+
+    async def deliver(self, *, everything: bool = False) -> None:
+        """Writes what has waited long enough; what cannot be written waits on."""
+        now = self._clock.monotonic()
+        for place, waiting in list(self._waiting.items()):
+            old = now - waiting.since >= ACCESS_LOG_AGE_S
+            if everything or old or waiting.size_bytes >= ACCESS_LOG_OBJECT_BYTES:
+                await self._write(place, waiting)
+
+    async def _write(self, place: _Place, waiting: _Waiting) -> None:
+        owner, target, day = place
+        lines = tuple(waiting.lines)  # others come meanwhile
+        try:
+            await self._put(
+                owner,
+                target.bucket,
+                target.prefix + self._name(target, day),
+                b"".join(lines),
+                self._clock.monotonic() + ACCESS_LOG_WRITE_S,
+            )
+        except NoSuchBucket:
+            self._observer.access_lines_dropped(len(lines))
+        except HoldfastError as error:
+            self._log.warning("an access log waits", bucket=target.bucket, error=str(error))
+            return
+        del waiting.lines[: len(lines)]
+        size_bytes = sum(map(len, lines))
+        waiting.size_bytes -= size_bytes
+        self._size_bytes -= size_bytes
+        waiting.since = self._clock.monotonic()
+        if not waiting.lines:
+            del self._waiting[place]
+
+    def _name(self, target: Target, day: str) -> str:
+        """As AWS names them: the moment, and something unique."""
+        moment = self._time("%Y-%m-%d-%H-%M-%S")
+        if target.dates is Dates.EVENT:
+            moment = f"{day}/{day.replace('/', '-')}-00-00-00"
+        elif target.dates is Dates.DELIVERY:
+            moment = self._time("%Y/%m/%d/") + moment
+        return f"{moment}-{self._rng.bytes(8).hex().upper()}"
+
+    def _time(self, form: str) -> str:
+        return time.strftime(form, time.gmtime(self._clock.now()))

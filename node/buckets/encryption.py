@@ -1,0 +1,261 @@
+"""Server-side encryption: a key for each object, a nonce for each part, sealed where the data is digested anyway.
+
+Theory of operation. Data is sealed with AES-256-GCM in the stripe buffer, in place and in order, before parity is
+computed: what lies on drives and travels between nodes is ciphertext of the same length, so ranges, repair and moving
+know nothing of it. A part's nonce and tag are kept in the record. Whoever reads a whole part has it verified before its
+last bytes go out; a range is opened by the counter alone, and guarded by the shards' checksums as any data.
+
+The object's key is wrapped: by a master key of the cluster (SSE-S3, SSE-KMS), or by the key that the client sends
+with each request and that is kept nowhere (SSE-C).
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+from collections.abc import AsyncIterator, Iterable
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+
+from iam.errors import SealBroken, WrongSecret
+from iam.secrets import KEY_BYTES, NONCE_BYTES, TAG_BYTES, unwrap_key, wrap_key
+from node.errors import CodedError, QuorumLost
+from node.model.buckets import BucketInfo
+from node.model.encryption import (
+    CONTEXT,
+    DEFAULT_ENCRYPTION,
+    KEY_ID,
+    KEY_MD5,
+    METHOD,
+    SEALS,
+    WRAPPED,
+    Encryption,
+    Method,
+)
+from node.model.objects import Body, BodyResult, Reading, Room
+from node.protocol.record import Record
+from node.runtime.ports import Rng
+
+_SEAL_BYTES = NONCE_BYTES + TAG_BYTES
+_BLOCK = 16  # of AES
+_FIRST_COUNTER = 2  # GCM keeps the first for its tag
+
+
+class KeyRing(Protocol):
+    """Master keys of the cluster."""
+
+    async def wrap(self, key_id: str, key: bytes, context: str) -> tuple[str, bytes]:
+        """-> (id of the master key, wrapped). `key_id` "": the cluster's own. KMS.NotFoundException."""
+        ...
+
+    async def unwrap(self, key_id: str, wrapped: bytes, context: str) -> bytes: ...
+
+
+class SealingBody:
+    """node.model.objects.Body whose data is sealed in place, each piece once it was digested."""
+
+    def __init__(self, body: Body, key: bytes, nonce: bytes) -> None:
+        self._body = body
+        self._nonce = nonce
+        self._encryptor = Cipher(algorithms.AES(key), modes.GCM(nonce)).encryptor()
+        self.size = body.size
+        self.checksum = body.checksum
+
+    def want(self, algorithm: str) -> None:
+        self._body.want(algorithm)
+
+    async def readinto(self, view: memoryview) -> int:
+        return await self._body.readinto(view)
+
+    def digest(self, view: memoryview) -> None:
+        self._body.digest(view)
+        view[:] = self._encryptor.update(view)  # the library takes no buffer for both
+
+    async def finish(self) -> BodyResult:
+        return await self._body.finish()
+
+    def seal(self) -> str:
+        """Nonce and tag, as a record keeps them; after the last piece."""
+        self._encryptor.finalize()
+        return _text(self._nonce + self._encryptor.tag) if self.size else ""
+
+
+@dataclass(frozen=True, slots=True)
+class ObjectKey:
+    """The key of one object, and what its record says of it."""
+
+    key: bytes = field(repr=False)
+    system: dict[str, str]
+
+
+class Encrypter:
+    """Makes and finds the keys of objects."""
+
+    def __init__(self, ring: KeyRing, rng: Rng) -> None:
+        self._ring = ring
+        self._rng = rng
+
+    def sealing(self, body: Body, key: ObjectKey) -> SealingBody:
+        return SealingBody(body, key.key, self._rng.bytes(NONCE_BYTES))
+
+    async def new_key(self, info: BucketInfo, wanted: Encryption | None) -> ObjectKey | None:
+        """As the client wants it, or else the bucket. None: the object is stored as it is."""
+        wanted = wanted or default_of(info)
+        if wanted is None:
+            return None
+        key = self._rng.bytes(KEY_BYTES)
+        if wanted.customer_key:
+            wrapped = wrap_key(wanted.customer_key, key, self._rng.bytes(NONCE_BYTES))
+            return ObjectKey(
+                key,
+                {
+                    METHOD: Method.CUSTOMER,
+                    WRAPPED: _text(wrapped),
+                    KEY_MD5: customer_key_md5(wanted.customer_key),
+                },
+            )
+        key_id, wrapped = await self._ring.wrap(wanted.key_id, key, wanted.context)
+        system = {METHOD: wanted.method, WRAPPED: _text(wrapped), KEY_ID: key_id}
+        if wanted.context:
+            system[CONTEXT] = wanted.context
+        return ObjectKey(key, system)
+
+    async def key_of(self, record: Record, customer_key: bytes) -> ObjectKey | None:
+        """The key that an object was written with. InvalidRequest, AccessDenied where the client's does not fit."""
+        check_customer_key(record, customer_key)
+        system = kept_of(record)
+        if not system:
+            return None
+        wrapped = base64.b64decode(system[WRAPPED])
+        if system[METHOD] != Method.CUSTOMER:
+            key = await self._ring.unwrap(system[KEY_ID], wrapped, system.get(CONTEXT, ""))
+            return ObjectKey(key, system)
+        try:
+            return ObjectKey(unwrap_key(customer_key, wrapped), system)
+        except (SealBroken, WrongSecret) as error:
+            raise QuorumLost("the key of this object is damaged") from error
+
+
+def check_customer_key(record: Record, customer_key: bytes, *, writes: bool = False) -> None:
+    """The client's key fits the object, and is there if and only if it needs one. `writes`: a part of it."""
+    if record.system.get(METHOD) != Method.CUSTOMER:
+        if customer_key:
+            raise CodedError(
+                "InvalidRequest", "The encryption parameters are not applicable to this object."
+            )
+        return
+    if not customer_key:
+        raise CodedError(
+            "InvalidRequest",
+            "The object was stored using a form of Server Side Encryption. The correct parameters must be "
+            "provided to retrieve the object.",
+        )
+    if not hmac.compare_digest(customer_key_md5(customer_key), record.system[KEY_MD5]):
+        raise CodedError(
+            "InvalidRequest" if writes else "AccessDenied",
+            "The provided encryption key is not that of the object.",
+        )
+
+
+_KEPT = (METHOD, WRAPPED, KEY_ID, CONTEXT, KEY_MD5)
+
+
+def default_of(info: BucketInfo) -> Encryption | None:
+    """What a bucket does with objects that say nothing: its setting is a method and perhaps a key id."""
+    method, _, key_id = info.settings.get(DEFAULT_ENCRYPTION, "").partition(" ")
+    return Encryption(method=method, key_id=key_id) if method else None
+
+
+def customer_key_md5(key: bytes) -> str:
+    return base64.b64encode(hashlib.md5(key, usedforsecurity=False).digest()).decode()
+
+
+def kept_of(record: Record) -> dict[str, str]:
+    """What a record says of its object's key."""
+    return {name: record.system[name] for name in _KEPT if name in record.system}
+
+
+def completed(upload: Record, parts: Iterable[Record]) -> dict[str, str]:
+    """What the record of a completed upload says of its encryption; `parts` in order."""
+    if METHOD not in upload.system:
+        return {}
+    seals = b"".join(base64.b64decode(part.system.get(SEALS, "")) for part in parts)
+    return {**kept_of(upload), SEALS: _text(seals)}
+
+
+class OpenedReading:
+    """node.model.objects.Reading of the plaintext of an encrypted object."""
+
+    def __init__(self, sealed: Reading, key: ObjectKey) -> None:
+        self.record = sealed.record
+        self.start = sealed.start
+        self.end = sealed.end
+        self._sealed = sealed
+        self._key = key.key
+        seals = base64.b64decode(self.record.system.get(SEALS, ""))
+        self._seals = [seals[at : at + _SEAL_BYTES] for at in range(0, len(seals), _SEAL_BYTES)]
+
+    @property
+    def least_bytes(self) -> int:
+        return 2 * self._sealed.least_bytes
+
+    async def chunks(self, room: Room | None = None) -> AsyncIterator[bytes | memoryview]:
+        """Parts that are read whole are verified before their last chunk goes out."""
+        parts = iter(self._parts())
+        opener, left = next(parts, (None, 0))
+        async for chunk in self._sealed.chunks(room):
+            view = memoryview(chunk)
+            while view:
+                if opener is None:
+                    raise QuorumLost("the object is longer than its parts")
+                piece, view = view[:left], view[left:]
+                left -= len(piece)
+                opened = opener.open(piece, last=not left)
+                if not left:
+                    opener, left = next(parts, (None, 0))
+                yield opened
+
+    def _parts(self) -> Iterable[tuple[_Opener, int]]:
+        """(opener, bytes that are read of it) of each part in the range."""
+        begin = 0
+        sealed = (part for part in self.record.parts if part.size)
+        for part, seal in zip(sealed, self._seals, strict=True):
+            first, past = max(self.start - begin, 0), min(self.end - begin, part.size)
+            if first < past:
+                whole = past - first == part.size
+                yield _Opener(self._key, seal, first, whole=whole), past - first
+            begin += part.size
+
+    async def close(self) -> None:
+        await self._sealed.close()
+
+
+class _Opener:
+    """Opens the bytes of one part from `first` on."""
+
+    def __init__(self, key: bytes, seal: bytes, first: int, *, whole: bool) -> None:
+        nonce, self._tag = seal[:NONCE_BYTES], seal[NONCE_BYTES:]
+        self._gcm = Cipher(algorithms.AES(key), modes.GCM(nonce)).decryptor() if whole else None
+        if self._gcm is None:
+            counter = (_FIRST_COUNTER + first // _BLOCK).to_bytes(_BLOCK - NONCE_BYTES, "big")
+            self._ctr = Cipher(algorithms.AES(key), modes.CTR(nonce + counter)).decryptor()
+            self._ctr.update(bytes(first % _BLOCK))
+
+    def open(self, piece: memoryview, *, last: bool) -> bytes:
+        if self._gcm is None:
+            return self._ctr.update(piece)
+        opened = self._gcm.update(piece)
+        if last:
+            try:
+                self._gcm.finalize_with_tag(self._tag)
+            except InvalidTag as error:
+                raise QuorumLost("the data of this object was altered") from error
+        return opened
+
+
+def _text(data: bytes) -> str:
+    return base64.b64encode(data).decode()

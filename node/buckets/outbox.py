@@ -1,0 +1,135 @@
+"""Outboxes: events are durable before the write that they tell of is acknowledged.
+
+There are two: what webhooks are told, and what is replicated to other endpoints. They fill and empty by themselves.
+
+Theory of operation. Each node has some documents of the cluster for its own events. Those that come while one is being
+written go together into the next write; a document takes further events until it is full, or until its events were
+delivered and it is gone (node.features.delivery). When all of them are full, `add` says so, and nothing that was
+acknowledged is forgotten. A write whose outcome its client never learned may have no event.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+import msgspec
+
+from node.buckets.documents import DocumentConflict, Documents
+from node.errors import DeadlineExceeded, HoldfastError, Shed, Unavailable
+from node.limits import EVENTS_DOCUMENT_BYTES, EVENTS_DOCUMENTS, EVENTS_TRIES, EVENTS_WRITE_S
+from node.model.notifications import Event
+from node.quorum.sets import Cluster
+from node.runtime.ports import Rng
+
+EVENTS = "events/"  # for webhooks
+REPLICATION = "replication/events/"
+_encoder = msgspec.msgpack.Encoder()
+_decoder = msgspec.msgpack.Decoder(tuple[Event, ...])
+
+
+def encode(events: Sequence[Event]) -> bytes:
+    return _encoder.encode(events)
+
+
+def decode(data: bytes) -> tuple[Event, ...]:
+    return _decoder.decode(data)
+
+
+class Outbox:
+    """This node's own of one kind."""
+
+    def __init__(
+        self, cluster: Cluster, documents: Documents, rng: Rng, prefix: str = EVENTS
+    ) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._documents = documents
+        self._prefix = prefix
+        self._count = max(EVENTS_DOCUMENTS // len(cluster.nodes), EVENTS_TRIES)
+        self._number = int.from_bytes(rng.bytes(4), "big") % self._count
+        self._held: tuple[Event, ...] = ()  # what the open document has
+        self._version = 0  # of the open document; 0: none is open
+        self._waiting: list[tuple[tuple[Event, ...], asyncio.Future[None]]] = []
+        self._writing = False
+
+    async def add(self, events: tuple[Event, ...]) -> None:
+        """Durable when it returns. Unavailable, Shed."""
+        if not events:
+            return
+        done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._waiting.append((events, done))
+        if not self._writing:
+            self._writing = True
+            self._cluster.spawn(self._drain())
+        try:
+            async with asyncio.timeout(2 * EVENTS_WRITE_S):  # the write under way, and its own
+                await done
+        except TimeoutError:
+            raise DeadlineExceeded("the event of this write could not be kept in time") from None
+
+    async def _drain(self) -> None:
+        together: list[asyncio.Future[None]] = []
+        try:
+            while self._waiting:
+                events, together = self._next()
+                try:
+                    await self._write(events)
+                except HoldfastError as error:
+                    _tell(together, error)
+                else:
+                    _tell(together, None)
+        finally:
+            self._writing = False
+            _tell(together, Unavailable("the event of this write could not be kept"))
+
+    def _next(self) -> tuple[tuple[Event, ...], list[asyncio.Future[None]]]:
+        """As many as one document takes, one request's events at the least."""
+        events: tuple[Event, ...] = ()
+        together: list[asyncio.Future[None]] = []
+        while self._waiting:
+            more, done = self._waiting[0]
+            if together and len(encode(events + more)) > EVENTS_DOCUMENT_BYTES:
+                break
+            del self._waiting[0]
+            if not done.done():  # else nobody waits for it any more
+                events += more
+                together.append(done)
+        return events, together
+
+    async def _write(self, events: tuple[Event, ...]) -> None:
+        if not events:
+            return
+        deadline = self._clock.monotonic() + EVENTS_WRITE_S
+        if self._version and len(encode(self._held + events)) <= EVENTS_DOCUMENT_BYTES:
+            try:
+                await self._put(self._held + events, self._version, deadline)
+                return
+            except DocumentConflict:
+                pass  # it was delivered meanwhile
+        for _ in range(EVENTS_TRIES):
+            self._number = (self._number + 1) % self._count
+            try:
+                await self._put(events, 0, deadline)
+                return
+            except DocumentConflict:
+                continue  # it still waits to be delivered
+        raise Shed("too many events wait to be delivered")
+
+    async def _put(self, events: tuple[Event, ...], expected: int, deadline: float) -> None:
+        self._version = 0  # what the document has is known again when it is written
+        name = f"{self._prefix}{self._cluster.me}/{self._number:04}"
+        written = await self._documents.write(
+            name, encode(events), expected=expected, deadline=deadline
+        )
+        self._held, self._version = events, written.version
+
+
+def _tell(waiting: list[asyncio.Future[None]], error: HoldfastError | None) -> None:
+    for done in waiting:
+        if done.done():
+            continue
+        if error is None:
+            done.set_result(None)
+        else:
+            done.set_exception(error)

@@ -1,0 +1,180 @@
+"""How fast background work may go: it yields to clients.
+
+Theory of operation. `clients` counts the requests of about the last half second, here or at the busiest other
+node (their drives do most of what repair asks for). While there are none, work goes on as fast as it can,
+`at_once` pieces beside each other. With the first request one piece is left, and after each piece it rests for
+PACE_REST_FACTOR times what that took or longer: at most a quarter of one stream of work meets the clients. How much
+longer, this node's clients say: requests that began while a piece was at work are held against those that began in a
+rest. Where they take PACE_SLOWED times as long, rests grow; where they hardly differ, rests shrink again. A rest is
+bounded, so repair never stands still, however busy the cluster is. What other nodes' work costs is not seen here, so
+rests never get shorter than the factor.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import TypeVar
+
+from node.buckets.pause import PauseSwitch
+from node.limits import (
+    PACE_JUDGED,
+    PACE_REST_FACTOR,
+    PACE_REST_MAX_S,
+    PACE_REST_MOST,
+    PACE_SLOWED,
+)
+from node.runtime.ports import Clock
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+
+_SLOW = 0.9  # the quantile that is compared: the slower requests are what clients complain about
+_STEP = 0.1  # of its estimates, in logarithms: a tenth up or down
+_PIECES_KEPT = 64
+_REQUESTS_KEPT = 4096
+
+
+class Felt:
+    """How much slower clients' requests are beside background work than in its rests."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._pieces: deque[tuple[float, float]] = deque(maxlen=_PIECES_KEPT)  # from, to
+        self._requests: deque[tuple[float, float]] = deque(maxlen=_REQUESTS_KEPT)  # from, seconds
+        self._slow = {True: 0.0, False: 0.0}  # logarithms of seconds, beside work and in rests
+        self._seen = {True: 0, False: 0}
+
+    def request_took(self, seconds: float, began: float | None = None) -> None:
+        """A client's request has ended well: just now, where it is not said when it began."""
+        if began is None:
+            began = self._clock.monotonic() - seconds
+        self._requests.append((began, seconds))
+
+    def worked(self, seconds: float) -> None:
+        """A piece of work has ended: now it is known which requests began beside it."""
+        now = self._clock.monotonic()
+        self._pieces.append((now - seconds, now))
+        while self._requests:
+            began, took_s = self._requests.popleft()
+            beside = self._was_at_work(began)
+            if beside is not None:
+                self._learn(beside, math.log(max(took_s, 1e-6)))
+
+    def _was_at_work(self, moment: float) -> bool | None:
+        """By when a request began: long ones would else meet work more often for their length alone."""
+        for begin, end in reversed(self._pieces):
+            if moment >= end:
+                return False
+            if moment >= begin:
+                return True
+        return None
+
+    def _learn(self, beside: bool, value: float) -> None:
+        """One step towards the quantile: up by 9 where a request was slower, down by 1 where it was not."""
+        if not self._seen[beside]:
+            self._slow[beside] = value
+        else:
+            above = value > self._slow[beside]
+            self._slow[beside] += _STEP * (_SLOW if above else _SLOW - 1)
+        self._seen[beside] += 1
+
+    def slowed(self) -> float | None:
+        """How many times as long slow requests take beside work; None until enough was seen since the last answer."""
+        if min(self._seen.values()) < PACE_JUDGED:
+            return None
+        self._seen = {True: 1, False: 1}
+        return math.exp(self._slow[True] - self._slow[False])
+
+
+class Pace:
+    """Shared by all background work of a node that reads or writes drives."""
+
+    def __init__(self, clock: Clock, clients: Callable[[], int]) -> None:
+        self._clock = clock
+        self._clients = clients
+        self.felt = Felt(clock)
+        self.rest_factor = PACE_REST_FACTOR
+
+    def busy(self) -> bool:
+        return self._clients() > 0
+
+    async def rest(self, worked_s: float) -> None:
+        """After a piece of work that took so long: nothing while no client is served."""
+        self.felt.worked(worked_s)
+        if self.busy():
+            self._adapt()
+            await self._clock.sleep(min(worked_s * self.rest_factor, PACE_REST_MAX_S))
+
+    def _adapt(self) -> None:
+        slowed = self.felt.slowed()
+        if slowed is not None and slowed > PACE_SLOWED:
+            self.rest_factor = min(self.rest_factor * 1.5, PACE_REST_MOST)
+        elif slowed is not None and slowed < 1 + (PACE_SLOWED - 1) / 2:
+            self.rest_factor = max(self.rest_factor / 1.2, PACE_REST_FACTOR)
+
+    async def each(
+        self,
+        items: Sequence[T],
+        work: Callable[[T], Awaitable[R]],
+        *,
+        at_once: int,
+        until: float,
+        pause: PauseSwitch | None = None,
+    ) -> list[R]:
+        """`work` on each item, begun in their order.
+
+        Items not begun at `until` (monotonic), or when `pause` was switched on, are left out.
+        What `work` raises ends the others, too.
+        """
+        results: list[R] = []
+        begun = 0
+
+        async def worker(number: int) -> None:
+            nonlocal begun
+            while begun < len(items) and self._clock.monotonic() < until:
+                if pause is not None and pause.paused:
+                    return
+                if number and self.busy():
+                    await self._clock.sleep(PACE_REST_MAX_S)
+                    continue
+                item = items[begun]
+                begun += 1
+                began = self._clock.monotonic()
+                results.append(await work(item))
+                await self.rest(self._clock.monotonic() - began)
+
+        workers = [asyncio.ensure_future(worker(n)) for n in range(min(at_once, len(items)))]
+        try:
+            await asyncio.gather(*workers)
+        finally:
+            for one in workers:
+                one.cancel()  # where another has failed
+        return results
+
+
+class Clients:
+    """How many client requests there are. `tick` now and then; `others` is what peers last said of theirs."""
+
+    def __init__(
+        self, activity: Callable[[], tuple[int, int]], others: Callable[[], Iterable[int]]
+    ) -> None:
+        """`activity`: requests under way at this node, and how many there were since its start."""
+        self._activity = activity
+        self._others = others
+        self._begun = 0
+        self.own = 0
+
+    def tick(self) -> int:
+        """-> requests of this node since the last tick, to be told to peers."""
+        running, begun = self._activity()
+        self.own = max(running, begun - self._begun)
+        self._begun = begun
+        return self.own
+
+    def count(self) -> int:
+        """At this node or at the busiest other one."""
+        return max(self.own, self._activity()[0], max(self._others(), default=0))

@@ -1,0 +1,127 @@
+"""Quotas of buckets: a write that would go beyond is refused before its body is read.
+
+Theory of operation. What a bucket holds is asked of the drives (node.buckets.usage) and remembered for QUOTA_MEMORY_S;
+what this node has admitted since is added to it. So clients of one node are held to the quota up to what they have
+under way, and others may write beyond it for QUOTA_MEMORY_S. Nobody is refused by what is remembered: the drives are
+asked again first, since the client may just have made room. Where nobody knows what a bucket holds, nothing is
+refused: a quota guards the owner's purse, not the data.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import dataclass
+from weakref import WeakValueDictionary
+
+import msgspec
+
+from node.buckets.usage import Usages
+from node.errors import CodedError, QuorumLost
+from node.limits import BUCKET_MEMORY_ENTRIES, QUOTA_MEMORY_S, QUOTA_SETTLE_S
+from node.model.buckets import NO_QUOTA, BucketInfo, BucketUsage, Quota
+from node.runtime.ports import Clock
+
+QUOTA = "quota"  # the bucket's setting
+
+_encoder = msgspec.json.Encoder()
+_decoder = msgspec.json.Decoder(Quota)
+
+
+def quota_of(settings: Mapping[str, str]) -> Quota:
+    return _decoder.decode(settings[QUOTA]) if QUOTA in settings else NO_QUOTA
+
+
+def set_quota(settings: dict[str, str], quota: Quota) -> None:
+    if quota == NO_QUOTA:
+        settings.pop(QUOTA, None)
+    else:
+        settings[QUOTA] = _encoder.encode(quota).decode()
+
+
+@dataclass(slots=True)
+class _Known:
+    until: float
+    asked_at: float
+    usage: BucketUsage | None
+    objects: int = 0  # admitted here since it was asked
+    size_bytes: int = 0
+
+
+class Quotas:
+    """Who may still write."""
+
+    def __init__(self, usages: Usages, clock: Clock) -> None:
+        self._usages = usages
+        self._clock = clock
+        self._known: dict[str, _Known] = {}
+        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    async def admit(
+        self, info: BucketInfo, size_bytes: int, *, objects: int = 1, deadline: float
+    ) -> None:
+        """An object of this size comes into the bucket, or (`objects` 0) a part. CodedError: QuotaExceeded."""
+        if QUOTA not in info.settings:
+            return
+        quota, began = quota_of(info.settings), self._clock.monotonic()
+        known = await self._usage(info.name, deadline)
+        if _refusal(info.name, quota, known, size_bytes, objects) is not None:
+            known = await self._usage_since(info.name, began, deadline)
+            if (refusal := _refusal(info.name, quota, known, size_bytes, objects)) is not None:
+                raise refusal
+        known.objects += objects
+        known.size_bytes += size_bytes
+
+    async def _usage_since(self, bucket: str, began: float, deadline: float) -> _Known:
+        """As the drives told it after `began`; many that ask at once share an answer."""
+        async with self._turns.setdefault(bucket, asyncio.Lock()):
+            known = self._known.get(bucket)
+            if known is None or known.asked_at <= began:
+                await self._clock.sleep(QUOTA_SETTLE_S)
+                known = await self._ask(bucket, deadline)
+            return known
+
+    async def _usage(self, bucket: str, deadline: float) -> _Known:
+        now = self._clock.monotonic()
+        known = self._known.get(bucket)
+        if known is not None and now < known.until:
+            return known
+        if known is not None:
+            known.until = now + QUOTA_MEMORY_S  # the others go by it while one asks
+        return await self._ask(bucket, deadline)
+
+    async def _ask(self, bucket: str, deadline: float) -> _Known:
+        asked_at = self._clock.monotonic()
+        try:
+            usage = (await self._usages.of([bucket], deadline=deadline))[bucket]
+        except QuorumLost:
+            usage = None
+        if len(self._known) >= BUCKET_MEMORY_ENTRIES:
+            self._known.pop(next(iter(self._known)))
+        until = self._clock.monotonic() + QUOTA_MEMORY_S
+        known = self._known[bucket] = _Known(until, asked_at, usage)
+        return known
+
+
+def _refusal(
+    bucket: str, quota: Quota, known: _Known, size_bytes: int, objects: int
+) -> CodedError | None:
+    """Why an object of this size may not come in, by what is known."""
+    if known.usage is None:
+        return None
+    there_bytes = known.usage.size_bytes + known.usage.older_bytes + known.size_bytes
+    there = known.usage.objects + known.usage.older_versions + known.objects
+    if quota.size_bytes and there_bytes + size_bytes > quota.size_bytes:
+        return CodedError(
+            "QuotaExceeded",
+            f"The bucket may hold {quota.size_bytes} bytes and has {there_bytes}: "
+            f"there is no room for {size_bytes} more.",
+            BucketName=bucket,
+        )
+    if objects and quota.objects and there >= quota.objects:
+        return CodedError(
+            "QuotaExceeded",
+            f"The bucket may hold {quota.objects} objects and has as many.",
+            BucketName=bucket,
+        )
+    return None

@@ -1,0 +1,138 @@
+"""One scan of a set: the pages of R drives, of which all but one are mostly the same."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+
+import msgspec
+
+from node.limits import SCAN_KEY_S
+from node.protocol import verbs
+from node.quorum.fan_out import FanOut
+from node.quorum.latencies import Work
+from node.quorum.sets import Cluster, Members, SetView, replies
+
+_FEW_UNDECIDED = 16
+_TIMES_AGAIN = 3  # that drives which stayed behind their neighbours are asked by themselves
+
+
+class ScanRound:
+    """One page of each of R drives of a set.
+
+    Drives hold the same but for what is being written, so one sends its page, and the others are asked whether
+    theirs is different.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        view: SetView,
+        scan: verbs.Scan,
+        drives: frozenset[int],
+        deadline: float,
+    ) -> None:
+        self.pages: dict[int, verbs.Page] = {}
+        self._cluster = cluster
+        self._view = view
+        self._scan = scan
+        self._drives = drives  # slots that may answer
+        self._deadline = deadline
+        self._first: verbs.Page | None = None
+        self._queue = cluster.reachable(view)
+        self._asked: dict[str, tuple[int, ...]] = {}
+        self._fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
+
+    async def first_page(self) -> None:
+        """Of a near drive, if it is quick: the others can do without."""
+        if not self._queue:
+            return
+        member = self._queue[0]
+        able = self._drives & self._cluster.online(self._view) - self._cluster.filling(self._view)
+        slots = [slot for slot in member.slots if slot in able][:1]
+        if not slots:
+            return
+        one: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
+        one.add(member.node, self._sent(member, slots))
+        bound_s = self._late_s((member.node,))
+        await one.until(lambda: False, min(bound_s, self._left_s()))
+        for answer in one.results.values():
+            page = verbs.decode_reply(replies(answer)[0])
+            if isinstance(page, verbs.Page):
+                self._first = self.pages[slots[0]] = page
+                self._scan = self._compared(page)
+
+    def _compared(self, page: verbs.Page) -> verbs.Scan:
+        """The question whether a drive has this page, too.
+
+        Which of its writes are decided is not compared, and looked up by the caller. So where many are not, all
+        pages are worth more: what one drive knows as decided need not be looked up.
+        """
+        if sum(entry.kind != 0 and not entry.decided for entry in page.entries) > _FEW_UNDECIDED:
+            return self._scan
+        # It may be shorter than was asked for: pages of records are bounded in bytes, too.
+        limit = len(page.entries) if page.more else self._scan.limit
+        return msgspec.structs.replace(self._scan, known=verbs.digest(page), limit=limit)
+
+    async def others(self) -> None:
+        """Until R drives have answered, or nobody is left to ask."""
+        fan_out, queue, quorum = self._fan_out, self._queue, self._view.read_quorum
+        times_again = _TIMES_AGAIN
+        while not self._enough():
+            under_way = sum(len(s) for n, s in self._asked.items() if n in fan_out.pending)
+            while queue and len(self.pages) + under_way < quorum:
+                under_way += self._ask(queue.pop(0))
+            left = self._left_s()
+            if not fan_out.pending and not queue:
+                if not times_again or left <= 0:
+                    break
+                times_again -= 1
+                queue += self._cluster.reachable(self._view)
+            if not fan_out.pending:
+                continue
+            late_s = self._late_s(fan_out.pending)
+            bound = min(left, late_s) if queue else left
+            if await fan_out.until(self._enough, bound):
+                break
+            if queue:
+                self._ask(queue.pop(0))
+            elif fan_out.pending:
+                break  # the time is up
+
+    def different(self) -> list[verbs.Page]:
+        """The pages without repetition."""
+        return list({id(page): page for page in self.pages.values()}.values())
+
+    def _enough(self) -> bool:
+        results = self._fan_out.results
+        while results:
+            node = next(iter(results))
+            answer = replies(results.pop(node))
+            for slot, data in zip(self._asked[node], answer, strict=False):
+                reply = verbs.decode_reply(data)
+                page = self._first if isinstance(reply, verbs.Same) else reply
+                if isinstance(page, verbs.Page):
+                    self.pages[slot] = page
+        return len(self.pages) >= self._view.read_quorum
+
+    def _ask(self, member: Members) -> int:
+        """-> how many drives are asked."""
+        slots = tuple(s for s in member.slots if s in self._drives and s not in self.pages)
+        if slots:
+            self._asked[member.node] = slots
+            self._fan_out.add(member.node, self._sent(member, slots))
+        return len(slots)
+
+    def _sent(
+        self, member: Members, slots: Iterable[int]
+    ) -> asyncio.Future[tuple[bytes, ...] | bytes]:
+        verb = verbs.encode(self._scan)
+        items = tuple((self._view.drive_of[slot], verb) for slot in slots)
+        return self._cluster.verbs_at(member, items, deadline=self._deadline)
+
+    def _late_s(self, nodes: Iterable[str]) -> float:
+        """To ask others costs them a page each, which is far more than the record of a key."""
+        return self._cluster.speeds.bound_s(Work.READ, nodes) + self._scan.limit * SCAN_KEY_S
+
+    def _left_s(self) -> float:
+        return self._deadline - self._cluster.clock.monotonic()

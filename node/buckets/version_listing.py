@@ -1,0 +1,163 @@
+"""Listing all versions: the keys of a bucket and the older versions beside them, merged in the order of keys.
+
+Of each key the current version comes first, then the kept ones, the newest first. A version that lies in both places
+for a moment is named once. The cursor names a version, so it survives the loss of a node between pages.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass
+
+from node.buckets.listing import Lister, decoded
+from node.model.listings import ListedVersion, VersionListing
+from node.model.versions import VERSION_PREFIX, place_of, public_id
+from node.protocol.record import Record
+from node.quorum.sets import SYSTEM_BUCKET
+
+_BEHIND = b"\xff"  # above every byte of a key: keys are UTF-8
+
+
+@dataclass(frozen=True, slots=True)
+class _Entry:
+    key: bytes
+    record: Record
+
+
+class _Source:
+    """Entries of one scan in order, a page at a time."""
+
+    def __init__(
+        self, lister: Lister, bucket: str, root: bytes, prefix: bytes, page: int, deadline: float
+    ) -> None:
+        """`root`: what stands before each key in this bucket; behind the key there may be a place."""
+        self._lister = lister
+        self._bucket = bucket
+        self._root = root
+        self._prefix = prefix
+        self._page = page
+        self._deadline = deadline
+        self._entries: deque[_Entry] = deque()
+        self._cursor: bytes | None = b""
+
+    def seek(self, after: bytes) -> None:
+        """Goes on behind `after`, which is above what was read."""
+        while self._entries and self._entries[0].key <= after:
+            self._entries.popleft()
+        if not self._entries and self._cursor is not None:
+            self._cursor = max(self._cursor, self._root + after)
+
+    async def peek(self) -> _Entry | None:
+        while not self._entries and self._cursor is not None:
+            found, self._cursor = await self._lister.entries(
+                self._bucket,
+                prefix=self._root + self._prefix,
+                after=self._cursor,
+                limit=self._page,
+                with_records=True,
+                markers=True,
+                deadline=self._deadline,
+            )
+            for entry in found:
+                key = entry.key[len(self._root) :].partition(b"\0")[0]
+                self._entries.append(_Entry(key, decoded(entry)))
+        return self._entries[0] if self._entries else None
+
+    async def take(self, key: bytes) -> Record | None:
+        """The next record of this key, if there is one."""
+        entry = await self.peek()
+        if entry is None or entry.key != key:
+            return None
+        return self._entries.popleft().record
+
+
+class VersionLister:
+    """Pages of versions."""
+
+    def __init__(self, lister: Lister) -> None:
+        self._lister = lister
+
+    async def page(
+        self,
+        bucket: str,
+        *,
+        prefix: str,
+        delimiter: str,
+        after: str,
+        after_version: str,
+        limit: int,
+        deadline: float,
+    ) -> VersionListing:
+        """Up to `limit` versions and common prefixes behind `after`, or behind `after_version` of that key."""
+        if limit <= 0:
+            return VersionListing()
+        size = min(limit + 1, 1000)
+        root = f"{VERSION_PREFIX}{bucket}/".encode()
+        current = _Source(self._lister, bucket, b"", prefix.encode(), size, deadline)
+        kept = _Source(self._lister, SYSTEM_BUCKET, root, prefix.encode(), size, deadline)
+        if after:
+            # With a version the key itself is looked at again: nothing lies between it and its NUL.
+            behind = after.encode() + (b"" if after_version else b"\0" + _BEHIND)
+            for source in (current, kept):
+                source.seek(_just_before(behind) if after_version else behind)
+        versions: list[ListedVersion] = []
+        prefixes: list[str] = []
+        last = ("", "")
+        while (key := await _next_key(current, kept)) is not None:
+            group = _group_of(key.decode(), prefix, delimiter)
+            if group is not None:
+                for source in (current, kept):
+                    source.seek(group.encode() + _BEHIND)
+                if group == after or group in prefixes[-1:]:
+                    continue
+                if len(versions) + len(prefixes) == limit:
+                    return VersionListing(tuple(versions), tuple(prefixes), *last)
+                prefixes.append(group)
+                last = (group, "")
+                continue
+            skip = after_version if key.decode() == after else ""
+            for version in await _of_key(key, current, kept, skip):
+                if len(versions) + len(prefixes) == limit:
+                    return VersionListing(tuple(versions), tuple(prefixes), *last)
+                versions.append(version)
+                last = (version.key, version.version_id)
+        return VersionListing(tuple(versions), tuple(prefixes))
+
+
+def _just_before(key: bytes) -> bytes:
+    """A byte string below `key` with no other key between them that a listing behind it would name."""
+    return key[:-1] + bytes((key[-1] - 1,)) + _BEHIND if key[-1] else key[:-1]
+
+
+async def _next_key(*sources: _Source) -> bytes | None:
+    found = [entry.key for source in sources if (entry := await source.peek()) is not None]
+    return min(found, default=None)
+
+
+async def _of_key(key: bytes, current: _Source, kept: _Source, skip: str) -> list[ListedVersion]:
+    """All versions of a key behind the one with the id `skip`."""
+    found: list[tuple[str, ListedVersion]] = []
+    newest = await current.take(key)
+    if newest is not None:
+        found.append((place_of(newest), listed(key, newest, latest=True)))
+    while (record := await kept.take(key)) is not None:
+        if newest is None or public_id(record) != public_id(newest):
+            found.append((place_of(record), listed(key, record, latest=False)))
+    if not skip:
+        return [version for _, version in found]
+    for number, (_, version) in enumerate(found):
+        if version.version_id == skip:
+            return [version for _, version in found[number + 1 :]]
+    # It was deleted between the pages: its id says where it stood.
+    return [version for place, version in found if place > skip and not version.is_latest]
+
+
+def listed(key: bytes, record: Record, *, latest: bool) -> ListedVersion:
+    return ListedVersion(
+        key=key.decode(), version_id=public_id(record), is_latest=latest, record=record
+    )
+
+
+def _group_of(key: str, prefix: str, delimiter: str) -> str | None:
+    cut = key.find(delimiter, len(prefix)) if delimiter else -1
+    return key[: cut + len(delimiter)] if cut >= 0 else None

@@ -1,0 +1,38 @@
+"""Where walks over replicated buckets stand: a document for each bucket, so any node can begin one or go on with it."""
+
+from __future__ import annotations
+
+import msgspec
+
+from node.buckets.documents import Documents
+from node.model.replication import Walk
+from node.runtime.ports import Clock
+
+PREFIX = "replication/walks/"
+
+
+class Walks:
+    """Reads and writes them. Unavailable."""
+
+    def __init__(self, documents: Documents, clock: Clock) -> None:
+        self._documents = documents
+        self._clock = clock
+
+    async def read(self, bucket: str, *, deadline: float) -> Walk:
+        document = await self._documents.read(PREFIX + bucket, deadline=deadline)
+        return Walk() if document is None else msgspec.json.decode(document.data, type=Walk)
+
+    async def begin(self, bucket: str, *, everything: bool, deadline: float) -> Walk:
+        """From the bucket's start. One that takes everything and is under way becomes no smaller."""
+        there = await self.read(bucket, deadline=deadline)
+        everything = everything or (there.is_under_way and there.everything)
+        walk = Walk(begun_s=self._clock.now(), everything=everything)
+        await self.keep(bucket, walk, deadline=deadline)
+        return walk
+
+    async def keep(self, bucket: str, walk: Walk, *, deadline: float) -> None:
+        data = msgspec.json.encode(walk)
+        await self._documents.write(PREFIX + bucket, data, expected=None, deadline=deadline)
+
+    async def forget(self, bucket: str, *, deadline: float) -> None:
+        await self._documents.delete(PREFIX + bucket, expected=None, deadline=deadline)

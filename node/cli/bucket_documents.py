@@ -1,0 +1,167 @@
+"""Settings of buckets as S3 gives and takes them, and as tables of a file: the same names, element by element."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any
+from urllib.parse import quote
+from xml.etree.ElementTree import Element, SubElement, tostring
+
+from defusedxml.ElementTree import ParseError, fromstring
+
+from node.cli.client import Access, RequestFailed, send_signed
+
+Table = dict[str, Any]
+
+_NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
+_POLICY = "policy"
+# The name in a file, that in the address, and the root of the document; what others need comes first.
+_SETTINGS = (
+    ("versioning", "versioning", "VersioningConfiguration"),
+    ("object_lock", "object-lock", "ObjectLockConfiguration"),
+    ("ownership", "ownershipControls", "OwnershipControls"),
+    ("public_access", "publicAccessBlock", "PublicAccessBlockConfiguration"),
+    (_POLICY, "policy", ""),
+    ("tags", "tagging", "Tagging"),
+    ("encryption", "encryption", "ServerSideEncryptionConfiguration"),
+    ("lifecycle", "lifecycle", "LifecycleConfiguration"),
+    ("cors", "cors", "CORSConfiguration"),
+    ("website", "website", "WebsiteConfiguration"),
+    ("notifications", "notification", "NotificationConfiguration"),
+    ("logging", "logging", "BucketLoggingStatus"),
+    ("request_payment", "requestPayment", "RequestPaymentConfiguration"),
+    ("replication", "replication", "ReplicationConfiguration"),
+)
+SETTINGS = tuple(name for name, *_ in _SETTINGS)
+_ADDRESSES = {name: (address, root) for name, address, root in _SETTINGS}
+# What a bucket has that nobody has set: it need not be in a file.
+_USUAL: Mapping[str, Table] = {
+    "request_payment": {"Payer": "BucketOwner"},
+    "ownership": {"Rule": [{"ObjectOwnership": "BucketOwnerEnforced"}]},
+}
+# Elements that may come more than once: lists also where there is one.
+_SEVERAL = (
+    "Rule", "CORSRule", "RoutingRule", "Tag", "QueueConfiguration", "TopicConfiguration", "Event", "FilterRule",
+    "AllowedMethod", "AllowedOrigin", "AllowedHeader", "ExposeHeader",
+)  # fmt: skip
+
+
+class Buckets:
+    """The buckets of whoever asks, by S3's own operations."""
+
+    def __init__(self, access: Access) -> None:
+        self._access = access
+
+    def names(self) -> list[str]:
+        found: list[str] = []
+        token = ""
+        while True:
+            query = (("continuation-token", token),) if token else ()
+            answer = fromstring(self._ask("GET", "/", query))
+            found += [str(each.text) for each in answer.iterfind("{*}Buckets/{*}Bucket/{*}Name")]
+            token = answer.findtext("{*}ContinuationToken") or ""
+            if not token:
+                return found
+
+    def create(self, bucket: str) -> None:
+        self._ask("PUT", _path(bucket))
+
+    def get(self, bucket: str, setting: str) -> Table:
+        """Empty where nothing is set."""
+        address, root = _ADDRESSES[setting]
+        try:
+            answer = self._ask("GET", _path(bucket), ((address, ""),))
+        except RequestFailed as error:
+            if error.status == 404 and "NoSuchBucket:" not in str(error):
+                return {}
+            raise
+        found: Table = json.loads(answer) if not root else table_of(fromstring(answer))
+        return {} if same(found, _USUAL.get(setting, {})) else found
+
+    def put(self, bucket: str, setting: str, table: Table) -> None:
+        """An empty one takes the setting away."""
+        address, root = _ADDRESSES[setting]
+        method = "PUT"
+        if not root:
+            data = json.dumps(table).encode()
+        else:
+            data = tostring(element_of(root, table), encoding="utf-8", xml_declaration=True)
+        if not table and setting in _USUAL:
+            data = tostring(element_of(root, _USUAL[setting]))
+        elif not table and setting not in ("versioning", "notifications", "logging"):
+            method, data = "DELETE", b""
+        self._ask(method, _path(bucket), ((address, ""),), data)
+
+    def _ask(
+        self, method: str, path: str, query: tuple[tuple[str, str], ...] = (), data: bytes = b""
+    ) -> bytes:
+        endpoint = self._access.s3
+        status, answer = send_signed(self._access, endpoint, method, path, query, data)
+        if status < 300:
+            return answer
+        try:
+            said = fromstring(answer)
+            reason = f"{said.findtext('{*}Code')}: {said.findtext('{*}Message')}"
+        except ParseError:
+            reason = ""
+        raise RequestFailed(f"{endpoint} answered {status} {reason}".strip(), status)
+
+
+def _path(bucket: str) -> str:
+    return f"/{quote(bucket, safe='')}"
+
+
+# ---- XML and tables ------------------------------------------------------------------------------------
+def element_of(name: str, table: Table) -> Element:
+    """The document that a table stands for."""
+    root = Element(name, {"xmlns": _NAMESPACE})
+    _fill(root, table)
+    return root
+
+
+def _fill(parent: Element, value: Any) -> None:
+    if isinstance(value, dict):
+        for name, inside in value.items():
+            for each in inside if isinstance(inside, list) else [inside]:
+                _fill(SubElement(parent, name), each)
+    else:
+        parent.text = _text(value)
+
+
+def table_of(element: Element) -> Table:
+    """What stands inside a document."""
+    found: Table = {}
+    for child in element:
+        name = child.tag.rpartition("}")[2]
+        value = table_of(child) if len(child) else _value(child.text or "")
+        if name in _SEVERAL or name in found:
+            before = found.get(name, [])
+            found[name] = [*(before if isinstance(before, list) else [before]), value]
+        else:
+            found[name] = value
+    return found
+
+
+def _text(value: Any) -> str:
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def _value(text: str) -> Any:
+    if text in ("true", "false"):
+        return text == "true"
+    return int(text) if re.fullmatch(r"0|[1-9]\d{0,8}", text) else text
+
+
+def same(one: Any, other: Any) -> bool:
+    """Whether both say the same: 1 and "1" do, a list of one and that one, and an empty element and an empty text."""
+    return bool(_plain(one) == _plain(other))
+
+
+def _plain(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: _plain(inside) for name, inside in value.items()} or ""
+    if isinstance(value, list):
+        return _plain(value[0]) if len(value) == 1 else [_plain(each) for each in value]
+    return _text(value)

@@ -1,0 +1,131 @@
+"""The file that says what a cluster shall have: policies, users with their keys, and buckets with their settings.
+
+TOML. What it names is made so; what it does not name stays as it is, and nothing is ever deleted but settings that it
+gives as empty.
+"""
+
+from __future__ import annotations
+
+import difflib
+import tomllib
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+
+from node.cli.bucket_documents import SETTINGS
+from node.config import text_files
+from node.config.sizes import parse_size
+from node.errors import ConfigError
+
+Table = dict[str, Any]
+T = TypeVar("T")
+
+
+class Key(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
+    """An access key. One that is not there yet needs its secret, or the name of a file that holds it."""
+
+    id: str
+    secret: str = ""
+    secret_file: str = ""
+    enabled: bool = True
+
+
+class User(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
+    """`policies`: all that are attached to him; left out, they stay as they are."""
+
+    enabled: bool = True
+    policies: list[str] | None = None
+    keys: list[Key] = []
+
+
+class Limits(msgspec.Struct, omit_defaults=True):
+    """The members of a bucket's table beside those of S3. None: as it is."""
+
+    quota: str | int | None = None
+    max_objects: int | None = None
+
+    @property
+    def size_bytes(self) -> int | None:
+        return None if self.quota is None else parse_size(str(self.quota))
+
+
+class Bucket(msgspec.Struct):
+    """`settings`: by their names in node.cli.bucket_documents, in its order."""
+
+    limits: Limits
+    settings: dict[str, Table]
+
+
+class Declared(msgspec.Struct):
+    policies: dict[str, Table]
+    users: dict[str, User]
+    buckets: dict[str, Bucket]
+
+
+def read(path: Path) -> Declared:
+    """ConfigError says where it is wrong, and what to do."""
+    try:
+        text = text_files.read_input() if str(path) == "-" else text_files.read(path)
+        tables = tomllib.loads(text)
+        if not tables:
+            raise ValueError("it is empty, as a failed export leaves it")
+        return declared(tables)
+    except OSError as error:
+        raise ConfigError(f"{path} cannot be read: {error.strerror}") from error
+    except ValueError as error:
+        raise ConfigError(f"{path}: {error}") from error
+
+
+def declared(tables: Table) -> Declared:
+    """ValueError names the table that is wrong."""
+    _refuse_unknown("the file", tables, Declared.__struct_fields__)
+    given = {name: _tables(name, tables.get(name, {})) for name in Declared.__struct_fields__}
+    return Declared(
+        policies=given["policies"],
+        users={name: _as(f"users.{name}", each, User) for name, each in given["users"].items()},
+        buckets={name: _bucket(f"buckets.{name}", each) for name, each in given["buckets"].items()},
+    )
+
+
+def _bucket(where: str, table: Table) -> Bucket:
+    _refuse_unknown(where, table, (*Limits.__struct_fields__, *SETTINGS))
+    limits = _as(where, table, Limits)
+    _ = limits.size_bytes  # or it is no size
+    settings = {name: table[name] for name in SETTINGS if name in table}
+    return Bucket(limits, _tables(where, settings))
+
+
+def _as(where: str, table: Table, kind: type[T]) -> T:
+    try:
+        return msgspec.convert(table, kind)
+    except msgspec.ValidationError as error:
+        raise ValueError(f"{where}: {error}") from None
+
+
+def _tables(where: str, value: Any) -> dict[str, Table]:
+    if not isinstance(value, dict):
+        raise ValueError(f"{where} must be a table")
+    for name, each in value.items():
+        if not isinstance(each, dict):
+            raise ValueError(f"{where}.{name} must be a table")
+    return value
+
+
+def _refuse_unknown(where: str, table: Table, known: Iterable[str]) -> None:
+    for name in table:
+        if name not in known:
+            near = difflib.get_close_matches(name, known, n=1, cutoff=0.0)[0]
+            raise ValueError(f"{where} has {name!r}, which is unknown: did you mean {near}?")
+
+
+def secret_of(key: Key, beside: Path) -> str:
+    """The secret that a file gives for a key; "" for none. A path counts from the file's own folder."""
+    if not key.secret_file:
+        return key.secret
+    path = beside.parent / key.secret_file
+    try:
+        return text_files.read(path).strip("\n")
+    except (OSError, ValueError) as error:
+        raise ConfigError(f"the secret of {key.id}: {path} cannot be read: {error}") from error

@@ -1,0 +1,228 @@
+"""`holdfast config apply` and `holdfast config export`: what a cluster has, from a file and into one.
+
+Each step is a request that any client could send: IAM's and S3's own operations judge it. What is there already is no
+step, so the same file twice changes nothing the second time, and a run that was interrupted is repeated.
+"""
+
+from __future__ import annotations
+
+import zipfile
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from functools import partial
+from io import BytesIO
+from pathlib import Path
+from typing import Annotated
+from urllib.parse import quote
+
+import msgspec
+import tomli_w
+import typer
+
+from node.cli.asking import ConsoleOption, Endpoint, ask, ask_all
+from node.cli.bucket_documents import SETTINGS, Buckets, Table, same
+from node.cli.client import Access, RequestFailed, access_from, send_signed
+from node.cli.declared import Bucket, Declared, Key, User, read, secret_of
+from node.cli.moving_in import DryRun
+from node.config.sources import environment
+from node.errors import ConfigError
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    said: str
+    do: Callable[[], object]
+
+
+class Cluster:
+    """What there is, asked for once, and the requests that change it."""
+
+    def __init__(self, access: Access, endpoint: str | None, console: str | None) -> None:
+        self.access = access
+        self.buckets = Buckets(access)
+        self.ask = partial(ask, endpoint=endpoint, console=console)
+        rows = partial(ask_all, endpoint=endpoint, console=console)
+        self.policies = {each["name"]: each for each in rows("/policies", "policies", "name")}
+        self.users = {each["name"]: each for each in rows("/users", "users", "name")}
+        self.limits = {each["name"]: each for each in rows("/buckets", "buckets", "name")}
+
+    def keys_of(self, user: str) -> dict[str, bool]:
+        """Whether each is switched on."""
+        rows = self.ask("GET", f"/users/{_part(user)}/keys")["keys"]
+        return {each["access_key"]: each["enabled"] for each in rows}
+
+
+def _part(text: str) -> str:
+    return quote(text, safe="-_.~")
+
+
+# ---- apply -----------------------------------------------------------------------------------------------
+def apply(
+    file: Annotated[Path, typer.Argument(help='TOML; "-": from standard input.')],
+    dry_run: DryRun = False,
+    endpoint: Endpoint = None,
+    console: ConsoleOption = None,
+) -> None:
+    """Make users, keys, policies and buckets as a file has them. What it does not name stays as it is."""
+    wanted = read(file)
+    cluster = Cluster(_access(endpoint, console), endpoint, console)
+    steps = list(steps_for(wanted, cluster, file))
+    for number, step in enumerate(steps):
+        if not dry_run:
+            try:
+                step.do()
+            except RequestFailed as error:
+                left = (
+                    f"{number} of {len(steps)} steps were taken; mend it and apply the file again"
+                )
+                raise RequestFailed(f"{step.said}: {error}\n{left}", error.status) from error
+        typer.echo(step.said)
+    if not steps:
+        typer.echo("Everything is so already.")
+    elif dry_run:
+        typer.echo(f"Nothing was changed: these are the {len(steps)} steps that would be taken.")
+
+
+def steps_for(wanted: Declared, cluster: Cluster, file: Path) -> Iterator[Step]:
+    """In an order in which each finds what it needs. ConfigError where the file lacks something."""
+    for name, document in wanted.policies.items():
+        there = cluster.policies.get(name)
+        if there is None or there["document"] != document:
+            body = {"name": name, "document": document}
+            verb = "change" if there else "make"
+            yield Step(f"{verb} policy {name}", partial(cluster.ask, "POST", "/policies", body))
+    for name, user in wanted.users.items():
+        yield from _steps_for_user(name, user, cluster, file)
+    names = set(cluster.buckets.names())
+    for name, bucket in wanted.buckets.items():
+        yield from _steps_for_bucket(name, bucket, cluster, name in names)
+
+
+def _steps_for_user(name: str, user: User, cluster: Cluster, file: Path) -> Iterator[Step]:
+    there, path = cluster.users.get(name), f"/users/{_part(name)}"
+    if there is None:
+        yield Step(f"make user {name}", partial(cluster.ask, "POST", "/users", {"name": name}))
+    keys = cluster.keys_of(name) if there else {}
+    for key in user.keys:
+        if key.id not in keys:
+            secret = secret_of(key, file)
+            if not secret:
+                raise ConfigError(
+                    f"{file}: the access key {key.id} of {name} is not there, and the file has no secret for it: give "
+                    "`secret` or `secret_file`. `holdfast config export --with-keys` writes those of a cluster"
+                )
+            body = {"access_key": key.id, "secret_key": secret}
+            yield Step(
+                f"make access key {key.id} of {name}",
+                partial(cluster.ask, "POST", f"{path}/keys", body),
+            )
+        if keys.get(key.id, True) is not key.enabled:
+            yield Step(
+                f"switch access key {key.id} of {name} {'on' if key.enabled else 'off'}",
+                partial(
+                    cluster.ask, "PATCH", f"{path}/keys/{_part(key.id)}", {"enabled": key.enabled}
+                ),
+            )
+    has = set((there or {}).get("policies") or ())
+    for policy in user.policies or ():
+        if policy not in has:
+            yield Step(
+                f"give {name} the policy {policy}",
+                partial(cluster.ask, "PUT", f"{path}/policies/{_part(policy)}"),
+            )
+    for policy in sorted(has - set(user.policies)) if user.policies is not None else ():
+        yield Step(
+            f"take the policy {policy} from {name}",
+            partial(cluster.ask, "DELETE", f"{path}/policies/{_part(policy)}"),
+        )
+    if (there or {"enabled": True})["enabled"] is not user.enabled:
+        yield Step(
+            f"switch user {name} {'on' if user.enabled else 'off'}",
+            partial(cluster.ask, "PATCH", path, {"enabled": user.enabled}),
+        )
+
+
+def _steps_for_bucket(
+    name: str, bucket: Bucket, cluster: Cluster, is_there: bool
+) -> Iterator[Step]:
+    if not is_there:
+        yield Step(f"make bucket {name}", partial(cluster.buckets.create, name))
+    for setting, table in bucket.settings.items():
+        if not same(table, cluster.buckets.get(name, setting) if is_there else {}):
+            yield Step(
+                f"{'set' if table else 'remove'} {setting} of bucket {name}",
+                partial(cluster.buckets.put, name, setting, table),
+            )
+    row = cluster.limits.get(name, {})
+    before = (row.get("quota_bytes") or 0, row.get("quota_objects") or 0)
+    size, objects = bucket.limits.size_bytes, bucket.limits.max_objects
+    after = (before[0] if size is None else size, before[1] if objects is None else objects)
+    if after != before:
+        body = {"size_bytes": after[0], "objects": after[1]}
+        yield Step(
+            f"set quota of bucket {name}",
+            partial(cluster.ask, "PUT", f"/buckets/{_part(name)}/quota", body),
+        )
+
+
+# ---- export ----------------------------------------------------------------------------------------------
+def export(
+    with_keys: Annotated[
+        bool, typer.Option("--with-keys", help="With the secrets of access keys: keep it safe.")
+    ] = False,
+    endpoint: Endpoint = None,
+    console: ConsoleOption = None,
+) -> None:
+    """Print users, keys, policies and buckets as a file for `holdfast config apply`."""
+    access = _access(endpoint, console)
+    cluster = Cluster(access, endpoint, console)
+    known = _secrets(access) if with_keys else {}
+    tables = {
+        "policies": {
+            name: each["document"]
+            for name, each in cluster.policies.items()
+            if not each["built_in"]
+        },
+        "users": {name: _user(cluster, name, known) for name in cluster.users},
+        "buckets": {name: _bucket(cluster, name) for name in cluster.buckets.names()},
+    }
+    typer.echo(tomli_w.dumps({name: table for name, table in tables.items() if table}), nl=False)
+
+
+def _user(cluster: Cluster, name: str, secrets: dict[str, str]) -> Table:
+    there = cluster.users[name]
+    user = User(
+        enabled=there["enabled"],
+        policies=there["policies"],
+        keys=[
+            Key(id=key, secret=secrets.get(key, ""), enabled=enabled)
+            for key, enabled in cluster.keys_of(name).items()
+        ],
+    )
+    found: Table = msgspec.to_builtins(user)
+    return found
+
+
+def _bucket(cluster: Cluster, name: str) -> Table:
+    found = {setting: cluster.buckets.get(name, setting) for setting in SETTINGS}
+    row = cluster.limits.get(name, {})
+    limits = {"quota": row.get("quota_bytes"), "max_objects": row.get("quota_objects")}
+    return {name: value for name, value in {**limits, **found}.items() if value}
+
+
+def _secrets(access: Access) -> dict[str, str]:
+    """Of every access key, for whoever could make himself one of each user: what `mc admin cluster iam export` gets."""
+    of_no_region = replace(access, region="")  # as the clients of that API sign
+    status, answer = send_signed(of_no_region, access.s3, "GET", "/minio/admin/v3/export-iam")
+    if status >= 300:
+        raise RequestFailed(f"{access.s3} answered {status}: {answer.decode(errors='replace')}")
+    with zipfile.ZipFile(BytesIO(answer)) as archive:
+        users, keys = (
+            msgspec.json.decode(archive.read(f"iam-assets/{name}.json"))
+            for name in ("users", "svcaccts")
+        )
+    return {name: each["secretKey"] for name, each in {**users, **keys}.items()}
+
+
+def _access(endpoint: str | None, console: str | None) -> Access:
+    return access_from(environment(), endpoint=endpoint, console=console)

@@ -1,0 +1,97 @@
+"""`holdfast heal scrub`: every byte on every drive is read now, and held against its checksums."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import typer
+from rich.console import Console
+from rich.progress import BarColumn, Progress, TaskID, TextColumn, TimeElapsedColumn
+from rich.text import Text
+
+from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json
+from node.cli.client import RequestFailed
+from node.cli.screen import screen, table
+from node.cli.status import amount
+from node.limits import SCRUB_FOLLOW_S, SCRUB_PATIENCE_S
+from node.runtime.system import SystemClock
+
+EXIT_FAULTS = 1
+
+
+def scrub(
+    as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
+) -> None:
+    """Read everything on every drive now, and repair what is wrong.
+
+    Exit code 0 when nothing was, 1 when something was. Interrupted, the reading goes on; `status` shows how far it is.
+    """
+    before = ask("POST", "/heal/scrub", endpoint=endpoint, console=console)
+    answer = _follow(before, endpoint, console)
+    faults = sum(drive.get("faults", 0) for drive in answer["drives"])
+    if as_json:
+        print_json(answer)
+    else:
+        _show(answer, faults)
+    raise typer.Exit(EXIT_FAULTS if faults else 0)
+
+
+def _follow(before: dict[str, Any], endpoint: str | None, console: str | None) -> dict[str, Any]:
+    """Polls until each drive has ended a pass that began later than `before`, with a bar for each on a terminal."""
+    clock = SystemClock()
+    ended = {drive["drive"]: drive.get("finished_s") for drive in before["drives"]}
+    moved_at, seen = clock.monotonic(), 0
+    columns = (TextColumn("{task.description}"), BarColumn(), TextColumn("{task.fields[read]}"))
+    shown = Console(stderr=True)
+    with Progress(*columns, TimeElapsedColumn(), console=shown, transient=True) as progress:
+        tasks: dict[str, TaskID] = {}
+        while True:
+            answer: dict[str, Any] = ask("GET", "/heal/scrub", endpoint=endpoint, console=console)
+            for drive in answer["drives"]:
+                name, keys = drive["drive"], drive.get("keys", 0)
+                if name not in tasks:
+                    tasks[name] = progress.add_task(name, total=None, read="")
+                total = max(drive.get("expected", 0), keys, 1)
+                read = amount(drive.get("size_bytes", 0))
+                progress.update(tasks[name], completed=keys, total=total, read=read)
+            left = [
+                drive["drive"]
+                for drive in answer["drives"]
+                if drive.get("running")
+                or (drive.get("online") and drive.get("finished_s") == ended.get(drive["drive"]))
+            ]
+            if not left:
+                return answer
+            done = sum(
+                drive.get("size_bytes", 0) + drive.get("keys", 0) for drive in answer["drives"]
+            )
+            if done != seen:
+                moved_at, seen = clock.monotonic(), done
+            if clock.monotonic() - moved_at > SCRUB_PATIENCE_S:
+                raise RequestFailed(
+                    f"nothing more is read of {', '.join(left)}: see `holdfast status`"
+                )
+            asyncio.run(clock.sleep(SCRUB_FOLLOW_S))
+
+
+def _show(answer: dict[str, Any], faults: int) -> None:
+    shown = table("drive", "keys", "read", "faults")
+    unread = [drive["drive"] for drive in answer["drives"] if not drive.get("online")]
+    for drive in answer["drives"]:
+        shown.add_row(
+            Text(drive["drive"]),
+            f"{drive.get('keys', 0):,}",
+            amount(drive.get("size_bytes", 0)),
+            str(drive.get("faults", 0)),
+        )
+    terminal = screen()
+    terminal.print(shown)
+    if faults:
+        terminal.print(
+            f"{faults} faults were found; they are repaired: `holdfast heal` shows how far that is"
+        )
+    else:
+        terminal.print("every byte that was read is right")
+    for drive in unread:
+        terminal.print(f"  not read, since it does not serve: {drive}", markup=False)

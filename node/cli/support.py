@@ -1,0 +1,88 @@
+"""`holdfast support`: what a bug report needs, of every node, in one file."""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import tarfile
+from collections.abc import Callable
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from node.cli.asking import ConsoleOption, Endpoint, ask
+from node.cli.client import RequestFailed
+from node.errors import ConfigError
+from node.runtime.system import SystemClock
+
+# Of the node that is asked.
+_OF_THE_CLUSTER = {
+    "cluster.json": "/cluster",
+    "repair.json": "/heal",
+    "scrub.json": "/heal/scrub",
+    "locks.json": "/locks",
+}
+
+
+def support(
+    file: Annotated[
+        Path | None, typer.Argument(help="Where to write it; else holdfast-support-TIME.tar.gz.")
+    ] = None,
+    endpoint: Endpoint = None,
+    console: ConsoleOption = None,
+) -> None:
+    """Write what a bug report needs into one file: settings, health, metrics, logs, requests and drives of every node.
+
+    It has no secrets, but the names of nodes, buckets and users, and addresses of clients. Exit code 1 where a node
+    did not answer.
+    """
+    now_s = SystemClock().now()
+    time = datetime.fromtimestamp(now_s, UTC).strftime("%Y%m%dT%H%M%SZ")
+    name = f"holdfast-support-{time}"
+    file = file or Path(f"{name}.tar.gz")
+    files: dict[str, str] = {}
+    problems: dict[str, str] = {}
+
+    def get(what: str, path: str, query: tuple[tuple[str, str], ...] = ()) -> Any:
+        try:
+            return ask("GET", path, endpoint=endpoint, console=console, query=query)
+        except RequestFailed as error:
+            problems[what] = str(error)
+            return None
+
+    for each, path in _OF_THE_CLUSTER.items():
+        if (answer := get(each, path)) is not None:
+            files[each] = json.dumps(answer, indent=2)
+        elif each == "cluster.json":  # and so will the others
+            raise RequestFailed(problems[each])
+    for node in json.loads(files["cluster.json"])["nodes"]:
+        found = get(node["name"], "/nodes/diagnosis", (("node", node["name"]),))
+        folder = node["name"].replace(":", "-").strip("[]")
+        files |= {f"{folder}/{k}": text for k, text in (found or {"files": {}})["files"].items()}
+    if problems:
+        files["problems.json"] = json.dumps(problems, indent=2)
+    _write(file, {f"{name}/{each}": text for each, text in files.items()}, now_s)
+    typer.echo(f"{file}: {len(files)} files")
+    for what, problem in problems.items():
+        typer.echo(f"{what} is missing: {problem}", err=True)
+    raise typer.Exit(1 if problems else 0)
+
+
+def _write(path: Path, files: dict[str, str], now_s: float) -> None:
+    """For its owner alone: names of customers may be in it."""
+    opener: Callable[[str, int], int] = lambda name, flags: os.open(name, flags, 0o600)  # noqa: E731
+    try:
+        with (
+            open(path, "wb", opener=opener) as out,
+            tarfile.open(fileobj=out, mode="w:gz") as archive,
+        ):
+            for name, text in files.items():
+                data = text.encode()
+                member = tarfile.TarInfo(name)
+                member.size, member.mtime, member.mode = len(data), int(now_s), 0o600
+                archive.addfile(member, io.BytesIO(data))
+    except OSError as error:
+        raise ConfigError(f"{path} cannot be written: {error.strerror}") from error

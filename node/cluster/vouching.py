@@ -1,0 +1,250 @@
+"""How far each drive had come, remembered by the other nodes: a drive that has forgotten is not asked again.
+
+Theory of operation (checked in tests/model/watermark_model.py). A drive's watermark is the number of the last write
+that it acknowledged (node.runtime.drive.watermarks). Nodes that share an erasure set tell each other what they know
+of all its drives whenever that has grown, and keep it on their own drives. After a start the drives of a node
+answer no question about keys until it has heard the others:
+
+    round     every node that is not known to be dead has spoken; if one dies that has not, all speak again, since
+              it may have told them something. Who asks tells what it knows, too
+              (who lives and is not ready for WATERMARK_PATIENCE_S is not waited for: it may never be)
+    quorum    those who have spoken hold a read quorum of the set with this node: before, no read can need these drives
+    passed on who learns that a drive had come further than its node says asks that node once more first
+
+The drive itself judges what the others remember of it. What it acknowledged in the last WATERMARK_TURN_S before a
+power-off may be remembered by nobody.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from typing import Protocol
+
+import msgspec
+
+from node.cluster.membership import Status
+from node.cluster.topology import Topology
+from node.errors import ClientError, HoldfastError
+from node.limits import (
+    DEAD_AFTER_S,
+    WATERMARK_ASK_S,
+    WATERMARK_PATIENCE_S,
+    WATERMARK_TURN_S,
+)
+from node.protocol import verbs, watermarks
+from node.protocol.verbs import Watermark
+from node.rpc.methods import Method
+from node.runtime.ports import Clock
+from node.store.drive_gate import DriveState, LocalDrive
+
+Marks = watermarks.Watermarks
+
+
+class Gate(Protocol):
+    """Of node.store.drive_gate."""
+
+    def local_drives(self) -> Sequence[LocalDrive]: ...
+
+    async def ask(
+        self, drive_id: bytes, verb: verbs.Remember, *, deadline: float
+    ) -> verbs.Reply: ...
+
+    def look(self, drive_id: bytes) -> None: ...
+
+
+class Calls(Protocol):
+    """Of node.rpc.client.Peers."""
+
+    def call(
+        self, peer: str, method: Method, payload: bytes, *, deadline: float
+    ) -> asyncio.Future[bytes]: ...
+
+
+class Members(Protocol):
+    """Of node.cluster.membership."""
+
+    def alive(self) -> tuple[str, ...]: ...
+
+    def state(self, peer: str) -> PeerStatus: ...
+
+
+class PeerStatus(Protocol):
+    @property
+    def status(self) -> Status: ...
+
+    @property
+    def incarnation(self) -> int: ...
+
+
+class Tell(msgspec.Struct, array_like=True, frozen=True, tag=4):
+    """Of FORMING: what the asking node knows; -> Tell. `ready`: with what its own drives have kept."""
+
+    watermarks: tuple[Watermark, ...]
+    ready: bool
+
+
+_encoder = msgspec.msgpack.Encoder()
+_decoder = msgspec.msgpack.Decoder(Tell)
+
+
+class Vouching:
+    """One node's part. `adopt` once the cluster is known, then `turn` whenever it is due."""
+
+    def __init__(self, me: str, gate: Gate, peers: Calls, members: Members, clock: Clock) -> None:
+        self._me = me
+        self._gate = gate
+        self._peers = peers
+        self._members = members
+        self._clock = clock
+        self._began = self._next_at = clock.monotonic()
+        self._topology: Topology | None = None
+        self._known = Marks()
+        self._kept: dict[bytes, Marks] = {}  # by drive of mine: what it was told
+        self._told: dict[tuple[str, int], Marks] = {}  # by peer and its incarnation, likewise
+        self._waiting: set[bytes] = set()  # drives of mine that nobody has vouched for
+        self._heard: set[str] = set()
+        self._asked_at: dict[str, float] = {}  # when a peer was asked first
+        self._awaited: frozenset[str] = frozenset()
+
+    def adopt(self, topology: Topology) -> None:
+        """Drives were replaced, or pools came or went."""
+        self._topology = topology
+        self._known.forget([drive for drive in self._known.drives if not topology.slot_of(drive)])
+
+    def of_drive(self, drive: bytes) -> tuple[Watermark, ...]:
+        """What is remembered of one drive."""
+        return tuple(mark for mark in self._known if mark.drive == drive)
+
+    def is_due(self) -> bool:
+        """At once while drives wait, else every WATERMARK_TURN_S."""
+        return bool(self._waiting) or self._clock.monotonic() >= self._next_at
+
+    async def turn(self) -> None:
+        """Hears this node's drives and the other nodes, and lets drives answer that they vouch for."""
+        self._next_at = self._clock.monotonic() + WATERMARK_TURN_S
+        drives = [
+            drive.drive_id
+            for drive in self._gate.local_drives()
+            if drive.drive_id and drive.state in (DriveState.ONLINE, DriveState.STARTING)
+        ]
+        await asyncio.gather(*(self._hear_drive(drive) for drive in drives))
+        companions = self._companions()
+        self._begin_anew_without(companions)
+        await asyncio.gather(*(self._hear_node(peer) for peer in self._due(companions)))
+        if self._waiting and self._may_vouch(companions):
+            await asyncio.gather(*(self._hear_drive(d, vouch=True) for d in tuple(self._waiting)))
+
+    # ---- this node's drives ------------------------------------------------------------------------
+    async def _hear_drive(self, drive: bytes, *, vouch: bool = False) -> None:
+        first = drive not in self._kept
+        kept = self._kept.get(drive, Marks())
+        news = self._known.beyond(kept)
+        verb = verbs.Remember(news, vouch=vouch, tell=first)
+        deadline = self._clock.monotonic() + WATERMARK_ASK_S
+        try:
+            reply = await self._gate.ask(drive, verb, deadline=deadline)
+        except HoldfastError:
+            self._waiting.discard(drive)  # it serves nobody: the gate says why
+            self._kept.pop(drive, None)  # its process may be another one next time
+            self._gate.look(drive)
+            return
+        assert isinstance(reply, verbs.Remembered)
+        self._kept[drive] = Marks((*kept, *news))
+        if first:
+            self._learn(reply.others, self._me)
+        if not reply.vouched:
+            self._waiting.add(drive)
+        elif drive in self._waiting:
+            self._waiting.discard(drive)
+            self._gate.look(drive)
+        if reply.vouched:
+            self._learn((reply.mine,), self._me)
+
+    # ---- the other nodes -----------------------------------------------------------------------------
+    def _companions(self) -> frozenset[str]:
+        """The nodes that share a set with this one."""
+        if self._topology is None:
+            return frozenset()
+        shared = (s.nodes for s in self._topology.sets if self._me in s.nodes)
+        return frozenset(node for nodes in shared for node in nodes) - {self._me}
+
+    def _begin_anew_without(self, companions: frozenset[str]) -> None:
+        """One that was awaited has died: what it told the others they must say now."""
+        awaited = frozenset(peer for peer in companions if self._may_live(peer))
+        if self._waiting and not self._awaited <= awaited | self._heard:
+            self._heard.clear()
+        self._awaited = awaited
+
+    def _may_live(self, peer: str) -> bool:
+        status = self._members.state(peer).status
+        if status is Status.UNKNOWN:
+            return self._clock.monotonic() - self._began < DEAD_AFTER_S
+        return status is not Status.DEAD
+
+    def _due(self, companions: frozenset[str]) -> list[str]:
+        """Whom to speak with now: those to be heard, and those who do not know all that this node knows."""
+        alive = companions.intersection(self._members.alive())
+        return [
+            peer
+            for peer in sorted(alive)
+            if (self._waiting and peer not in self._heard)
+            or self._known.beyond(self._told_to(peer))
+        ]
+
+    def _told_to(self, peer: str) -> Marks:
+        """What a peer knows for sure. One that was started anew knows what its drives have kept."""
+        life = (peer, self._members.state(peer).incarnation)
+        if life not in self._told:
+            self._told = {other: told for other, told in self._told.items() if other[0] != peer}
+            self._told[life] = Marks()
+        return self._told[life]
+
+    async def _hear_node(self, peer: str) -> None:
+        told_before = self._told_to(peer)
+        news = self._known.beyond(told_before)
+        asked_at = self._asked_at.setdefault(peer, self._clock.monotonic())
+        late = self._clock.monotonic() - asked_at >= WATERMARK_PATIENCE_S
+        payload = _encoder.encode(Tell(news, self._is_ready()))
+        deadline = self._clock.monotonic() + WATERMARK_ASK_S
+        try:
+            answer = await self._peers.call(peer, Method.FORMING, payload, deadline=deadline)
+            told = _decoder.decode(answer)
+        except ClientError:  # a program that does not know the question
+            told = Tell((), ready=True)
+        except (HoldfastError, msgspec.MsgspecError):
+            if late:
+                self._heard.add(peer)
+            return
+        for mark in (*news, *told.watermarks):
+            told_before.learn(mark)
+        if told.ready or late:
+            self._heard.add(peer)
+        self._learn(told.watermarks, peer)
+
+    def answer(self, peer: str, told: Tell) -> Tell:
+        """What this node says to a peer that tells what it knows."""
+        answer = Tell(tuple(self._known), self._is_ready())
+        self._learn(told.watermarks, peer)
+        return answer
+
+    def _is_ready(self) -> bool:
+        """Whether this node's drives have told what they kept, as far as they can be asked."""
+        return self._topology is not None and all(
+            drive.drive_id in self._kept or drive.state is not DriveState.STARTING
+            for drive in self._gate.local_drives()
+        )
+
+    def _learn(self, told: Iterable[Watermark], teller: str) -> None:
+        for mark in told:
+            slot = self._topology.slot_of(mark.drive) if self._topology is not None else None
+            if slot is not None and self._known.learn(mark) and slot.node != teller:
+                self._heard.discard(slot.node)
+
+    def _may_vouch(self, companions: frozenset[str]) -> bool:
+        assert self._topology is not None
+        if any(self._may_live(peer) and peer not in self._heard for peer in companions):
+            return False
+        there = {*self._heard, self._me}
+        mine = (s for s in self._topology.sets if self._me in s.nodes)
+        return all(sum(slot.node in there for slot in s.slots) * 2 >= len(s.slots) for s in mine)

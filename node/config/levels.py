@@ -1,0 +1,18 @@
+"""Feature levels: what a cluster may do depends on the oldest program in it.
+
+Each node says in its heartbeats which level it supports; the cluster has the lowest of all listed nodes.
+What needs a higher one is refused until every node has it, so that a rolling upgrade can stop half-way
+and go back. HOLDFAST_FEATURE_LEVEL keeps a node at an older level for as long as going back must stay
+possible: nothing is written that the program of that level could not read.
+"""
+
+from __future__ import annotations
+
+OLDEST = 1
+POOLS = 2  # several pools, replacement of nodes: format.json version 2
+IDENTITIES = 2  # roles, accounts, inline policies, master keys: format 2 of the stored directory
+KEYS = 3  # access keys that expire or may less than their users: format 3 of the stored directory
+CHECKSUMS = 3  # MD5, SHA512 and the XXHASH ones, in records of objects and uploads
+MIGRATIONS = 3  # buckets whose objects are partly at another endpoint still
+COLD = 3  # objects whose data lies at another endpoint
+NEWEST = max(POOLS, IDENTITIES, KEYS, CHECKSUMS, MIGRATIONS, COLD)

@@ -1,0 +1,37 @@
+"""How much of a drive stays free of shards, so that deletes and repair records always find room."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+
+from node.config.sizes import parse_size
+from node.limits import DRIVE_RESERVE_BYTES, DRIVE_RESERVE_FRACTION, DRIVE_RESERVE_MOST
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Reserve:
+    """`size_bytes`, but no more than `most` of the drive; and never less than `fraction` of it."""
+
+    fraction: float = DRIVE_RESERVE_FRACTION
+    size_bytes: int = DRIVE_RESERVE_BYTES
+    most: float = DRIVE_RESERVE_MOST
+
+    def of(self, total_bytes: int) -> int:
+        """Of a drive of this size."""
+        return int(max(total_bytes * self.fraction, min(self.size_bytes, total_bytes * self.most)))
+
+
+DEFAULT_RESERVE = Reserve()
+
+
+def parse_reserve(text: str) -> Reserve:
+    """'2%' of each drive, or a size for each, as in '10GiB'."""
+    if match := re.fullmatch(r"(\d{1,2}(?:\.\d{1,3})?)\s*%", text):
+        return Reserve(fraction=float(match[1]) / 100, size_bytes=0)
+    try:
+        return Reserve(fraction=0.0, size_bytes=parse_size(text), most=1.0)
+    except ValueError:
+        raise ValueError(
+            f"{text!r} is no reserve; write a share or a size, as in 2% or 10GiB"
+        ) from None

@@ -1,0 +1,40 @@
+"""The cores and the memory that this process is given: the machine's, or less where a control group says so."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+ROOT = Path("/")
+
+
+def cores(root: Path = ROOT) -> int:
+    quotas = [text.split() for text in _limits(root, "", "cpu.max")]  # of microseconds in a period
+    older = _limits(root, "cpu", "cpu.cfs_quota_us"), _limits(root, "cpu", "cpu.cfs_period_us")
+    quotas += map(list, zip(*older, strict=False))
+    shares = [math.ceil(int(quota) / int(period)) for quota, period in quotas if quota.isdecimal()]
+    return max(1, min([len(os.sched_getaffinity(0)), *shares]))
+
+
+def memory_bytes(root: Path = ROOT) -> int:
+    limits = (*_limits(root, "", "memory.max"), *_limits(root, "memory", "memory.limit_in_bytes"))
+    installed = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    return min([installed, *(int(text) for text in limits if text.isdecimal())])
+
+
+def _limits(root: Path, controller: str, name: str) -> Iterator[str]:
+    """What a file says in this process's group and each one above it. `controller`: of cgroup v1; "" is v2."""
+    try:
+        lines = (root / "proc/self/cgroup").read_text().splitlines()
+    except OSError:
+        return
+    for line in lines:
+        _, controllers, path = line.split(":", 2)
+        if controller in controllers.split(","):
+            own = Path(path.lstrip("/"))
+            for group in (own, *own.parents):
+                with contextlib.suppress(OSError):  # a container sees only its own, as the top
+                    yield (root / "sys/fs/cgroup" / controller / group / name).read_text().strip()

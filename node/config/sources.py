@@ -1,0 +1,186 @@
+"""Where each setting's text comes from: flags over environment over file over defaults.
+
+The only reader of the environment. What is wrong is collected, not raised: node.config.settings reports it.
+"""
+
+from __future__ import annotations
+
+import difflib
+import os
+import tomllib
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from node.config import text_files
+from node.config.options import BY_NAME, OPTIONS, PREFIX, VARIABLES, Option
+
+# What other servers of this kind call some settings: environments outlive the server that they were written for.
+_ELSEWHERE = {
+    "MINIO_ROOT_USER": "root_user",
+    "MINIO_ACCESS_KEY": "root_user",
+    "RUSTFS_ACCESS_KEY": "root_user",
+    "MINIO_ROOT_PASSWORD": "root_password",
+    "MINIO_SECRET_KEY": "root_password",
+    "RUSTFS_SECRET_KEY": "root_password",
+    "MINIO_VOLUMES": "volumes",
+    "RUSTFS_VOLUMES": "volumes",
+    "MINIO_REGION": "region",
+    "MINIO_REGION_NAME": "region",
+    "MINIO_SITE_REGION": "region",
+    "RUSTFS_REGION": "region",
+    "MINIO_DOMAIN": "domain",
+    "RUSTFS_SERVER_DOMAINS": "domain",
+}
+# Kubernetes injects these for a service called holdfast; they are nobody's mistake.
+_SERVICE_LINKS = ("HOLDFAST_SERVICE_", "HOLDFAST_PORT")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Value:
+    """An effective value. `origin` is for people: "flag --node", "environment HOLDFAST_NODE", ...
+
+    `former`: what earlier versions took for the value, where that differs: a file's byte order mark was part of it.
+    """
+
+    option: Option
+    text: str | None
+    origin: str
+    former: str | None = None
+
+    @property
+    def shown(self) -> str:
+        if self.text is None:
+            return ""
+        return "********" if self.option.secret else self.text
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Resolved:
+    """What the sources say, before it is checked as a whole."""
+
+    values: dict[str, Value]
+    problems: tuple[str, ...]
+    warnings: tuple[str, ...]
+
+
+def environment() -> Mapping[str, str]:
+    """The process's environment; nobody else reads it."""
+    return os.environ
+
+
+def resolve(flags: Mapping[str, str | None], environ: Mapping[str, str]) -> Resolved:
+    """Every option's text with its origin. `flags` holds setting names, and "config" for the file."""
+    problems: list[str] = []
+    warnings: list[str] = []
+    _check_names(environ, problems, warnings)
+    path = flags.get("config") or environ.get(f"{PREFIX}CONFIG") or None
+    from_file = _read_file(Path(path), problems, warnings) if path else {}
+    values: dict[str, Value] = {}
+    for option in OPTIONS:
+        value = Value(option=option, text=option.default, origin="default")
+        if option.name in from_file:
+            value = Value(option=option, text=from_file[option.name], origin=f"file {path}")
+        value = _from_environment(option, environ, problems, warnings) or value
+        flag = flags.get(option.name)
+        if flag is not None:
+            origin = f"flag --{option.name.replace('_', '-')}"
+            value = Value(option=option, text=flag, origin=origin)
+        values[option.name] = value if value.text else replace(value, text=None)
+    _name_ours(environ, values, problems, warnings)
+    return Resolved(values=values, problems=tuple(problems), warnings=tuple(warnings))
+
+
+def _from_environment(
+    option: Option, environ: Mapping[str, str], problems: list[str], warnings: list[str]
+) -> Value | None:
+    text = environ.get(option.variable) or None  # an empty value, as compose files give, is none
+    file_variable = f"{option.variable}_FILE"
+    path = (environ.get(file_variable) or None) if option.from_file else None
+    if path is None:
+        origin = f"environment {option.variable}"
+        return None if text is None else Value(option=option, text=text, origin=origin)
+    if text is not None:
+        problems.append(f"{option.variable} and {file_variable} are both set: unset one of them")
+        return None
+    try:
+        data = text_files.read_raw(Path(path))
+        content = text_files.decode(data).strip("\n")
+    except OSError as error:
+        problems.append(
+            f"{file_variable}: {path} cannot be read ({_reason(error)}); make it readable"
+        )
+        return None
+    except ValueError as error:
+        problems.append(f"{file_variable}: {path} cannot be read: {error}")
+        return None
+    if not content:
+        problems.append(f"{file_variable}: {path} is empty; write the value into it")
+        return None
+    if content != content.strip():
+        warnings.append(f"{file_variable}: {path} begins or ends with white space, which counts")
+    former = f"\ufeff{content}" if data.startswith(text_files.MARK) else None
+    return Value(
+        option=option, text=content, origin=f"file {path} ({file_variable})", former=former
+    )
+
+
+def _check_names(environ: Mapping[str, str], problems: list[str], warnings: list[str]) -> None:
+    for name in sorted(environ):
+        if not name.startswith(PREFIX) or name in VARIABLES:
+            continue
+        if name.startswith(_SERVICE_LINKS):
+            warnings.append(f"{name} is ignored: it looks like a Kubernetes service link")
+            continue
+        problems.append(f"{name} is unknown: {_nearest(name, sorted(VARIABLES))}")
+
+
+def _name_ours(
+    environ: Mapping[str, str],
+    values: Mapping[str, Value],
+    problems: list[str],
+    warnings: list[str],
+) -> None:
+    """Tells which setting stands for a variable of another server. It is not read: nothing is guessed of secrets."""
+    for theirs in sorted(_ELSEWHERE.keys() & environ.keys()):
+        ours = values[_ELSEWHERE[theirs]]
+        if ours.text is not None and ours.origin != "default":
+            continue
+        name = ours.option.variable
+        if ours.text is None and ours.option.name in ("root_user", "root_password", "volumes"):
+            if not any(problem.startswith(name) for problem in problems):
+                problems.append(
+                    f"{name} is not set: {theirs} is, which Holdfast does not read; set {name} instead"
+                )
+        else:
+            warnings.append(f"{theirs} is not read by Holdfast: the setting is called {name}")
+
+
+def _nearest(name: str, known: list[str]) -> str:
+    near = difflib.get_close_matches(name, known, n=1, cutoff=0.0)
+    return f"did you mean {near[0]}? If it is not for Holdfast, unset it"
+
+
+def _read_file(path: Path, problems: list[str], warnings: list[str]) -> dict[str, str]:
+    try:
+        table = tomllib.loads(text_files.read(path))
+    except (OSError, ValueError) as error:
+        problems.append(f"configuration file {path} cannot be read: {_reason(error)}")
+        return {}
+    values: dict[str, str] = {}
+    for name, value in table.items():
+        if name not in BY_NAME:
+            problems.append(f"{path}: {name!r} is unknown: {_nearest(name, sorted(BY_NAME))}")
+        elif isinstance(value, list) and all(isinstance(item, str) for item in value):
+            values[name] = " ".join(value)
+        elif isinstance(value, str | int) and not isinstance(value, bool):
+            values[name] = str(value)
+        else:
+            problems.append(f"{path}: {name} must be a text, a number or a list of texts")
+    if any(BY_NAME[name].secret for name in values) and path.stat().st_mode & 0o077:
+        warnings.append(f"{path} holds a secret and others may read it: chmod 600 {path}")
+    return values
+
+
+def _reason(error: Exception) -> str:
+    return error.strerror or str(error) if isinstance(error, OSError) else str(error)

@@ -1,0 +1,106 @@
+"""Many objects as one zip file, made while it is sent: one object at a time, a little of it in memory."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from zipfile import ZIP_STORED, ZipFile, ZipInfo
+
+from fastapi.responses import Response
+
+from node import limits
+from node.console.transfer import disposition, transfer_s
+from node.errors import DeadlineExceeded
+from node.http.asgi import Receive, Scope, Send
+from node.model.objects import Reading
+
+Open = Callable[[str], Awaitable[Reading]]
+
+
+class _Out:
+    """What ZipFile writes, until it is sent."""
+
+    def __init__(self) -> None:
+        self._data = bytearray()
+
+    def write(self, data: bytes, /) -> int:
+        self._data += data
+        return len(data)
+
+    def flush(self) -> None:
+        """Asked for by ZipFile, as is the next."""
+
+    def close(self) -> None: ...
+
+    def taken(self) -> bytes:
+        data = bytes(self._data)
+        self._data.clear()
+        return data
+
+
+class Archive(Response):
+    """`keys` with their names in the archive. An object that cannot be read breaks the connection: no part is
+    ever taken for the whole."""
+
+    def __init__(self, name: str, keys: dict[str, str], open_object: Open) -> None:
+        super().__init__()
+        self._keys = keys
+        self._open = open_object
+        self._head = [
+            (b"content-type", b"application/zip"),
+            (b"content-disposition", disposition(name).encode("ascii")),
+        ]
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        try:
+            async with asyncio.timeout(limits.OPEN_TIMEOUT_S) as bound:
+                await self._send(send, bound)
+        except TimeoutError:
+            if not bound.expired():
+                raise
+            raise DeadlineExceeded("the client took the objects too slowly") from None
+
+    async def _send(self, send: Send, bound: asyncio.Timeout) -> None:
+        started = False
+        async for data in self._chunks(bound):
+            if not started:
+                await send({"type": "http.response.start", "status": 200, "headers": self._head})
+                started = True
+            await send({"type": "http.response.body", "body": data, "more_body": True})
+        await send({"type": "http.response.body", "body": b"", "more_body": False})
+
+    async def _chunks(self, bound: asyncio.Timeout) -> AsyncIterator[bytes]:
+        """Each object has as long as the slowest client may take for it."""
+        out = _Out()
+        with ZipFile(out, "w", ZIP_STORED) as archive:
+            for key, name in self._keys.items():
+                reading = await self._open(key)
+                now = asyncio.get_running_loop().time()
+                bound.reschedule(now + transfer_s(reading.record.size))
+                try:
+                    when = time.gmtime(max(reading.record.mtime_ns / 1e9, 315_532_800))
+                    info = ZipInfo(name, when[:6])
+                    info.file_size = reading.record.size  # so that large ones are marked as such
+                    with archive.open(info, "w") as entry:
+                        async for chunk in reading.chunks():
+                            entry.write(chunk)
+                            yield out.taken()
+                finally:
+                    await reading.close()
+        yield out.taken()
+
+
+def names_in_archive(keys: list[str], prefix: str) -> dict[str, str]:
+    """Each key's path in the archive, below `prefix`: one that no program unpacks anywhere else, and no other has."""
+    found: dict[str, str] = {}
+    taken: set[str] = set()
+    for key in keys:
+        parts = key.removeprefix(prefix).replace("\\", "_").replace("\0", "_").split("/")
+        path = "/".join("_" if part in (".", "..") else part for part in parts if part) or "_"
+        name, number = path, 2
+        while name in taken:
+            name, number = f"{path} ({number})", number + 1
+        taken.add(name)
+        found[key] = name
+    return found

@@ -1,0 +1,250 @@
+"""Users, access keys and policies of the caller's account, under /admin/v1.
+
+Each deed is judged as the action of AWS's IAM that it is. Only that judgement gives the identities out: see
+`Allowed` in `ports`.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from fastapi import APIRouter, Request
+
+from iam import directory as directories
+from iam import policies as policy_changes
+from iam.errors import NoSuchAccessKey, NoSuchUser, PolicyExists
+from iam.model import Directory, KeyStatus, Policy, canonical_id
+from iam.model import User as StoredUser
+from node import limits
+from node.console import models
+from node.console.access import Access
+from node.console.ports import Allowed
+from node.console.services import Services, deadline_of
+from node.identity import importing
+
+
+def add_identity_routes(router: APIRouter, services: Services, access: Access) -> None:
+    """To the admin API."""
+    _add_users(router, access)
+    _add_attached(router, access)
+    _add_keys(router, services, access)
+    _add_policies(router, access)
+    _add_import(router, access)
+
+
+# ---- as they are shown ------------------------------------------------------------------------------
+def user_of(allowed: Allowed, user: StoredUser) -> models.User:
+    """With its policies and keys for those who may ask for them."""
+    sees_policies = allowed.may("iam:ListAttachedUserPolicies", UserName=user.name)
+    sees_keys = allowed.may("iam:ListAccessKeys", UserName=user.name)
+    sees_groups = allowed.may("iam:ListGroupsForUser", UserName=user.name)
+    groups = tuple(group.name for group in allowed.directory.groups_of.get(user.name, ()))
+    return models.User(
+        name=user.name,
+        enabled=user.enabled,
+        policies=user.policies if sees_policies else None,
+        groups=groups if sees_groups else None,
+        keys=tuple(key.id for key in user.access_keys) if sees_keys else None,
+        created_s=user.created_s,
+        canonical_id=canonical_id(allowed.directory.owner or user.first_name),
+    )
+
+
+def users_of(allowed: Allowed) -> tuple[models.User, ...]:
+    users = sorted(allowed.directory.users, key=lambda each: each.name)
+    return tuple(user_of(allowed, user) for user in users)
+
+
+def policy_of(allowed: Allowed, policy: Policy) -> models.Policy:
+    """With its document for those who may read it."""
+    reads = allowed.may("iam:GetPolicyVersion", PolicyName=policy.name)
+    document = json.loads(policy.document) if reads else None
+    return models.Policy(name=policy.name, document=document, built_in=policy.built_in)
+
+
+def policies_of(allowed: Allowed) -> tuple[models.Policy, ...]:
+    policies = sorted(allowed.directory.policy_index.values(), key=lambda each: each.name)
+    return tuple(policy_of(allowed, policy) for policy in policies)
+
+
+def page(names: Any, after: str) -> list[Any]:
+    """ADMIN_PAGE rows behind the name `after`, by name."""
+    rows = sorted((row for row in names if row.name > after), key=lambda row: row.name)
+    return rows[: limits.ADMIN_PAGE]
+
+
+# ---- users ------------------------------------------------------------------------------------------
+def _add_users(router: APIRouter, access: Access) -> None:
+    @router.get("/users")
+    async def users(request: Request, after: str = "") -> models.Users:
+        """Users in order of their names; `after` continues behind the last one of a full page."""
+        allowed = await access.identities(request, "iam:ListUsers")
+        found = page(allowed.directory.users, after)
+        return models.Users(users=tuple(user_of(allowed, user) for user in found))
+
+    @router.post("/users", status_code=201)
+    async def create(request: Request, new: models.NewUser) -> models.User:
+        """A user without access keys and without policies."""
+        allowed = await access.identities(request, "iam:CreateUser", UserName=new.name)
+        made = await allowed.change(
+            lambda directory: directories.add_user(directory, new.name, now_s=allowed.now_s)
+        )
+        return user_of(allowed, made.user_index[new.name])
+
+    @router.patch("/users/{name}")
+    async def update(request: Request, name: str, change: models.UserChange) -> models.User:
+        """Switch a user off or on."""
+        allowed = await access.identities(request, "iam:SetUserEnabled", UserName=name)
+        made = await allowed.change(
+            lambda directory: directories.set_user_enabled(directory, name, change.enabled)
+        )
+        return user_of(allowed, made.user_index[name])
+
+    @router.delete("/users/{name}", status_code=204)
+    async def delete(request: Request, name: str) -> None:
+        """The user and all its access keys."""
+        allowed = await access.identities(request, "iam:DeleteUser", UserName=name)
+        await allowed.change(lambda directory: directories.remove_user(directory, name))
+
+
+def _add_attached(router: APIRouter, access: Access) -> None:
+    @router.put("/users/{name}/policies/{policy}", status_code=204)
+    async def attach(request: Request, name: str, policy: str) -> None:
+        allowed = await access.identities(
+            request, "iam:AttachUserPolicy", UserName=name, PolicyName=policy
+        )
+        await allowed.change(lambda found: policy_changes.attach(found, policy, user=name))
+
+    @router.delete("/users/{name}/policies/{policy}", status_code=204)
+    async def detach(request: Request, name: str, policy: str) -> None:
+        allowed = await access.identities(
+            request, "iam:DetachUserPolicy", UserName=name, PolicyName=policy
+        )
+        await allowed.change(lambda found: policy_changes.detach(found, policy, user=name))
+
+
+# ---- access keys ------------------------------------------------------------------------------------
+async def keys_of(
+    allowed: Allowed, services: Services, name: str, *, deadline: float
+) -> models.Keys:
+    """Of the user of this name, when each was last used for those who may ask for that."""
+    user = allowed.directory.user_index.get(name)
+    if user is None:
+        raise NoSuchUser(name)
+    uses = await services.identity.uses.known(deadline=deadline)
+
+    def used_s(key: str) -> float | None:
+        sees = allowed.may("iam:GetAccessKeyLastUsed", AccessKeyId=key)
+        return uses[key].at_s if sees and key in uses else None
+
+    return models.Keys(
+        keys=tuple(
+            models.KeyFacts(
+                access_key=key.id,
+                enabled=key.status is KeyStatus.ACTIVE,
+                created_s=key.created_s,
+                used_s=used_s(key.id),
+            )
+            for key in user.access_keys
+        )
+    )
+
+
+def _add_keys(router: APIRouter, services: Services, access: Access) -> None:
+    @router.get("/users/{name}/keys")
+    async def keys(request: Request, name: str) -> models.Keys:
+        """The access keys of a user, and when each was last used."""
+        allowed = await access.identities(request, "iam:ListAccessKeys", UserName=name)
+        return await keys_of(allowed, services, name, deadline=deadline_of(request))
+
+    @router.post("/users/{name}/keys", status_code=201)
+    async def create(request: Request, name: str, new: models.NewKey | None = None) -> models.Key:
+        """An access key. Its secret is in this answer and in no other."""
+        allowed = await access.identities(request, "iam:CreateAccessKey", UserName=name)
+        wanted = new or models.NewKey()
+        key = allowed.new_key(wanted.access_key, wanted.secret_key)
+        await allowed.change(lambda directory: directories.add_access_key(directory, name, key))
+        return models.Key(access_key=key.id, secret_key=key.secret)
+
+    @router.patch("/users/{name}/keys/{access_key}", status_code=204)
+    async def update(
+        request: Request, name: str, access_key: str, change: models.UserChange
+    ) -> None:
+        """Switch an access key off or on."""
+        allowed = await access.identities(request, "iam:UpdateAccessKey", UserName=name)
+        status = KeyStatus.ACTIVE if change.enabled else KeyStatus.INACTIVE
+        await allowed.change(
+            lambda directory: directories.set_access_key_status(
+                directory, _key_of(directory, name, access_key), status
+            )
+        )
+
+    @router.delete("/users/{name}/keys/{access_key}", status_code=204)
+    async def delete(request: Request, name: str, access_key: str) -> None:
+        allowed = await access.identities(request, "iam:DeleteAccessKey", UserName=name)
+        await allowed.change(
+            lambda directory: directories.remove_access_key(
+                directory, _key_of(directory, name, access_key)
+            )
+        )
+
+
+def _key_of(directory: Directory, user: str, access_key: str) -> str:
+    """The key's id, when it belongs to this user."""
+    found = directory.key_index.get(access_key)
+    if found is None or found[0].name != user:
+        raise NoSuchAccessKey(access_key)
+    return access_key
+
+
+# ---- policies ---------------------------------------------------------------------------------------
+def _add_policies(router: APIRouter, access: Access) -> None:
+    @router.get("/policies")
+    async def policies(request: Request, after: str = "") -> models.Policies:
+        allowed = await access.identities(request, "iam:ListPolicies")
+        found = page(allowed.directory.policy_index.values(), after)
+        return models.Policies(policies=tuple(policy_of(allowed, policy) for policy in found))
+
+    @router.post("/policies", status_code=201)
+    async def put(request: Request, policy: models.Policy) -> models.Policy:
+        """Create or replace a policy. What the evaluator does not know is refused here."""
+        document = policy.document
+        text = document if isinstance(document, str) else json.dumps(document)
+
+        def action(there: Directory) -> str:
+            is_there = policy.name in there.policy_index
+            return "iam:CreatePolicyVersion" if is_there else "iam:CreatePolicy"
+
+        allowed = await access.identities(request, action, PolicyName=policy.name)
+
+        def store(there: Directory) -> Directory:
+            if action(there) != allowed.action:  # another one came first
+                raise PolicyExists(policy.name)
+            return policy_changes.put_policy(there, policy.name, text)
+
+        await allowed.change(store)
+        return models.Policy(name=policy.name, document=json.loads(text))
+
+    @router.delete("/policies/{name}", status_code=204)
+    async def delete(request: Request, name: str) -> None:
+        allowed = await access.identities(request, "iam:DeletePolicy", PolicyName=name)
+        await allowed.change(lambda directory: policy_changes.remove_policy(directory, name))
+
+
+# ---- from other servers -----------------------------------------------------------------------------
+def _add_import(router: APIRouter, access: Access) -> None:
+    @router.post("/identities/import")
+    async def take_in(
+        request: Request, root: str = "", dry_run: bool = False, partial: bool = False
+    ) -> models.Import:
+        """Take in the identities of an archive (the body) that MinIO or RustFS wrote, all of them or none.
+
+        `root`: the name of the root there. `partial`: also where something has no counterpart here.
+        """
+        allowed = await access.identities(request, "iam:ListUsers")
+        found = await importing.take_in(
+            allowed, await request.body(), root=root, partial=partial, dry_run=dry_run
+        )
+        done = tuple(deed.said for deed in found.deeds)
+        return models.Import(done=done, lost=found.lost, conflicts=found.conflicts)

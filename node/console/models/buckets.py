@@ -1,0 +1,58 @@
+"""Buckets and objects."""
+
+from __future__ import annotations
+
+from pydantic import Field
+
+from node.console.models.base import Facts
+
+
+class Bucket(Facts):
+    """What it holds is None while the drives do not know, and, as its owner and quota, nothing for who may not list
+    what is in it. `quota_…`: 0 where there is no limit."""
+
+    name: str
+    created_s: float
+    owner: str
+    objects: int | None = None
+    size_bytes: int | None = None
+    older_versions: int | None = None
+    older_bytes: int | None = None
+    quota_bytes: int = 0
+    quota_objects: int = 0
+
+
+class Buckets(Facts):
+    buckets: tuple[Bucket, ...]
+
+
+class NewBucket(Facts):
+    name: str
+
+
+class BucketQuota(Facts):
+    """What a bucket may hold, older versions included; 0: no limit."""
+
+    size_bytes: int = Field(default=0, ge=0, lt=1 << 63)
+    objects: int = Field(default=0, ge=0, lt=1 << 63)
+
+
+class Object(Facts):
+    key: str
+    size: int
+    etag: str
+    modified_s: float
+
+
+class Objects(Facts):
+    """One page; `next_after` continues it."""
+
+    prefixes: tuple[str, ...]
+    objects: tuple[Object, ...]
+    next_after: str | None
+
+
+class Stored(Facts):
+    key: str
+    size: int
+    etag: str

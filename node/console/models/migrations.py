@@ -1,0 +1,92 @@
+"""Buckets that move in from other endpoints."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from pydantic import Field
+
+from node.console.models.base import Facts
+
+MigrationState = Literal["working", "resting", "waiting", "paused", "ending"]
+
+
+class NewMigration(Facts):
+    """`target`: an endpoint of HOLDFAST_REPLICATION_TARGETS. `into` "": a bucket of the same name.
+
+    `accept`: also where some of its settings cannot be carried over.
+    """
+
+    target: str
+    bucket: str
+    into: str = ""
+    accept: bool = False
+
+
+class MigrationPlan(Facts):
+    """What would come along of a bucket's settings, and what would not, with the reason."""
+
+    bucket: str
+    source: str
+    versioned: bool
+    carried: tuple[str, ...] = ()
+    lost: tuple[str, ...] = ()
+
+
+class MigrationReport(Facts):
+    """What one task found. `etags`: versions whose ETag here is another one; see node.migration.job.Tally."""
+
+    begun_s: float
+    finished_s: float
+    versions: int = 0
+    size_bytes: int = 0
+    copied: int = 0
+    copied_bytes: int = 0
+    dropped: int = 0
+    etags: int = 0
+    failed: int = 0
+    different: int = 0
+    named: tuple[str, ...] = ()
+
+
+class Migration(Facts):
+    """A bucket that is migrated. `versions` and bytes: of the task under way, done so far.
+
+    `counted`: what is expected is all that there is. `unproven`: why it cannot be finished yet, "" when it can.
+    """
+
+    bucket: str
+    source: str
+    begun_s: float
+    state: MigrationState
+    task: str
+    wanted: tuple[str, ...] = ()
+    whole: bool = False
+    waits: str = ""
+    unproven: str = ""
+    versions: int = 0
+    size_bytes: int = 0
+    expected_versions: int = 0
+    expected_bytes: int = 0
+    counted: bool = False
+    versions_per_s: float = 0.0
+    bytes_per_s: float = 0.0
+    left_s: float | None = None
+    nodes: tuple[str, ...] = ()
+    reports: dict[str, MigrationReport] = Field(default_factory=dict)
+
+
+class Migrations(Facts):
+    migrations: tuple[Migration, ...] = ()
+
+
+class MigrationSources(Facts):
+    """Buckets at an endpoint."""
+
+    buckets: tuple[str, ...] = ()
+
+
+class MigrationEnd(Facts):
+    """`force`: also where it is not proven to be whole."""
+
+    force: bool = False

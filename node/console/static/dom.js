@@ -1,0 +1,33 @@
+// Elements from values. Whatever is given as text becomes text, so that no name of a key is ever markup.
+
+/** h("a", {href: "/", class: "x", onclick: f}, "text", element, null) */
+export function h(name, properties = {}, ...children) {
+  const element = document.createElement(name);
+  for (const [key, value] of Object.entries(properties)) {
+    if (value === undefined || value === null || value === false) continue;
+    if (key.startsWith("on")) element.addEventListener(key.slice(2), value);
+    else if (key === "value" || key === "checked") element[key] = value;
+    else element.setAttribute(key, value === true ? "" : value);
+  }
+  element.append(...children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false));
+  return element;
+}
+
+const SVG = "http://www.w3.org/2000/svg";
+
+/** One of static/icons.svg. It says nothing to a screen reader: give its button a text or an aria-label. */
+export function icon(name) {
+  const svg = document.createElementNS(SVG, "svg");
+  svg.setAttribute("class", "icon");
+  svg.setAttribute("aria-hidden", "true");
+  const use = document.createElementNS(SVG, "use");
+  use.setAttribute("href", `/static/icons.svg#${name}`);
+  svg.append(use);
+  return svg;
+}
+
+/** A button: `label` is read and shown; with `alone` the icon is shown instead. */
+export function button(label, onclick, { kind = "quiet", symbol = "", alone = false, ...more } = {}) {
+  const said = alone ? { "aria-label": label, title: label } : {};
+  return h("button", { type: "button", class: kind, onclick, ...said, ...more }, symbol && icon(symbol), alone ? null : label);
+}

@@ -1,0 +1,138 @@
+// Log lines and requests of all nodes as they come, the newest first. Each node is asked for what is new there.
+import { ask } from "./http.js";
+import { h } from "./dom.js";
+
+const KEPT = 1000; // rows
+const PAUSE_MS = 2000;
+const AGAIN_MS = 15_000; // until a node that did not answer is asked again
+const LOOK_MS = 5000; // how often the page learns which nodes are dark: those are not asked
+
+const wanted = document.getElementById("wanted");
+const lines = document.getElementById("lines");
+const silent = document.getElementById("silent");
+const none = document.getElementById("none");
+const pause = document.getElementById("pause");
+const requests = wanted.dataset.view === "requests";
+const names = [...wanted.elements.node.options].map((option) => option.value).filter(Boolean);
+const FIRST = new Set(["timestamp", "level", "event", "node", "logger", "exception"]);
+
+let nodes = new Map(); // name -> {after, again, why}
+let round = 0;
+let timer;
+
+const clock = (at) => {
+  const text = at.toLocaleTimeString(undefined, { hour12: false });
+  return h("td", { class: "time", title: at.toISOString() }, `${text}.${String(at.getMilliseconds()).padStart(3, "0")}`);
+};
+const level = (name) => h("td", {}, h("span", { class: `badge ${{ error: "bad", warning: "warn" }[name] ?? ""}` }, name));
+
+function lineRow(node, line) {
+  const more = Object.entries(line).filter(([name]) => !FIRST.has(name));
+  const said = more.map(([name, value]) => `${name}=${typeof value === "string" ? value : JSON.stringify(value)}`).join(" ");
+  const at = new Date(line.timestamp);
+  return [at.getTime(), h("tr", {}, clock(at), level(line.level), h("td", {}, node), h("td", { class: "what" }, line.event, " ", h("span", { class: "said" }, said, line.exception ? `\n${line.exception}` : "")))];
+}
+
+function requestRow(node, one) {
+  const failed = one.status >= 400 || one.status === 0;
+  const answer = one.status === 0 ? "gone" : `${one.status} ${one.code}`.trim();
+  const at = new Date(one.finished_s * 1000);
+  const cells = [node, one.operation, one.bucket];
+  return [
+    at.getTime(),
+    h("tr", {}, clock(at), ...cells.map((text) => h("td", {}, text)), h("td", {}, h("span", { class: `badge ${one.status >= 500 ? "bad" : failed ? "warn" : "good"}` }, answer)),
+      h("td", { class: "number" }, `${(one.seconds * 1000).toFixed(one.seconds < 0.01 ? 1 : 0)} ms`), h("td", {}, one.client), h("td", { class: "mono" }, one.request_id)),
+  ];
+}
+
+function matches(row) {
+  const text = wanted.elements.text.value.trim().toLowerCase();
+  return !text || row.textContent.toLowerCase().includes(text);
+}
+
+function filter() {
+  let shown = 0;
+  for (const row of lines.children) {
+    row.hidden = !matches(row);
+    shown += !row.hidden;
+  }
+  none.hidden = shown > 0;
+  none.textContent = lines.children.length ? "No line has this." : "Nothing yet.";
+}
+
+let dark = new Set();
+let lookedAt = 0;
+async function look() {
+  if (Date.now() - lookedAt < LOOK_MS) return;
+  lookedAt = Date.now();
+  const found = await ask("GET", "/admin/v1/cluster", undefined, { timeout: 5000 }).catch(() => ({ nodes: [] })); // not for everybody
+  dark = new Set(found.nodes.filter((node) => node.state === "dead").map((node) => node.name));
+}
+
+async function readNode(name, mine) {
+  const node = nodes.get(name);
+  if (dark.has(name)) {
+    node.why = "it is dark";
+    return [];
+  }
+  if (Date.now() < node.again) return [];
+  const asked = new URLSearchParams({ node: name });
+  if (node.after !== null) asked.set("after", node.after);
+  if (requests) {
+    const which = wanted.elements.which.value;
+    if (which === "failed" || which === "both") asked.set("failed", "true");
+    if (which === "slow" || which === "both") asked.set("slow", "true");
+  } else asked.set("level", wanted.elements.level.value);
+  try {
+    const found = await ask("GET", `/admin/v1/${requests ? "trace" : "logs"}?${asked}`, undefined, { timeout: 5000 });
+    if (mine !== round) return [];
+    Object.assign(node, { after: found.next_after, why: "" });
+    return (found.requests ?? found.lines).map((each) => (requests ? requestRow : lineRow)(name, each));
+  } catch (error) {
+    Object.assign(node, { again: Date.now() + AGAIN_MS, why: error.message });
+    return [];
+  }
+}
+
+async function read() {
+  const mine = round;
+  const add = (rows) => {
+    if (mine !== round || !rows.length) return;
+    rows.sort(([one], [other]) => other - one);
+    lines.prepend(...rows.map(([, row]) => row));
+    while (lines.children.length > KEPT) lines.lastElementChild.remove();
+  };
+  if (!document.hidden && pause.getAttribute("aria-pressed") !== "true") {
+    await look();
+    const found = await Promise.all([...nodes.keys()].map((name) => readNode(name, mine)));
+    if (mine !== round) return;
+    add(found.flat());
+    const quiet = [...nodes].filter(([, node]) => node.why).map(([name]) => name);
+    silent.textContent = quiet.length ? `Not to be had now: ${quiet.join(", ")}. What was logged there comes when it answers again.` : "";
+    filter();
+  }
+  if (mine === round) timer = setTimeout(read, PAUSE_MS);
+}
+
+function begin() {
+  round += 1;
+  clearTimeout(timer);
+  const chosen = wanted.elements.node.value;
+  nodes = new Map((chosen ? [chosen] : names).map((name) => [name, { after: null, again: 0, why: "" }]));
+  lines.replaceChildren();
+  read();
+}
+
+wanted.addEventListener("submit", (event) => event.preventDefault());
+wanted.addEventListener("change", (event) => event.target.name !== "text" && begin());
+wanted.elements.text.addEventListener("input", filter);
+pause.addEventListener("click", () => {
+  const paused = pause.getAttribute("aria-pressed") !== "true";
+  pause.setAttribute("aria-pressed", paused);
+  pause.textContent = paused ? "Go on" : "Pause";
+});
+const given = new URLSearchParams(location.search);
+for (const name of ["node", "text", "level", "which"]) {
+  if (given.has(name) && wanted.elements[name]) wanted.elements[name].value = given.get(name);
+}
+begin();

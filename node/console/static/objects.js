@@ -1,0 +1,308 @@
+// The objects of a bucket: one folder at a time, however many are in it. The address says which one, and what is open.
+import { remove, undelete } from "./deleting.js";
+import { showDetails } from "./details.js";
+import { button, h, icon } from "./dom.js";
+import { bytes, count, local } from "./format.js";
+import { ask, proof } from "./http.js";
+import { complain, dialog, settled, toast } from "./messages.js";
+import { address, all, api, one, s3 } from "./s3.js";
+import { chooseFiles, onStored, upload } from "./uploads.js";
+
+const $ = (id) => document.getElementById(id);
+const page = $("objects");
+const bucket = page.dataset.bucket;
+const ROW_PX = 40; // as in objects.css
+const SPARE_ROWS = 30; // rendered above and below what is seen
+
+let view = {}; // {prefix, begin, deleted, open}: what the address says
+let entries = []; // {key, name, folder, size, modified, gone, version}
+let next = null; // where the listing goes on; null at its end
+let reading = null; // an AbortController while a page of it is fetched
+let chosen = new Map(); // by key
+let lastChosen = -1;
+
+// ---- the address -----------------------------------------------------------------------------------------
+function fromAddress() {
+  const query = new URLSearchParams(location.search);
+  const said = (name) => query.get(name) ?? "";
+  return { prefix: said("prefix"), begin: said("begin"), deleted: query.has("deleted"), open: said("open") };
+}
+
+const addressOf = (change) => {
+  const wanted = { ...view, ...change };
+  return address(`/buckets/${encodeURIComponent(bucket)}`, { ...wanted, deleted: wanted.deleted && "1" });
+};
+
+function go(change, { replace = false } = {}) {
+  history[replace ? "replaceState" : "pushState"](null, "", addressOf(change));
+  arrive();
+}
+
+async function arrive(first) {
+  const before = view;
+  view = fromAddress();
+  const same = ["prefix", "begin", "deleted"].every((name) => before[name] === view[name]);
+  if (!same || first) {
+    drawHead();
+    await reload(first);
+  }
+  if (view.open) openDetails(view.open);
+  else document.querySelector("dialog.panel")?.close();
+}
+
+function drawHead() {
+  const levels = view.prefix.split("/").slice(0, -1);
+  const link = (text, prefix, last) =>
+    h("a", { href: addressOf({ prefix, begin: "", open: "" }), "data-prefix": prefix, "aria-current": last && "location" }, text);
+  const parts = levels.map((name, at) => link(name || "(empty)", `${levels.slice(0, at + 1).join("/")}/`, at === levels.length - 1));
+  const crumbs = [h("a", { href: "/buckets" }, "Buckets"), link(bucket, "", !levels.length), ...parts];
+  $("crumbs").replaceChildren(...crumbs.flatMap((each, at) => (at ? [h("span", { "aria-hidden": "true" }, "/"), each] : [each])));
+  document.title = `${levels.at(-1) || bucket} · Holdfast`;
+  $("search").elements.begin.value = view.begin;
+  $("deleted").checked = view.deleted;
+}
+
+// ---- the listing: pages as they are needed ------------------------------------------------------------------
+const named = (key) => key.slice(view.prefix.length) || key;
+
+async function fetchPage(signal) {
+  const prefix = view.prefix + view.begin;
+  if (!view.deleted) {
+    const found = await ask("GET", address(`${api(bucket)}/objects`, { prefix, after: next }), undefined, { signal });
+    return fromListing(found);
+  }
+  const query = { prefix, delimiter: "/", "encoding-type": "url", ...(next && { "key-marker": next[0], "version-id-marker": next[1] }) };
+  const found = await s3(bucket, "ListObjectVersions", query, undefined, { signal });
+  const text = (node, name) => decodeURIComponent(one(node, name));
+  next = one(found, "IsTruncated") === "true" ? [text(found, "NextKeyMarker"), one(found, "NextVersionIdMarker")] : null;
+  const latest = (kind) => all(found, kind).filter((each) => one(each, "IsLatest") === "true");
+  const made = (gone) => (each) => ({
+    key: text(each, "Key"), name: named(text(each, "Key")), gone, version: one(each, "VersionId"),
+    size: Number(one(each, "Size")), modified: Date.parse(one(each, "LastModified")) / 1000,
+  });
+  const folders = all(found, "CommonPrefixes").map((each) => text(each, "Prefix")).map((key) => ({ key, name: named(key), folder: true }));
+  const objects = [...latest("Version").map(made(false)), ...latest("DeleteMarker").map(made(true))];
+  return [...folders, ...objects.sort((a, b) => (a.key < b.key ? -1 : 1))];
+}
+
+function fromListing(found) {
+  next = found.next_after;
+  const folders = found.prefixes.map((key) => ({ key, name: named(key), folder: true }));
+  const objects = found.objects.filter((each) => each.key !== view.prefix); // the mark of the folder itself
+  return [...folders, ...objects.map((each) => ({ key: each.key, name: named(each.key), size: each.size, modified: each.modified_s }))];
+}
+
+async function reload(first) {
+  reading?.abort();
+  reading = null;
+  [entries, next, chosen, lastChosen] = [[], null, new Map(), -1];
+  if (first && !view.deleted && !view.begin) entries = fromListing(first);
+  else await more(true);
+  settleRows();
+}
+
+async function more(begins = false) {
+  if (reading || (next === null && !begins)) return;
+  const mine = (reading = new AbortController());
+  try {
+    const found = await fetchPage(mine.signal);
+    if (reading !== mine) return;
+    entries.push(...found);
+  } catch (error) {
+    if (reading !== mine) return;
+    next = null;
+    complain(error);
+  }
+  reading = null;
+  settleRows();
+}
+
+// ---- rows: only those that are seen are elements -------------------------------------------------------------
+const KINDS = [[/\.(png|jpe?g|gif|webp|avif|svg|bmp|ico)$/i, "image"], [/\.(mp4|webm|mov|mkv|mp3|ogg|wav|flac|m4a)$/i, "play"], [/\.(txt|md|json|csv|log|ya?ml|xml|html?|toml|ini|py|js|css)$/i, "text"]];
+const kindOf = (name) => KINDS.find(([pattern]) => pattern.test(name))?.[1] ?? "file";
+
+function row(entry, at) {
+  const { key, name, folder, gone } = entry;
+  const box = h("input", { type: "checkbox", "aria-label": `Select ${name}`, checked: chosen.has(key), onclick: (event) => choose(at, event) });
+  const label = h("span", { title: name }, name);
+  const link = folder
+    ? h("a", { class: "name folder", href: addressOf({ prefix: key, begin: "", open: "" }), "data-prefix": key }, icon("folder"), label)
+    : h("a", { class: "name", href: addressOf({ open: key }), "data-open": key }, icon(kindOf(name)), label, gone && h("span", { class: "badge warn" }, "deleted"));
+  const act = gone
+    ? button("Restore", () => restore(entry), { kind: "quiet small", "aria-label": `Restore ${name}` })
+    : !folder && h("a", { class: "button bare small", href: address(`${api(bucket)}/object`, { key }), download: true, "aria-label": `Download ${name}`, title: "Download" }, icon("download"));
+  return h(
+    "tr",
+    { "aria-rowindex": at + 2, "aria-selected": String(chosen.has(key)), class: gone && "gone" },
+    h("td", { class: "box" }, box),
+    h("th", { scope: "row" }, link),
+    h("td", { class: "number" }, folder || gone ? "" : bytes(entry.size)),
+    h("td", { class: "extra dim" }, folder ? "" : local(entry.modified)),
+    h("td", { class: "extra" }, act),
+  );
+}
+
+const space = (rows) => {
+  const cell = h("td", { colspan: 5 });
+  cell.style.height = `${rows * ROW_PX}px`;
+  return h("tr", { class: "space", "aria-hidden": "true" }, cell);
+};
+
+let drawn = -1; // the first row that is an element
+
+function drawRows(anew = false) {
+  const top = $("rows").getBoundingClientRect().top;
+  const first = Math.min(Math.max(0, Math.floor(-top / ROW_PX) - SPARE_ROWS), Math.max(0, entries.length - 1));
+  const last = Math.min(entries.length, first + Math.ceil(innerHeight / ROW_PX) + 2 * SPARE_ROWS);
+  if (last >= entries.length - SPARE_ROWS) more();
+  if (!anew && Math.abs(first - drawn) < SPARE_ROWS / 2) return;
+  drawn = first;
+  const focused = document.activeElement?.closest?.("#rows a")?.getAttribute("href");
+  $("rows").replaceChildren(
+    ...(first ? [space(first)] : []),
+    ...entries.slice(first, last).map((entry, at) => row(entry, first + at)),
+    ...(last < entries.length ? [space(entries.length - last)] : []),
+  );
+  if (focused) [...$("rows").querySelectorAll("a")].find((each) => each.getAttribute("href") === focused)?.focus({ preventScroll: true });
+}
+
+function settleRows() {
+  const some = entries.length > 0;
+  $("sum").textContent = some ? `${count(entries.length)}${next === null ? "" : "+"} shown` : "";
+  $("rows").closest("table").setAttribute("aria-rowcount", next === null ? entries.length + 1 : -1);
+  $("rows").closest("table").hidden = !some;
+  $("empty").hidden = some || Boolean(reading);
+  $("empty").textContent = view.begin ? "No name here begins like this." : view.deleted ? "Nothing is here." : "Nothing is here yet. Drop files here, or upload some.";
+  drawRows(true);
+  drawChosen();
+}
+
+// ---- what is selected ------------------------------------------------------------------------------------------
+function choose(at, event) {
+  const on = event.target.checked;
+  const [from, to] = event.shiftKey && lastChosen >= 0 ? [Math.min(at, lastChosen), Math.max(at, lastChosen)] : [at, at];
+  for (const entry of entries.slice(from, to + 1)) on ? chosen.set(entry.key, entry) : chosen.delete(entry.key);
+  lastChosen = at;
+  if (from !== to) drawRows(true);
+  else event.target.closest("tr").setAttribute("aria-selected", String(on));
+  drawChosen();
+}
+
+function drawChosen() {
+  const size = [...chosen.values()].reduce((sum, each) => sum + (each.size || 0), 0);
+  $("chosen").hidden = !chosen.size;
+  $("chosen-sum").textContent = `${count(chosen.size)} selected${size ? `, ${bytes(size)}` : ""}`;
+  $("all").checked = chosen.size > 0 && chosen.size === entries.length;
+  $("all").indeterminate = chosen.size > 0 && chosen.size < entries.length;
+}
+
+$("all").addEventListener("change", (event) => {
+  chosen = new Map(event.target.checked ? entries.map((entry) => [entry.key, entry]) : []);
+  drawRows(true);
+  drawChosen();
+});
+$("clear").addEventListener("click", () => {
+  chosen.clear();
+  drawRows(true);
+  drawChosen();
+});
+$("zip").addEventListener("click", async () => {
+  const there = [...chosen.values()].filter((each) => !each.gone);
+  if (there.length === 1 && !there[0].folder) return location.assign(address(`${api(bucket)}/object`, { key: there[0].key }));
+  const keys = (folders) => there.filter((each) => Boolean(each.folder) === folders).map((each) => each.key);
+  const wanted = JSON.stringify({ prefix: view.prefix, keys: keys(false), folders: keys(true) });
+  const action = `${api(bucket)}/zip`;
+  try {
+    await ask("POST", action, new URLSearchParams({ chosen: wanted, check: "1" }).toString(), { type: "application/x-www-form-urlencoded" });
+  } catch (error) {
+    return complain(error);
+  }
+  // By a form, since only then the browser writes what comes to its disk at once.
+  const field = (name, value) => h("input", { type: "hidden", name, value });
+  const form = h("form", { method: "post", action, hidden: true }, field("csrf", proof()["X-CSRF-Token"]), field("chosen", wanted));
+  document.body.append(form);
+  form.submit();
+  form.remove();
+});
+$("delete").addEventListener("click", async () => {
+  if (await remove(bucket, [...chosen.values()].filter((each) => !each.gone), reload)) reload();
+});
+
+async function restore(entry) {
+  try {
+    await undelete(bucket, entry.key, entry.version);
+    toast(`${entry.name} is back`);
+    reload();
+  } catch (error) {
+    complain(error);
+  }
+}
+
+// ---- what is open ------------------------------------------------------------------------------------------------
+function openDetails(key) {
+  if (document.querySelector("dialog.panel")) return;
+  const panel = showDetails(bucket, key, () => reload());
+  panel.addEventListener("close", () => view.open && go({ open: "" }));
+}
+
+// ---- new things ----------------------------------------------------------------------------------------------------
+$("new-folder").addEventListener("click", () => {
+  const name = h("input", { required: true, maxlength: 255, autocomplete: "off" });
+  const make = async (event) => {
+    event.preventDefault();
+    const key = `${view.prefix}${name.value.replace(/^\/+|\/+$/g, "")}/`;
+    try {
+      await ask("PUT", address(`${api(bucket)}/object`, { key }), "", { type: "application/x-directory" });
+      shown.close();
+      go({ prefix: key, begin: "", open: "" });
+    } catch (error) {
+      complain(error);
+    }
+  };
+  const form = h("form", { class: "stack", onsubmit: make }, h("label", {}, "Name", name), h("div", { class: "choices" }, h("button", {}, "Create")));
+  const shown = dialog("New folder", form);
+  name.focus();
+});
+$("upload-files").addEventListener("click", () => chooseFiles($("files"), bucket, () => view.prefix));
+$("upload-folder").addEventListener("click", () => chooseFiles($("folder"), bucket, () => view.prefix));
+onStored((keys) => keys.some((key) => key.startsWith(view.prefix)) && reload());
+
+for (const type of ["dragover", "drop", "dragleave"]) {
+  addEventListener(type, (event) => {
+    if (!event.dataTransfer?.types.includes("Files")) return;
+    event.preventDefault();
+    $("drop").hidden = type !== "dragover";
+    if (type === "drop") upload(bucket, view.prefix, event.dataTransfer);
+  });
+}
+
+// ---- moving about ----------------------------------------------------------------------------------------------------
+page.addEventListener("click", (event) => {
+  const link = event.target.closest("a[data-prefix], a[data-open]");
+  if (!link || event.metaKey || event.ctrlKey || event.shiftKey) return;
+  event.preventDefault();
+  settled();
+  if (link.dataset.open !== undefined) go({ open: link.dataset.open });
+  else {
+    go({ prefix: link.dataset.prefix, begin: "", open: "" });
+    scrollTo(0, 0);
+  }
+});
+let typing;
+const search = () => {
+  clearTimeout(typing);
+  go({ begin: $("search").elements.begin.value, open: "" }, { replace: true });
+};
+$("search").addEventListener("input", () => {
+  clearTimeout(typing);
+  typing = setTimeout(search, 250);
+});
+$("search").addEventListener("submit", (event) => {
+  event.preventDefault();
+  search();
+});
+$("deleted").addEventListener("change", (event) => go({ deleted: event.target.checked, open: "" }, { replace: true }));
+addEventListener("popstate", () => arrive());
+addEventListener("scroll", () => drawRows(), { passive: true });
+addEventListener("resize", () => drawRows());
+arrive(JSON.parse(page.dataset.first));

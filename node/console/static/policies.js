@@ -1,0 +1,170 @@
+// Policies: completion while they are written, checks before they are stored, and "may X do Y?". Also finds rows in lists.
+import { ask } from "./http.js";
+import { complain } from "./messages.js";
+import { h } from "./dom.js";
+
+const OFFERED = 50;
+const PAUSE_MS = 400;
+
+let words;
+/** Actions, conditions and resources that may stand in a policy here; asked for when somebody begins to write. */
+function known() {
+  words ??= ask("GET", "/admin/v1/policies/words").catch(() => ({ actions: [], conditions: [], resources: [] }));
+  return words;
+}
+
+// ---- lists --------------------------------------------------------------------------------------------
+for (const field of document.querySelectorAll("[data-filter]")) {
+  field.addEventListener("input", () => {
+    const text = field.value.trim().toLowerCase();
+    for (const row of document.querySelectorAll("main tbody tr")) row.hidden = !row.textContent.toLowerCase().includes(text);
+  });
+}
+for (const select of document.querySelectorAll("[data-into]")) {
+  select.addEventListener("change", () => { document.getElementById(select.dataset.into).value = select.value; });
+}
+
+// ---- may X do Y? ------------------------------------------------------------------------------------------
+const MEANING = {
+  allowed: ["good", "Yes"],
+  explicitDeny: ["bad", "No: a policy forbids it"],
+  implicitDeny: ["warn", "No: no policy allows it"],
+};
+for (const form of document.querySelectorAll("[data-simulate]")) {
+  const said = form.querySelector("output");
+  form.addEventListener("focusin", async () => {
+    const found = await known();
+    for (const [id, values] of [["actions", found.actions], ["resources", found.resources]]) {
+      document.getElementById(id).replaceChildren(...values.map((value) => h("option", { value })));
+    }
+  }, { once: true });
+  form.addEventListener("submit", async (event) => {
+    event.preventDefault();
+    const { action, resource, who } = Object.fromEntries(new FormData(form));
+    const text = document.getElementById("document")?.value;
+    const name = form.dataset.name || who || "";
+    const question = { kind: form.dataset.simulate || "user", name, actions: [action], resources: resource ? [resource] : [] };
+    if (text !== undefined) question.document = text;
+    try {
+      const { decisions } = await ask("POST", "/admin/v1/policies/simulate", question);
+      const [kind, meaning] = MEANING[decisions[0].decision];
+      said.replaceChildren(h("span", { class: `badge ${kind}` }, meaning));
+    } catch (error) {
+      said.replaceChildren();
+      complain(error);
+    }
+  });
+  form.addEventListener("input", () => said.replaceChildren());
+}
+
+// ---- the editor ---------------------------------------------------------------------------------------------
+/** The string that the caret is in: where it begins, and the keys that lead to it. null: it is in none. */
+export function stringAt(text, caret) {
+  const around = []; // the keys of the objects and lists that are open
+  let key = "", begin = -1;
+  for (let at = 0; at < caret; at += 1) {
+    const sign = text[at];
+    if (begin >= 0) {
+      if (sign === "\\") at += 1;
+      else if (sign === '"') {
+        if (/^\s*:/.test(text.slice(at + 1))) key = text.slice(begin, at);
+        begin = -1;
+      }
+    } else if (sign === '"') begin = at + 1;
+    else if (sign === "{" || sign === "[") {
+      around.push(key);
+      key = "";
+    } else if (sign === "}" || sign === "]") {
+      around.pop();
+      key = "";
+    } else if (sign === ",") key = "";
+  }
+  return begin < 0 ? null : { begin, path: [...around, key] };
+}
+
+/** What may stand in a string, by the keys that lead to it. */
+export function offered(found, path) {
+  const key = path.findLast((each) => each) ?? "";
+  if (/^(Not)?Action$/.test(key)) return found.actions;
+  if (/^(Not)?Resource$/.test(key)) return found.resources;
+  if (key === "Effect") return ["Allow", "Deny"];
+  const asksFor = path.includes("Condition") && key !== "Condition" && !key.includes(":"); // below an operator
+  return asksFor ? found.conditions : [];
+}
+
+const text = document.getElementById("document");
+const choices = document.getElementById("choices");
+const check = document.getElementById("check");
+
+function close() {
+  choices.hidden = true;
+  text.setAttribute("aria-expanded", "false");
+  text.removeAttribute("aria-activedescendant");
+}
+
+function choose(option) {
+  for (const each of choices.children) each.setAttribute("aria-selected", each === option);
+  text.setAttribute("aria-activedescendant", option.id);
+  option.scrollIntoView({ block: "nearest" });
+}
+
+function take(option) {
+  const place = stringAt(text.value, text.selectionStart);
+  const rest = text.value.slice(text.selectionStart).match(/^[^"\n]*/)[0].length;
+  text.setRangeText(option.textContent, place.begin, text.selectionStart + rest, "end");
+  close();
+  text.dispatchEvent(new Event("input"));
+  close();
+}
+
+async function offer() {
+  const found = await known();
+  const place = stringAt(text.value, text.selectionStart);
+  const typed = place ? text.value.slice(place.begin, text.selectionStart).toLowerCase() : "";
+  const fits = place ? offered(found, place.path).filter((each) => each.toLowerCase().includes(typed) && each.toLowerCase() !== typed) : [];
+  if (!fits.length) return close();
+  fits.sort((one, other) => other.toLowerCase().startsWith(typed) - one.toLowerCase().startsWith(typed));
+  choices.replaceChildren(...fits.slice(0, OFFERED).map((each, at) =>
+    h("li", { role: "option", id: `choice-${at}`, onmousedown: (event) => { event.preventDefault(); take(event.target); } }, each)));
+  const line = text.value.slice(0, text.selectionStart).split("\n").length;
+  const height = parseFloat(getComputedStyle(text).lineHeight);
+  choices.style.top = `${text.offsetTop + 6 + line * height - text.scrollTop}px`;
+  choices.hidden = false;
+  text.setAttribute("aria-expanded", "true");
+  choose(choices.firstElementChild);
+}
+
+async function examine() {
+  const asked = text.value;
+  let said;
+  try {
+    JSON.parse(asked);
+    const { doubts } = await ask("POST", "/admin/v1/policies/check", { document: asked });
+    said = doubts.length ? h("span", { class: "warn" }, `${doubts.join(". ")}.`) : h("span", { class: "good" }, "It can be stored as it is.");
+  } catch (error) {
+    said = h("span", { class: "bad" }, error.message);
+  }
+  if (asked === text.value) check.replaceChildren(said);
+}
+
+if (text && !text.readOnly) {
+  let timer;
+  examine();
+  text.addEventListener("input", () => {
+    clearTimeout(timer);
+    timer = setTimeout(examine, PAUSE_MS);
+    offer();
+  });
+  text.addEventListener("blur", close);
+  text.addEventListener("click", close);
+  text.addEventListener("keydown", (event) => {
+    if (choices.hidden) return;
+    const chosen = choices.querySelector("[aria-selected=true]");
+    if (event.key === "Escape") close();
+    else if (event.key === "Enter" || event.key === "Tab") take(chosen);
+    else if (event.key === "ArrowDown") choose(chosen.nextElementSibling ?? choices.firstElementChild);
+    else if (event.key === "ArrowUp") choose(chosen.previousElementSibling ?? choices.lastElementChild);
+    else return;
+    event.preventDefault();
+  });
+}

@@ -1,0 +1,68 @@
+// S3's operations by name, as the console's holder may do them, and their documents.
+import { ask } from "./http.js";
+
+const LONG_MS = 600_000; // copies and completions take as long as the object is large
+
+export const api = (bucket) => `/api/buckets/${encodeURIComponent(bucket)}`;
+
+export function address(path, query) {
+  const pairs = Object.entries(query).filter(([, value]) => value !== undefined && value !== "" && value !== null && value !== false);
+  return pairs.length ? `${path}?${pairs.map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join("&")}` : path;
+}
+
+/** s3("photos", "PutObjectTagging", {key: "a"}, document): the answer as a tree, JSON as it is. */
+export async function s3(bucket, operation, query = {}, document = undefined, { headers = {}, type = "application/xml", signal } = {}) {
+  const path = address(`${api(bucket)}/operations/${operation}`, query);
+  const body = document instanceof Markup ? document.text : document;
+  const long = operation === "CopyObject" || operation === "CompleteMultipartUpload";
+  const answer = await ask("POST", path, body, { type, signal, more: headers, timeout: long ? LONG_MS : undefined });
+  return typeof answer === "string" && answer.startsWith("<") ? parse(answer) : answer;
+}
+
+// ---- documents: written from elements, read as trees ----------------------------------------------------
+class Markup {
+  constructor(text) {
+    this.text = text;
+  }
+}
+
+const escaped = (text) => String(text).replace(/[&<>"'\r]/g, (c) => `&#${c.charCodeAt(0)};`);
+
+/** x("Tag", x("Key", name)): texts are escaped, what is undefined is left out. */
+export function x(name, ...children) {
+  const inside = children.flat(Infinity).filter((each) => each !== undefined && each !== null && each !== false);
+  return new Markup(`<${name}>${inside.map((each) => (each instanceof Markup ? each.text : escaped(each))).join("")}</${name}>`);
+}
+
+/** The text of an element without children, otherwise {name: [each child of it]}. Raises an Error for what is no XML. */
+export function parse(text) {
+  const found = new DOMParser().parseFromString(text, "application/xml");
+  const broken = found.querySelector("parsererror");
+  if (broken) throw new Error(broken.textContent.split("\n")[1] ?? "This is no XML document.");
+  return tree(found.documentElement);
+}
+
+function tree(element) {
+  if (!element.children.length) return element.textContent;
+  const found = {};
+  for (const child of element.children) (found[child.localName] ??= []).push(tree(child));
+  return found;
+}
+
+/** The text at a path in a tree: one(rule, "Filter", "Prefix"); "" where there is none. */
+export function one(node, ...path) {
+  for (const name of path) node = node?.[name]?.[0];
+  return typeof node === "string" ? node : "";
+}
+
+export const all = (node, name) => node?.[name] ?? [];
+
+/** A document with an element to a line. */
+export function pretty(text) {
+  const indented = (element, depth) => {
+    const [space, name] = ["  ".repeat(depth), element.localName];
+    if (!element.children.length) return `${space}<${name}>${escaped(element.textContent)}</${name}>`;
+    return [`${space}<${name}>`, ...[...element.children].map((each) => indented(each, depth + 1)), `${space}</${name}>`].join("\n");
+  };
+  return indented(new DOMParser().parseFromString(text, "application/xml").documentElement, 0);
+}

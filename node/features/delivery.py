@@ -1,0 +1,346 @@
+"""Delivery: events go from the outboxes of all nodes to where they belong, in the order of each key's writes.
+
+Theory of operation. One node at a time, the first of those alive, reads all outboxes again and again. An event is sent
+at the second look that finds it: what was acknowledged before its write began is then known, too, whichever node
+took it. The events of a key go one after another, those of different keys beside each other. What was delivered leaves
+its document after that, so an event may come again after a crash or a change of the node in charge, never not at all.
+One that takes long, as a large object does, goes on while the next ones are looked for.
+
+Who cannot answer is left alone as a whole, for growing pauses; who refuses an event is asked again about its key.
+An event that could not be delivered for EVENTS_KEEP_S is dropped, counted and logged.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, defaultdict
+from collections.abc import Sized
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from node.buckets import outbox
+from node.buckets.documents import DocumentConflict, Documents
+from node.buckets.listing import Lister
+from node.errors import HoldfastError
+from node.limits import (
+    EVENTS_AT_ONCE,
+    EVENTS_DEADLINE_S,
+    EVENTS_KEEP_S,
+    EVENTS_LOOK_S,
+    EVENTS_REST_MOST_S,
+    EVENTS_REST_S,
+    EVENTS_TURN_S,
+)
+from node.model.notifications import Event
+from node.protocol import epoch as ep
+from node.quorum.sets import SYSTEM_BUCKET, Cluster
+
+Name = tuple[str, str, str, str]
+Lane = tuple[str, ...]  # a target, or a target and the bucket and key of its events
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """`whole`: it is the target's, not this event's."""
+
+    text: str
+    whole: bool
+
+
+class Courier(Protocol):
+    """Who brings an event to its target. Both methods raise nothing but HoldfastError."""
+
+    @property
+    def targets(self) -> Sized:
+        """Those that this node knows."""
+        ...
+
+    async def bring(self, event: Event) -> Failure | None:
+        """May come again with what it brought before."""
+        ...
+
+    async def give_up(self, event: Event) -> None:
+        """It is not going to be tried again."""
+        ...
+
+
+class Log(Protocol):
+    def warning(self, event: str, **fields: object) -> object: ...
+
+
+class Observer(Protocol):
+    def events_waiting(self, n: int) -> None:
+        """In all outboxes, as the node in charge sees them; 0 at the others."""
+        ...
+
+    def event_sent(self, outcome: str) -> None:
+        """`outcome`: delivered, failed or dropped."""
+        ...
+
+    def oldest_event(self, seconds: float) -> None:
+        """The age of the oldest that waits; 0 where none does."""
+        ...
+
+
+@dataclass(slots=True)
+class _Rest:
+    """The growing pauses of a webhook or a key that fails."""
+
+    until: float = 0.0
+    failures: int = 0
+
+    def failed(self, now: float) -> None:
+        if now >= self.until:  # those that fail together count once
+            self.failures += 1
+            self.until = now + min(
+                EVENTS_REST_S * 2 ** min(self.failures - 1, 20), EVENTS_REST_MOST_S
+            )
+
+
+@dataclass(frozen=True, slots=True)
+class _Held:
+    """A document of an outbox as it was read."""
+
+    version: int
+    events: tuple[Event, ...]
+
+
+@dataclass(slots=True)
+class DeliveryStatus:
+    """Of this node, while it is in charge. `waiting`: by target."""
+
+    waiting: Counter[str] = field(default_factory=Counter)
+    problem: str = ""
+
+
+@dataclass(slots=True)
+class _Memory:
+    """What one look leaves for the next."""
+
+    held: dict[str, _Held] = field(default_factory=dict)
+    seen: frozenset[Name] = frozenset()
+    done: set[Name] = field(default_factory=set)  # and still in a document
+    rests: dict[Lane, _Rest] = field(default_factory=dict)
+    busy: set[Lane] = field(default_factory=set)
+    workers: set[asyncio.Future[None]] = field(default_factory=set)
+
+
+class Delivery:
+    """This node's share of the work, for one kind of outbox."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        documents: Documents,
+        lister: Lister,
+        prefix: str,
+        courier: Courier,
+        observer: Observer,
+        log: Log,
+    ) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._documents = documents
+        self._lister = lister
+        self._prefix = prefix
+        self._courier = courier
+        self._observer = observer
+        self._log = log
+        self._memory = _Memory()
+        self._rests_until = 0.0
+        self.status = DeliveryStatus()
+
+    def is_in_charge(self) -> bool:
+        return self._cluster.is_in_charge()
+
+    def is_due(self) -> bool:
+        """Whether this node is to look now. Where another one is, what was under way here ends."""
+        if not self.is_in_charge():
+            self.stop()
+            self._observer.events_waiting(0)
+            self._observer.oldest_event(0.0)
+            return False
+        return self._clock.monotonic() >= self._rests_until
+
+    async def turn(self) -> None:
+        """One look, and EVENTS_TURN_S of sending at the most."""
+        if not self.is_due():
+            return
+        now = self._clock.monotonic()
+        if (
+            not self._courier.targets
+        ):  # it looks now and then, to tell of events that wait for others'
+            self._rests_until = now + EVENTS_LOOK_S
+        try:
+            await self._work()
+        except* HoldfastError as errors:  # documents are read beside each other
+            reason = errors.exceptions[0]
+            self._note(f"the outboxes cannot be read or cleared now: {reason}")
+
+    def stop(self) -> None:
+        """What is under way ends, and comes again with whoever is in charge next."""
+        for worker in self._memory.workers:
+            worker.cancel()
+        self._memory = _Memory()
+        self.status = DeliveryStatus()
+
+    def _note(self, problem: str) -> None:
+        if problem and problem != self.status.problem:
+            self._log.warning("events wait", reason=problem)
+        self.status.problem = problem
+
+    async def _work(self) -> None:
+        memory = self._memory
+        memory.held = await self._look()
+        events = [event for held in memory.held.values() for event in held.events]
+        names = frozenset(event.name for event in events)
+        memory.done &= names
+        before, memory.seen = memory.seen, names
+        lanes = self._lanes(events, before)
+        memory.rests = {
+            lane: rest for lane, rest in memory.rests.items() if len(lane) == 1 or lane in lanes
+        }
+        self._count()
+        if not events:
+            self._note("")
+            return
+        until = self._clock.monotonic() + EVENTS_TURN_S
+        turns = iter(lanes.items())
+
+        async def worker() -> None:
+            for lane, its in turns:  # one iterator for all workers: each takes the next lane
+                memory.busy.add(lane)
+                try:
+                    await self._send(memory, lane, its, until)
+                except HoldfastError as error:
+                    self._note(str(error))
+                finally:
+                    memory.busy.discard(lane)
+
+        count = min(EVENTS_AT_ONCE - len(memory.workers), len(lanes))
+        workers = {self._cluster.spawn(worker()) for _ in range(count)}
+        memory.workers |= workers
+        for one in workers:
+            one.add_done_callback(memory.workers.discard)
+        if workers:  # those of earlier turns go on meanwhile
+            await asyncio.wait(workers, timeout=EVENTS_TURN_S)
+        await self._clear()
+        self._count()
+
+    def _count(self) -> None:
+        memory = self._memory
+        left = [
+            event
+            for held in memory.held.values()
+            for event in held.events
+            if event.name not in memory.done
+        ]
+        self.status.waiting = Counter(event.target for event in left)
+        self._observer.events_waiting(len(left))
+        now_s = self._clock.now()
+        self._observer.oldest_event(max((now_s - event.time_s for event in left), default=0.0))
+
+    # ---- the outboxes ----------------------------------------------------------------------------
+    async def held(self) -> list[Event]:
+        """All that wait, asked of any node. What was delivered a moment ago may be among them."""
+        found = await self._look()
+        return [event for held in found.values() for event in held.events]
+
+    async def _look(self) -> dict[str, _Held]:
+        """All documents of all nodes. Those that are as they were are not read again."""
+        found: dict[str, int] = {}
+        after: bytes | None = b""
+        while after is not None:
+            entries, after = await self._lister.entries(
+                SYSTEM_BUCKET,
+                prefix=self._prefix.encode(),
+                after=after,
+                limit=1000,
+                deadline=self._deadline(),
+            )
+            found |= {entry.key.decode(): ep.number(entry.epoch) for entry in entries}
+        looked: dict[str, _Held] = {}
+        turns = iter(found.items())
+
+        async def worker() -> None:
+            for name, version in turns:
+                known = self._memory.held.get(name)
+                if known is not None and known.version == version:
+                    looked[name] = known
+                    continue
+                document = await self._documents.read(name, deadline=self._deadline())
+                if document is not None:
+                    looked[name] = _Held(document.version, outbox.decode(document.data))
+
+        async with asyncio.TaskGroup() as group:
+            for _ in range(min(EVENTS_AT_ONCE, len(found))):
+                group.create_task(worker())
+        return looked
+
+    async def _clear(self) -> None:
+        """Takes what was delivered out of the documents. One that got more events meanwhile has its next turn."""
+        done = self._memory.done
+        for name, held in list(self._memory.held.items()):
+            left = tuple(event for event in held.events if event.name not in done)
+            if len(left) == len(held.events):
+                continue
+            try:
+                if left:
+                    await self._documents.write(
+                        name, outbox.encode(left), expected=held.version, deadline=self._deadline()
+                    )
+                else:
+                    await self._documents.delete(
+                        name, expected=held.version, deadline=self._deadline()
+                    )
+            except DocumentConflict:
+                continue
+
+    def _deadline(self) -> float:
+        return self._clock.monotonic() + EVENTS_DEADLINE_S
+
+    # ---- sending ---------------------------------------------------------------------------------
+    def _lanes(self, events: list[Event], before: frozenset[Name]) -> dict[Lane, list[Event]]:
+        """What may be sent now, in order: up to the last event of a key that the look before found, too."""
+        lanes: dict[Lane, list[Event]] = defaultdict(list)
+        for event in sorted(events, key=lambda event: (event.order, event.record)):
+            if event.name not in self._memory.done and event.name[:3] not in self._memory.busy:
+                lanes[event.name[:3]].append(event)
+        ready = {}
+        for lane, its in lanes.items():
+            while its and its[-1].name not in before:
+                its.pop()
+            if its:
+                ready[lane] = its
+        return ready
+
+    async def _send(self, memory: _Memory, lane: Lane, events: list[Event], until: float) -> None:
+        target = lane[:1]
+        for event in events:
+            if event.name in memory.done:
+                continue  # it was there twice
+            now = self._clock.monotonic()
+            if self._clock.now() - event.time_s > EVENTS_KEEP_S:
+                self._log.warning("an event is dropped", target=event.target, bucket=event.bucket)
+                await self._courier.give_up(event)
+                self._end(memory, event, "dropped")
+                continue
+            resting = any(now < memory.rests.get(one, _Rest()).until for one in (target, lane))
+            if now >= until or resting:
+                return
+            failure = await self._courier.bring(event)
+            if failure is not None:
+                failing = target if failure.whole else lane
+                memory.rests.setdefault(failing, _Rest()).failed(self._clock.monotonic())
+                self._observer.event_sent("failed")
+                self._note(failure.text)
+                return
+            memory.rests.pop(target, None)
+            memory.rests.pop(lane, None)
+            if not memory.rests:
+                self._note("")
+            self._end(memory, event, "delivered")
+
+    def _end(self, memory: _Memory, event: Event, outcome: str) -> None:
+        memory.done.add(event.name)
+        self._observer.event_sent(outcome)

@@ -1,0 +1,359 @@
+"""One request and its response on a connection: the ASGI side of node.http.connection."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Any, Protocol
+
+from node import limits
+from node.http.asgi import STALLED, Message, Receive, Scope, Send
+from node.http.flow import Flow
+from node.http.head import STATUS_LINES, Framing
+from node.http.inlet import Inlet
+from node.observe.log import get_logger
+
+_SMALL_WRITE = 64 * limits.KIB  # head and body go out in one write up to here
+_FAILED = b"Internal Server Error"
+
+
+class Connection(Protocol):
+    """What an exchange asks of its connection."""
+
+    loop: asyncio.AbstractEventLoop
+    transport: asyncio.Transport
+    flow: Flow
+
+    def go_on(self) -> None:
+        """The response is complete, and the connection is kept."""
+        ...
+
+    def linger(self) -> None:
+        """The response is complete, and the client may still be sending."""
+        ...
+
+    def open_inlet(self, full: Callable[[], None]) -> Inlet: ...
+    def close_inlet(self) -> None: ...
+
+
+class Exchange:
+    """One request and its response. It does not hold the scope, which has methods of it: no circle."""
+
+    __slots__ = (
+        "_buffered", "_chunked", "_chunks", "_connection", "_end_given", "_flow", "_head", "_inlet",
+        "_is_http_10", "_is_wanted", "_method", "_news", "_owed", "_started", "_transport",
+        "_until_closed", "_waits", "answered", "broken", "disconnected", "keep_alive", "left_to_come",
+        "more_body",
+    )  # fmt: skip
+
+    def __init__(
+        self, connection: Connection, method: str, version: str, framing: Framing, keep_alive: bool
+    ) -> None:
+        self._connection = connection
+        self._transport = connection.transport
+        self._flow = connection.flow
+        self._method = method
+        self._is_http_10 = version == "1.0"
+        self._news: asyncio.Event | None = None  # made when somebody waits
+        self.keep_alive = keep_alive
+        self.disconnected = False
+        # the request
+        self.left_to_come, self._waits = framing
+        self.more_body = True
+        self.broken = False  # the body's framing broke: it will never be complete
+        self._chunks: deque[bytes] = deque()
+        self._buffered = 0
+        self._is_wanted = False
+        self._end_given = False
+        self._inlet: Inlet | None = None
+        # the response
+        self._started = False
+        self.answered = False
+        self._head = b""
+        self._owed = 0  # bytes, by Content-Length
+        self._chunked = False
+        self._until_closed = False  # to a client of HTTP/1.0 the connection's end is the body's
+
+    async def run(self, app: Callable[[Scope, Receive, Send], Any], scope: Scope) -> None:
+        """Has the application answer. One that fails or forgets to is an error of ours: 500, or a broken response."""
+        try:
+            await app(scope, self.receive, self.send)
+        except asyncio.CancelledError:  # the server stops, and its grace is over
+            if not self.answered:
+                self.abort()
+        except Exception as error:  # a chokepoint: no application brings its connection down
+            await self._fail(error)
+        else:
+            if not self.answered and not self.disconnected:
+                await self._fail(None)
+
+    async def _fail(self, error: Exception | None) -> None:
+        log = get_logger("holdfast.http")
+        log.error("the application failed to answer a request", exc_info=error)
+        if self.answered:
+            return
+        if self._started:
+            self.abort()
+            return
+        headers = [(b"Content-Type", b"text/plain"), (b"Content-Length", b"%d" % len(_FAILED))]
+        headers.append((b"Connection", b"close"))
+        await self.send({"type": "http.response.start", "status": 500, "headers": headers})
+        await self.send({"type": "http.response.body", "body": _FAILED})
+
+    # ---- the connection tells -----------------------------------------------------------------------
+    def take(self, data: bytes) -> None:
+        """The next bytes of the body; nobody wants them once the request is answered."""
+        if self.left_to_come is not None:
+            self.left_to_come -= len(data)
+        if self.answered:
+            return
+        self._chunks.append(data)
+        self._buffered += len(data)
+        if not self._is_wanted or self._buffered > limits.CLIENT_READ_AHEAD_BYTES:
+            self._flow.pause_reading()
+        self._wake()
+
+    def end_body(self) -> None:
+        self.more_body = False
+        self._wake()
+
+    def break_body(self) -> None:
+        """It will never be complete. The application may still answer, and that is the last answer."""
+        self.broken = True
+        self.keep_alive = False
+        self._wake()
+
+    def disconnect(self) -> None:
+        self.disconnected = True
+        self._wake()
+
+    def _wake(self) -> None:
+        if self._news is not None:
+            self._news.set()
+
+    async def _wait(self) -> None:
+        if self._news is None:
+            self._news = asyncio.Event()
+        self._news.clear()
+        await self._news.wait()
+
+    # ---- the body comes in --------------------------------------------------------------------------
+    def _say_continue(self) -> None:
+        if self._waits and not self._transport.is_closing():
+            self._transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+            self._waits = False
+
+    async def receive(self) -> Message:
+        self._is_wanted = True
+        self._say_continue()
+        if not self._has_news() and not await self._wait_for_news():
+            return {"type": STALLED}
+        if self.disconnected or self.answered:
+            return {"type": "http.disconnect"}
+        if self._chunks:
+            data = self._chunks.popleft()
+            self._buffered -= len(data)
+            if self._buffered <= limits.CLIENT_READ_AHEAD_BYTES // 2:
+                self._flow.resume_reading()
+            more = bool(self._chunks) or self.more_body
+            self._end_given = not more
+            return {"type": "http.request", "body": data, "more_body": more}
+        if self.broken:
+            return {"type": "http.disconnect"}
+        self._end_given = True
+        return {"type": "http.request", "body": b"", "more_body": False}
+
+    async def receive_into(self, view: memoryview) -> int:
+        """Puts the next bytes of a body of announced length into `view`; -> how many.
+
+        Fewer than it has room for only at the body's end, or when the client is gone. TimeoutError when
+        the client sends nothing for BODY_PROGRESS_TIMEOUT_S. `receive` still tells of the end.
+        """
+        assert self.left_to_come is not None, "the body has a length"
+        self._say_continue()
+        filled = self._drain_into(view)
+        room = min(len(view) - filled, self.left_to_come)
+        if not room or self._is_over():
+            return filled
+        if self._inlet is None:
+            self._inlet = self._connection.open_inlet(self._wake)
+        return filled + await self._fill(self._inlet, view[filled : filled + room])
+
+    def _drain_into(self, view: memoryview) -> int:
+        """What has come before anybody asked for it."""
+        filled = 0
+        while self._chunks and filled < len(view):
+            chunk = self._chunks[0]
+            take = min(len(chunk), len(view) - filled)
+            view[filled : filled + take] = memoryview(chunk)[:take]
+            filled += take
+            if take == len(chunk):
+                self._chunks.popleft()
+            else:
+                self._chunks[0] = chunk[take:]
+        self._buffered -= filled
+        return filled
+
+    async def _fill(self, inlet: Inlet, view: memoryview) -> int:
+        loop = self._connection.loop
+        timer: asyncio.TimerHandle | None = None
+        stalled = False
+
+        def watch() -> None:
+            nonlocal stalled, timer
+            due = inlet.moved_at + limits.BODY_PROGRESS_TIMEOUT_S
+            if loop.time() < due:
+                timer = loop.call_at(due, watch)
+            else:
+                stalled = True
+                self._wake()
+
+        inlet.offer(view)
+        watch()
+        try:
+            while not (inlet.full or stalled or self._is_over()):
+                await self._wait()
+        finally:
+            if timer is not None:
+                timer.cancel()
+            got = inlet.withdraw()
+            assert self.left_to_come is not None
+            self.left_to_come -= got
+        if not self.left_to_come:
+            self._inlet = None
+            self._connection.close_inlet()
+            self.end_body()
+        elif stalled:
+            raise TimeoutError
+        return got
+
+    def _is_over(self) -> bool:
+        return self.disconnected or self.answered or self.broken
+
+    async def _wait_for_news(self) -> bool:
+        """False when the client owes us body bytes and sends none in time."""
+        stalled = False
+
+        def stall() -> None:
+            nonlocal stalled
+            stalled = True
+            self._wake()
+
+        timer = None
+        if self.more_body:
+            timer = self._connection.loop.call_later(limits.BODY_PROGRESS_TIMEOUT_S, stall)
+        try:
+            while not self._has_news() and not stalled:
+                self._flow.resume_reading()
+                await self._wait()
+        finally:
+            if timer is not None:
+                timer.cancel()
+        return self._has_news()
+
+    def _has_news(self) -> bool:
+        if self._chunks or self._is_over():
+            return True
+        return not self.more_body and not self._end_given
+
+    # ---- the response goes out ------------------------------------------------------------------------
+    async def send(self, message: Message) -> None:
+        if self._flow.write_paused and not self.disconnected:
+            await self._flow.drain()
+        if self.disconnected:
+            return
+        kind = message["type"]
+        if kind == "http.response.start" and not self._started:
+            self._start(message["status"], message.get("headers", ()))
+        elif kind == "http.response.body" and self._started and not self.answered:
+            body = message.get("body", b"")
+            more = message.get("more_body", False)
+            self._write(body, more)
+            if more and self._flow.write_paused and isinstance(body, memoryview):
+                await self._flow.drain()  # the view may be used again when we return
+            if not more:
+                self._finish()
+        else:
+            raise RuntimeError(f"ASGI message {kind!r} is out of order")
+
+    def _start(self, status: int, headers: Iterable[tuple[bytes, bytes]]) -> None:
+        """Makes the response's head, which goes out with the first of its body."""
+        keep_alive = self.keep_alive and not self._must_close()
+        length: int | None = None
+        parts = [STATUS_LINES[status]]
+        lines = 2  # the first and the last one
+        for name, value in headers:
+            lower = name.lower()
+            if lower == b"content-length":
+                length = int(value)
+            elif lower == b"connection":
+                keep_alive = keep_alive and b"close" not in value.lower()
+                continue
+            parts += (name, b": ", value, b"\r\n")
+            lines += 1
+        chunked = until_closed = False
+        if length is None and self._method != "HEAD":
+            until_closed = self._is_http_10
+            chunked = not until_closed and status not in (204, 304)
+        if chunked:
+            parts.append(b"Transfer-Encoding: chunked\r\n")
+            lines += 1
+        if not keep_alive:
+            parts.append(b"Connection: close\r\n")
+            lines += 1
+        parts.append(b"\r\n")
+        head = b"".join(parts)
+        if head.count(b"\n") != lines or head.count(b"\r") != lines or b"\0" in head:
+            raise RuntimeError("a response header holds a line break or NUL")
+        self._head = head
+        self._owed = 0 if self._method == "HEAD" else length or 0
+        self._chunked, self._until_closed = chunked, until_closed
+        self.keep_alive = keep_alive
+        self._started = True
+
+    def _must_close(self) -> bool:
+        """Whether so much of the upload is still to come that the connection is better given up."""
+        if self._waits or self.broken or self._inlet is not None:
+            return True
+        if not self.more_body:
+            return False
+        return self.left_to_come is None or self.left_to_come > limits.DISCARDED_BODY_BYTES
+
+    def _write(self, body: bytes | memoryview, more: bool) -> None:
+        head, self._head = self._head, b""
+        if self._method == "HEAD":
+            body = b""
+        elif self._chunked:
+            body = b"%x\r\n%b\r\n" % (len(body), bytes(body)) if body else b""
+            if not more:
+                body += b"0\r\n\r\n"
+        elif not self._until_closed:
+            self._owed -= len(body)
+            if self._owed < 0:
+                raise RuntimeError("the response is longer than its Content-Length")
+        if head and len(body) <= _SMALL_WRITE:
+            self._transport.write(head + body if body else head)
+            return
+        if head:
+            self._transport.write(head)
+        if body:
+            self._transport.write(body)
+
+    def _finish(self) -> None:
+        if self._owed:
+            raise RuntimeError("the response is shorter than its Content-Length")
+        self.answered = True
+        self._wake()
+        self._chunks.clear()
+        if self.keep_alive:
+            self._connection.go_on()
+        elif self.more_body or self.broken:
+            self._connection.linger()
+        else:
+            self._transport.close()
+
+    def abort(self) -> None:
+        """Break the connection off in the middle of a response: never a clean end."""
+        self.disconnect()
+        self._transport.abort()

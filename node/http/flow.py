@@ -1,0 +1,62 @@
+"""Flow control of one connection: what nobody wants yet stays in the kernel, and who takes nothing is cut off."""
+
+from __future__ import annotations
+
+import asyncio
+
+from node import limits
+
+
+class Flow:
+    """Reading and writing of a transport, each paused and resumed as often as one likes."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, transport: asyncio.Transport) -> None:
+        self._loop = loop
+        self._transport = transport
+        self._is_reading = True
+        self._writable = asyncio.Event()
+        self._writable.set()
+        self._timer: asyncio.TimerHandle | None = None
+        self.write_paused = False
+
+    def pause_reading(self) -> None:
+        if self._is_reading:
+            self._is_reading = False
+            self._transport.pause_reading()
+
+    def resume_reading(self) -> None:
+        if not self._is_reading:
+            self._is_reading = True
+            self._transport.resume_reading()
+
+    # ---- the transport says so ---------------------------------------------------------------------
+    def pause_writing(self) -> None:
+        self.write_paused = True
+        self._writable.clear()
+        if self._timer is None:
+            self._watch()
+
+    def resume_writing(self) -> None:
+        """Also when the connection is gone: nobody waits for it then."""
+        self.write_paused = False
+        self._writable.set()
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    # ------------------------------------------------------------------------------------------------
+    async def drain(self) -> None:
+        """Wait until the kernel has taken everything, or the client has taken nothing for too long."""
+        await self._writable.wait()
+
+    def _watch(self) -> None:
+        self._timer = self._loop.call_later(
+            limits.BODY_PROGRESS_TIMEOUT_S, self._check, self._transport.get_write_buffer_size()
+        )
+
+    def _check(self, before: int) -> None:
+        self._timer = None
+        if self._transport.get_write_buffer_size() >= before:
+            self._transport.abort()
+        else:
+            self._watch()

@@ -1,0 +1,67 @@
+"""The heads of HTTP/1 messages, beyond what the parser checks of them."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import NamedTuple
+
+from node import limits
+from node.errors import CodedError
+from node.http.asgi import Headers
+
+_PHRASES = {status.value: status.phrase for status in HTTPStatus}
+STATUS_LINES = {
+    status: f"HTTP/1.1 {status} {_PHRASES.get(status, '')}\r\n".encode()
+    for status in range(100, 600)
+}
+
+
+class Framing(NamedTuple):
+    """How a request's body comes."""
+
+    length: int | None  # 0 without a body, None for a chunked one
+    waits: bool  # for 100 Continue
+
+
+def framing(target: bytes, headers: Headers) -> Framing:
+    """Raises CodedError. That a request has both lengths, or one of them twice, the parser has refused."""
+    length: int | None = 0
+    coding = b"chunked"
+    waits = False
+    hosts = 0
+    size = len(target) + 4 * len(headers)
+    for name, value in headers:
+        size += len(name) + len(value)
+        if name == b"host":
+            hosts += 1
+        elif name == b"content-length":
+            length = int(value)
+        elif name == b"transfer-encoding":
+            length, coding = None, value.lower()
+        elif name == b"expect":
+            waits = waits or value.lower() == b"100-continue"
+    if size > limits.MAX_HEADER_BYTES:
+        raise too_large()
+    if coding != b"chunked":
+        raise CodedError("NotImplemented", "Transfer-Encoding may only be chunked.")
+    if hosts > 1:
+        raise CodedError("InvalidRequest", "A request may have one Host header.")
+    return Framing(length, waits)
+
+
+def too_large() -> CodedError:
+    return CodedError(
+        "RequestHeaderSectionTooLarge",
+        f"Your request header and query exceed the maximum of {limits.MAX_HEADER_BYTES} bytes.",
+    )
+
+
+def split_target(target: bytes) -> tuple[bytes, bytes]:
+    """(raw path, raw query) of a request target, which may be in absolute form."""
+    target = target.partition(b"#")[0]
+    if target[:1] != b"/" and b"://" in target:
+        rest = target.partition(b"://")[2]
+        slash = rest.find(b"/")
+        target = rest[slash:] if slash >= 0 else b"/"
+    path, _, query = target.partition(b"?")
+    return path, query

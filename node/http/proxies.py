@@ -1,0 +1,57 @@
+"""Who sent a request, where proxies stand in between: what HOLDFAST_TRUSTED_PROXIES say of it counts, and no others."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+
+class Sender(NamedTuple):
+    """The client as it came to the first proxy that is trusted, or to this node."""
+
+    address: str
+    scheme: str  # "https" or "http"
+
+
+def sender(scope: Mapping[str, Any], trusted: tuple[str, ...]) -> Sender:
+    """Of an ASGI scope. Each proxy vouches for the address and the scheme of who connected to it, and for no more."""
+    client = scope.get("client")
+    address, scheme = str(client[0]) if client else "", scope["scheme"]
+    if not trusted or not is_trusted(address, trusted):
+        return Sender(address, scheme)
+    hops = 1  # proxies that are trusted
+    for candidate in reversed(_listed(scope, b"x-forwarded-for")):
+        try:
+            ipaddress.ip_address(candidate)
+        except ValueError:
+            break
+        address = candidate
+        if not is_trusted(candidate, trusted):
+            break
+        hops += 1
+    schemes = _listed(scope, b"x-forwarded-proto")
+    if schemes:  # one of each proxy, or the first one's alone
+        told = schemes[-min(hops, len(schemes))]
+        scheme = "https" if told.lower() == "https" else "http"
+    return Sender(address, scheme)
+
+
+@lru_cache(maxsize=4096)
+def is_trusted(address: str, trusted: tuple[str, ...]) -> bool:
+    """Whether the address is in one of these networks."""
+    try:
+        found = ipaddress.ip_address(address)
+        return any(found in ipaddress.ip_network(net, strict=False) for net in trusted)
+    except ValueError:
+        return False
+
+
+def _listed(scope: Mapping[str, Any], header: bytes) -> list[str]:
+    return [
+        part.strip()
+        for name, value in scope["headers"]
+        if name == header
+        for part in value.decode("latin-1").split(",")
+    ]

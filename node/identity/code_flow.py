@@ -1,0 +1,255 @@
+"""Logging in with a browser by OpenID Connect: the authorization code flow, with PKCE, state and nonce.
+
+No node keeps anything between the two halves of a login. The browser keeps a ticket (which login, until when, sixteen
+random bytes), and state, nonce and code verifier are MACs over it with a key that only nodes have: any node ends what
+another one began, nobody makes a state for a ticket of his own, and the code is of use to this browser alone.
+
+Sources: "OpenID Connect Core 1.0" (3.1), RFC 7636 (PKCE), RFC 9207 (the issuer in the answer), RFC 6749 (4.1, 2.3.1).
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+import json
+from collections.abc import Awaitable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Protocol
+from urllib.parse import quote, urlencode
+
+import jwt
+import msgspec
+
+from node import limits
+from node.config.options import OpenIdLogin
+from node.errors import CodedError, HoldfastError, Unavailable
+from node.guard.guard import Guard
+from node.guard.policy import ADMIN
+from node.identity.openid import Issuers, address_in
+from node.runtime.http import Answer
+from node.runtime.ports import Clock, Rng
+
+PURPOSE = "openid login"  # of the keys
+_SCOPE = "openid profile email"
+
+
+class Send(Protocol):
+    """node.runtime.http.Requests.send"""
+
+    def __call__(
+        self, method: str, url: str, headers: Mapping[str, str], body: bytes, *, max_bytes: int
+    ) -> Awaitable[Answer]: ...
+
+
+class _Ticket(msgspec.Struct, frozen=True, array_like=True):
+    login: str
+    expires_s: int
+    seed: bytes
+    then: str
+
+
+@dataclass(frozen=True, slots=True)
+class Begun:
+    """`address`: where the browser goes; `ticket`: what it keeps meanwhile."""
+
+    address: str
+    ticket: str
+
+
+@dataclass(frozen=True, slots=True)
+class Proof:
+    """A token that the issuer gave for this very login. Its signature is for STS to check.
+
+    `name`: as the issuer calls the person, for a session's name. `then`: as given to `begin`.
+    """
+
+    token: str
+    name: str
+    roles: tuple[str, ...]
+    then: str
+
+
+class CodeFlow:
+    def __init__(
+        self,
+        logins: Mapping[str, OpenIdLogin],
+        issuers: Issuers,
+        send: Send,
+        guard: Guard,
+        clock: Clock,
+        rng: Rng,
+    ) -> None:
+        self._logins = logins
+        self._issuers = issuers
+        self._send = send
+        self._guard = guard
+        self._clock = clock
+        self._rng = rng
+        self._known: dict[str, tuple[float, dict[str, Any]]] = {}  # configurations, and since when
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        return tuple(self._logins)
+
+    async def begin(
+        self, name: str, back: str, then: str, keys: Sequence[bytes], *, deadline: float
+    ) -> Begun:
+        """`back`: the address to which the issuer sends the browser with its answer."""
+        login = self._login(name)
+        there = await self._configuration(login.issuer, deadline)
+        expires_s = int(self._clock.now() + limits.OPENID_LOGIN_S)
+        ticket = msgspec.msgpack.encode(_Ticket(name, expires_s, self._rng.bytes(16), then))
+        challenge = hashlib.sha256(_mac(keys[0], b"verifier", ticket).encode()).digest()
+        question = {
+            "response_type": "code",
+            "client_id": login.client,
+            "redirect_uri": back,
+            "scope": _SCOPE,
+            "state": _mac(keys[0], b"state", ticket),
+            "nonce": _mac(keys[0], b"nonce", ticket),
+            "code_challenge": _base64(challenge),
+            "code_challenge_method": "S256",
+        }
+        address = address_in(there, login.issuer, "authorization_endpoint")
+        joined = "&" if "?" in address else "?"
+        return Begun(f"{address}{joined}{urlencode(question)}", _base64(ticket))
+
+    async def end(
+        self,
+        name: str,
+        ticket: str,
+        back: str,
+        given: Mapping[str, str],
+        keys: Sequence[bytes],
+        *,
+        deadline: float,
+    ) -> Proof:
+        """`given`: the parameters with which the browser came back. CodedError says what was wrong."""
+        login, claimed = self._login(name), _read(ticket)
+        state = given.get("state", "").encode()
+        key = next((k for k in keys if _is(state, _mac(k, b"state", claimed[0]))), None)
+        if key is None or claimed[1].login != name:
+            raise _refused("this browser did not begin it")
+        if self._clock.now() >= claimed[1].expires_s:
+            raise _refused("it took too long")
+        if given.get("iss", login.issuer).rstrip("/") != login.issuer:
+            raise _refused("another issuer answered")
+        if "code" not in given:
+            said = given.get("error_description") or given.get("error") or "nothing"
+            raise _refused(f"{name} says: {said[:300]}")
+        token = await self._redeem(login, given["code"], back, key, claimed[0], deadline)
+        claims = _claims(token)
+        if not _is(str(claims.get("nonce", "")).encode(), _mac(key, b"nonce", claimed[0])):
+            raise _refused("the token is of another login")
+        audience = claims.get("aud")
+        if login.client not in (audience if isinstance(audience, list) else [audience]):
+            raise _refused("the token is meant for another client")
+        if claims.get("azp", login.client) != login.client:
+            raise _refused("the token was given to another client")
+        if str(claims.get("iss")).rstrip("/") != login.issuer:
+            raise _refused("the token is of another issuer")
+        who = claims.get("email") or claims.get("preferred_username") or claims.get("sub")
+        return Proof(token, str(who), login.roles, claimed[1].then)
+
+    # ---- the issuer -----------------------------------------------------------------------------------
+    def _login(self, name: str) -> OpenIdLogin:
+        login = self._logins.get(name)
+        if login is None:
+            raise CodedError("NoSuchPage", f"there is no login {name}")
+        return login
+
+    async def _configuration(self, issuer: str, deadline: float) -> dict[str, Any]:
+        read_at, found = self._known.get(issuer, (float("-inf"), {}))
+        if self._clock.monotonic() - read_at > limits.OPENID_KEYS_S:
+            found = await self._ask(lambda: self._issuers.configuration(issuer), deadline)
+            self._known[issuer] = self._clock.monotonic(), found
+        return found
+
+    async def _redeem(
+        self, login: OpenIdLogin, code: str, back: str, key: bytes, ticket: bytes, deadline: float
+    ) -> str:
+        """The code for a token, once."""
+        there = await self._configuration(login.issuer, deadline)
+        form = {
+            "grant_type": "authorization_code",
+            "code": code,
+            "redirect_uri": back,
+            "code_verifier": _mac(key, b"verifier", ticket),
+        }
+        headers = {
+            "content-type": "application/x-www-form-urlencoded",
+            "accept": "application/json",
+        }
+        ways = there.get("token_endpoint_auth_methods_supported") or ["client_secret_basic"]
+        if login.secret is not None and "client_secret_basic" in ways:
+            pair = f"{quote(login.client, safe='')}:{quote(login.secret.value, safe='')}"
+            headers["authorization"] = f"Basic {base64.b64encode(pair.encode()).decode()}"
+        else:
+            form["client_id"] = login.client
+            if login.secret is not None:
+                form["client_secret"] = login.secret.value
+        address = address_in(there, login.issuer, "token_endpoint")
+
+        async def ask() -> Answer:
+            return await self._send(
+                "POST",
+                address,
+                headers,
+                urlencode(form).encode(),
+                max_bytes=limits.OPENID_DOCUMENT_BYTES,
+            )
+
+        answer = await self._ask(ask, deadline)
+        try:
+            told = json.loads(answer.body)
+        except (ValueError, RecursionError):
+            told = None
+        told = told if isinstance(told, dict) else {}
+        token = told.get("id_token")
+        if answer.status != 200 or not isinstance(token, str):
+            said = told.get("error_description") or told.get("error") or f"status {answer.status}"
+            raise _refused(f"the issuer gave no token: {str(said)[:300]}")
+        return token
+
+    async def _ask(self, question: Any, deadline: float) -> Any:
+        try:
+            return await self._guard.run(
+                "admin", "issuer_keys", ADMIN["issuer_keys"], None,
+                lambda until: question(), deadline=deadline,
+            )  # fmt: skip
+        except HoldfastError as error:
+            raise Unavailable(f"the identity provider does not answer: {error}") from error
+
+
+def _mac(key: bytes, purpose: bytes, ticket: bytes) -> str:
+    return _base64(hmac.digest(key, purpose + b"\0" + ticket, "sha256"))
+
+
+def _is(given: bytes, expected: str) -> bool:
+    return hmac.compare_digest(given, expected.encode())
+
+
+def _base64(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+def _read(ticket: str) -> tuple[bytes, _Ticket]:
+    try:
+        data = base64.b64decode(ticket + "=" * (-len(ticket) % 4), altchars=b"-_", validate=True)
+        return data, msgspec.msgpack.decode(data, type=_Ticket)
+    except (ValueError, msgspec.MsgspecError):
+        raise _refused("this browser did not begin it") from None
+
+
+def _claims(token: str) -> dict[str, Any]:
+    """Unproved: who gives a role for the token proves it."""
+    try:
+        found: dict[str, Any] = jwt.decode(token, options={"verify_signature": False})
+    except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
+        raise _refused("the issuer's token is none") from None
+    return found
+
+
+def _refused(why: str) -> CodedError:
+    return CodedError("LoginRefused", f"The login was not completed: {why}.")

@@ -1,0 +1,248 @@
+"""The archive of identities that MinIO writes (`mc admin cluster iam export`), and RustFS alike: in and out.
+
+Seven JSON files. A user is also an access key of his name; service accounts are the access keys beside it. Secrets are
+in clear: that is what lets applications go on. An archive of Holdfast's own has one file more, which says so.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
+from typing import Annotated, Any, TypeVar
+
+import msgspec
+
+from iam.errors import DirectoryError
+from iam.foreign_policies import is_empty
+from iam.imports import Export, ForeignGroup, ForeignKey, ForeignUser
+from iam.model import Directory, Holder, KeyStatus, User
+from node.model.archives import InvalidArchive, pack, unpack
+
+FOLDER = "iam-assets"
+_POLICIES, _USERS, _GROUPS, _KEYS = "policies.json", "users.json", "groups.json", "svcaccts.json"
+_OF_USERS, _OF_GROUPS, _OF_OTHERS = (
+    f"{name}_mappings.json" for name in ("user", "group", "stsuser")
+)
+_FILES = (_POLICIES, _USERS, _GROUPS, _KEYS, _OF_USERS, _OF_GROUPS, _OF_OTHERS)
+_OURS = "holdfast.json"
+_BUCKETS = ("versioning.xml", "object-lock.xml", "quota.json")  # in the archive of buckets
+
+T = TypeVar("T")
+_IS_ON = {"": True, "enabled": True, "on": True, "disabled": False, "off": False}
+_Name = Annotated[str, msgspec.Meta(min_length=1)]
+
+
+class _User(msgspec.Struct, rename="camel"):
+    secret_key: str = ""
+    status: str = ""
+
+
+class _Group(msgspec.Struct):
+    members: list[_Name] | None = None
+    status: str = ""
+
+
+class _Mapping(msgspec.Struct):
+    """Names with commas between them."""
+
+    policy: str = ""
+    policies: str = ""  # the same in early versions of RustFS
+
+
+class _Key(msgspec.Struct, rename="camel"):
+    parent: _Name
+    secret_key: str
+    status: str = ""
+    session_policy: Any = None
+    expiration: str | list[int] | None = None
+    name: str = ""
+    description: str = ""
+
+
+# ---- in -----------------------------------------------------------------------------------------------
+def read(raw: bytes) -> tuple[Export, tuple[str, ...]]:
+    """The identities, and what is in the archive and cannot be one. InvalidArchive."""
+    files: dict[str, str] = {}
+    strange = []
+    for path, text in unpack(raw).items():
+        folder, _, name = path.rpartition("/")
+        if name in (*_FILES, _OURS) and name not in files:
+            files[name] = text
+        elif folder.endswith(FOLDER) or not folder:
+            strange.append(f"{path}, which is of a version that Holdfast does not know")
+        elif name in _BUCKETS:
+            raise InvalidArchive("this archive has settings of buckets, and no identities")
+    if _USERS not in files and _POLICIES not in files:
+        raise InvalidArchive(
+            f"this is no export of identities: it has no {FOLDER}/{_USERS}; "
+            "`mc admin cluster iam export` writes one"
+        )
+    strange += [f"{name}, which the archive lacks" for name in _FILES[:-1] if name not in files]
+    users = _read(files, _USERS, _User)
+    of_users, of_groups = _read(files, _OF_USERS, _Mapping), _read(files, _OF_GROUPS, _Mapping)
+    groups = _read(files, _GROUPS, _Group)
+    others = {**_read(files, _OF_OTHERS, _Mapping), **of_users}.keys() - users.keys()
+    found = Export(
+        policies=_read(files, _POLICIES, dict[str, Any]),
+        users={
+            name: ForeignUser(secret=user.secret_key, enabled=_is_on(name, user.status))
+            for name, user in users.items()
+        },
+        groups={
+            name: ForeignGroup(
+                members=tuple(dict.fromkeys(each.members or ())),
+                enabled=_is_on(name, each.status),
+            )
+            for name, each in groups.items()
+        },
+        keys={name: _key(name, key) for name, key in _read(files, _KEYS, _Key).items()},
+        attached={name: _names(of_users[name]) for name in of_users.keys() & users.keys()},
+        groups_have={name: _names(of_groups[name]) for name in of_groups.keys() & groups.keys()},
+        others=tuple(sorted(others | (of_groups.keys() - groups.keys()))),
+        ours=_OURS in files,
+    )
+    return found, tuple(strange)
+
+
+def _read(files: Mapping[str, str], name: str, kind: type[T]) -> dict[str, T]:
+    text = files.get(name, "null")
+    try:
+        return msgspec.json.decode(text, type=dict[str, kind] | None) or {}  # type: ignore[valid-type]
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise InvalidArchive(
+            f"{FOLDER}/{name} in the archive is not as MinIO writes it: {error}"
+        ) from None
+
+
+def _is_on(name: str, status: str) -> bool:
+    found = _IS_ON.get(status.strip().lower())
+    if found is None:
+        raise InvalidArchive(
+            f"{name!r} in the archive has the status {status!r}, which is neither enabled nor disabled"
+        )
+    return found
+
+
+def _names(mapping: _Mapping) -> tuple[str, ...]:
+    listed = (mapping.policy or mapping.policies).split(",")
+    return tuple(dict.fromkeys(name for each in listed if (name := each.strip())))
+
+
+def _key(name: str, key: _Key) -> ForeignKey:
+    policy = key.session_policy
+    if isinstance(policy, str) and policy:
+        try:
+            policy = json.loads(policy)
+        except ValueError:
+            raise InvalidArchive(f"the policy of the access key {name!r} is not JSON") from None
+    return ForeignKey(
+        owner=key.parent,
+        secret=key.secret_key,
+        enabled=_is_on(name, key.status),
+        policy=None if is_empty(policy) else policy,
+        expires_s=max(0.0, _seconds(name, key.expiration)),
+        title=key.name,
+        description=key.description,
+    )
+
+
+def _seconds(name: str, when: str | list[int] | None) -> float:
+    """Both the year 1 and 1970 mean never."""
+    if not when:
+        return 0.0
+    try:
+        if isinstance(when, str):  # RustFS may have a blank before the offset
+            found = datetime.fromisoformat(re.sub(r"\s+(?=[+-][\d:]+$)", "", when.strip()))
+        else:  # or write year, day of the year, hours, minutes, seconds, nanoseconds, and the offset
+            year, days, hours, minutes, seconds, _ns, *offset = when
+            found = datetime(year, 1, 1, tzinfo=UTC) + timedelta(
+                days=days - 1, hours=hours, minutes=minutes, seconds=seconds
+            )
+            found -= timedelta(**dict(zip(("hours", "minutes", "seconds"), offset, strict=False)))
+    except (ValueError, OverflowError):
+        raise InvalidArchive(
+            f"the access key {name!r} in the archive expires at {when!r}, which is no date"
+        ) from None
+    return (found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp()
+
+
+# ---- out ----------------------------------------------------------------------------------------------
+def written(directory: Directory) -> bytes:
+    """All users, groups, their access keys and their policies. DirectoryError where the layout has no room for what
+    keeps somebody from something."""
+    policies = {each.name: json.loads(each.document) for each in directory.policies}
+    of_all = {"Version": "2012-10-17", "Statement": _ALL_THERE}
+    of_users: dict[str, Any] = {}
+    of_groups: dict[str, Any] = {}
+    for holders, mapping in ((directory.users, of_users), (directory.groups, of_groups)):
+        for holder in holders:
+            for inline in holder.inline:
+                policies[_inline(holder, inline.name)] = json.loads(inline.document)
+            attached = dict.fromkeys(_THEIR_NAMES.get(each, each) for each in holder.policies)
+            names = [*attached, *(_inline(holder, each.name) for each in holder.inline)]
+            if names:
+                mapping[holder.name] = {"version": 1, "policy": ",".join(names)}
+            for name in attached.keys() - policies.keys():
+                found = directory.policy_index.get(name)
+                policies[name] = of_all if found is None else json.loads(found.document)
+    texts = {
+        _POLICIES: policies,
+        _USERS: {user.name: _user_out(user) for user in directory.users},
+        _GROUPS: {
+            group.name: {"version": 1, "status": "enabled", "members": group.members}
+            for group in directory.groups
+        },
+        _KEYS: {
+            key.id: _key_out(user, key.id)
+            for user in directory.users
+            for key in user.access_keys
+            if key.id != user.name
+        },
+        _OF_USERS: of_users,
+        _OF_GROUPS: of_groups,
+        _OF_OTHERS: {},
+        _OURS: {"version": 1},
+    }
+    return pack({f"{FOLDER}/{name}": json.dumps(value) for name, value in texts.items()})
+
+
+_THEIR_NAMES = {"admin": "consoleAdmin", "AdministratorAccess": "consoleAdmin"}
+_ALL_THERE = [
+    {"Effect": "Allow", "Action": ["admin:*"]},
+    {"Effect": "Allow", "Action": ["kms:*"]},
+    {"Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::*"]},
+]
+
+
+def _inline(holder: Holder, name: str) -> str:
+    return f"{holder.name}-{name}"
+
+
+def _user_out(user: User) -> dict[str, str]:
+    if user.boundary:
+        raise DirectoryError(
+            "user",
+            user.name,
+            f"{user.name!r} has a permissions boundary, which this kind of archive cannot hold",
+        )
+    secret = next((key.secret for key in user.access_keys if key.id == user.name), "")
+    return {"secretKey": secret, "status": "enabled" if user.enabled else "disabled"}
+
+
+def _key_out(user: User, identifier: str) -> dict[str, Any]:
+    key = next(each for each in user.access_keys if each.id == identifier)
+    own = "embedded-policy" if key.policy else "inherited-policy"
+    return {
+        "parent": user.name,
+        "accessKey": key.id,
+        "secretKey": key.secret,
+        "groups": None,
+        "claims": {"accessKey": key.id, "parent": user.name, "sa-policy": own},
+        "sessionPolicy": json.loads(key.policy) if key.policy else None,
+        "status": "on" if key.status is KeyStatus.ACTIVE else "off",
+        "name": key.title,
+        "description": key.description,
+        "expiration": datetime.fromtimestamp(key.expires_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
+    }

@@ -1,0 +1,67 @@
+"""Roles that this software takes on itself, for work that somebody has asked it to do later."""
+
+from __future__ import annotations
+
+from iam import ids
+from iam.errors import AuthError
+from iam.evaluate import Decision, Request, evaluate
+from iam.model import Directory, Principal, PrincipalKind
+from iam.session import Session
+from node.identity.callers import Caller
+from node.identity.replica import Replica
+from node.identity.sessions import assumed_arn
+
+S3 = "s3.amazonaws.com"  # as trust policies and iam:PassedToService name it
+
+
+class ServiceRoles:
+    def __init__(self, replica: Replica) -> None:
+        self._replica = replica
+
+    async def find(self, arn: str, *, deadline: float) -> str:
+        """The id of the role with this ARN, "" for none. AccessDenied where it does not let S3 take it on."""
+        known = await self._replica.current(deadline=deadline)
+        identifier = ids.role_id(known.directory, arn)
+        if not identifier:  # it may have been made on another node a moment ago
+            known = await self._replica.newest(deadline=deadline)
+            identifier = ids.role_id(known.directory, arn)
+        if identifier and _taken_on(known.directory, identifier) is None:
+            raise AuthError("AccessDenied", f"The role {arn} does not trust {S3}")
+        return identifier
+
+    async def take_on(self, identifier: str, *, deadline: float) -> Caller | None:
+        """S3 in the role with this id; None when it is gone, or does not let S3 take it on any more."""
+        known = await self._replica.current(deadline=deadline)
+        principal = _taken_on(known.directory, identifier)
+        if principal is None:
+            return None
+        return Caller(access_key="", name=principal.name, principal=principal)
+
+
+def _taken_on(directory: Directory, identifier: str) -> Principal | None:
+    found = ids.role_by_id(directory, identifier)
+    if found is None:
+        return None
+    account, role = found
+    arn = directory.principal_index[identifier]
+    asked = Request("sts:AssumeRole", arn, principal=S3, principal_type="Service")
+    trust = ids.load_trust(role.trust, role.principals or ())
+    if evaluate([trust], asked) is not Decision.ALLOW:
+        return None
+    session = Session(
+        access_key_id=f"{S3} {identifier}",
+        secret="",
+        issued_s=0.0,
+        expires_s=0.0,
+        account=account,
+        role=role.name,
+        role_created_s=role.created_s,
+        name="s3-replication",
+    )
+    return Principal(
+        kind=PrincipalKind.ROLE,
+        name=f"{role.name}/{session.name}",
+        arn=assumed_arn(account, role.name, session.name),
+        account=account,
+        session=session,
+    )

@@ -1,0 +1,99 @@
+"""How this protocol encrypts secrets in bodies: with a key that is derived from the secret key of who asks.
+
+    salt (32) | algorithm (1) | nonce (8) | fragments of 16 KiB, each with a tag of 16
+
+The key is Argon2id's of the secret and the salt, or PBKDF2's. A fragment's nonce goes on with its number; fragment 0 is
+empty, is not sent, and its tag is authenticated with each of the others, behind a byte that marks the last one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Callable
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
+from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
+
+from node.runtime.ports import Cpu, Rng
+
+_SALT, _NONCE, _TAG, _FRAGMENT = 32, 8, 16, 16 * 1024
+_HEAD = _SALT + 1 + _NONCE
+_ARGON_AES, _ARGON_CHACHA, _PBKDF2_AES = 0, 1, 2
+_PASSES, _MEMORY_KIB, _LANES = 1, 64 * 1024, 4
+_ROUNDS = 8192
+
+Cipher = AESGCM | ChaCha20Poly1305
+
+
+class Unopened(Exception):
+    """The body was not encrypted with this secret, or was damaged."""
+
+
+class Sealer:
+    """One at a time: a key takes 64 MiB of memory while it is derived."""
+
+    def __init__(self, cpu: Cpu, rng: Rng) -> None:
+        self._cpu = cpu
+        self._rng = rng
+        self._turn = asyncio.Lock()
+
+    async def seal(self, secret: str, data: bytes) -> bytes:
+        head = self._rng.bytes(_SALT) + bytes([_ARGON_AES]) + self._rng.bytes(_NONCE)
+        return await self._run(seal, secret, head, data)
+
+    async def open(self, secret: str, data: bytes) -> bytes:
+        return await self._run(unseal, secret, data)
+
+    async def _run(self, work: Callable[..., bytes], *arguments: object) -> bytes:
+        async with self._turn:
+            return await self._cpu.run(work, *arguments)
+
+
+def seal(secret: str, head: bytes, data: bytes) -> bytes:
+    """`head`: salt, algorithm and nonce."""
+    cipher, first = _begin(secret, head)
+    parts = [data[at : at + _FRAGMENT] for at in range(0, len(data), _FRAGMENT)] or [b""]
+    return head + b"".join(
+        cipher.encrypt(_nonce(head, number), part, _mark(number, len(parts)) + first)
+        for number, part in enumerate(parts, 1)
+    )
+
+
+def unseal(secret: str, data: bytes) -> bytes:
+    """Unopened, where that is not what `seal` gave."""
+    head, rest, size = data[:_HEAD], data[_HEAD:], _FRAGMENT + _TAG
+    if len(head) < _HEAD or head[_SALT] not in (_ARGON_AES, _ARGON_CHACHA, _PBKDF2_AES):
+        raise Unopened
+    cipher, first = _begin(secret, head)
+    parts = [rest[at : at + size] for at in range(0, len(rest), size)] or [b""]
+    try:
+        return b"".join(
+            cipher.decrypt(_nonce(head, number), part, _mark(number, len(parts)) + first)
+            for number, part in enumerate(parts, 1)
+        )
+    except InvalidTag:
+        raise Unopened from None
+
+
+def _begin(secret: str, head: bytes) -> tuple[Cipher, bytes]:
+    """The cipher, and the tag of fragment 0."""
+    salt, algorithm = head[:_SALT], head[_SALT]
+    if algorithm == _PBKDF2_AES:
+        key = hashlib.pbkdf2_hmac("sha256", secret.encode(), salt, _ROUNDS, 32)
+    else:
+        derivation = Argon2id(
+            salt=salt, length=32, iterations=_PASSES, lanes=_LANES, memory_cost=_MEMORY_KIB
+        )
+        key = derivation.derive(secret.encode())
+    cipher = ChaCha20Poly1305(key) if algorithm == _ARGON_CHACHA else AESGCM(key)
+    return cipher, cipher.encrypt(_nonce(head, 0), b"", b"")
+
+
+def _nonce(head: bytes, number: int) -> bytes:
+    return head[_SALT + 1 :] + number.to_bytes(4, "little")
+
+
+def _mark(number: int, count: int) -> bytes:
+    return b"\x80" if number == count else b"\0"

@@ -1,0 +1,132 @@
+"""The layer's own values: a request that was understood, and a row of the table."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import Any, Protocol, TypeVar
+
+import msgspec
+
+from iam.errors import AuthError
+from iam.model import AccessKey, Directory
+from node.console.ports import Allowed as Judged
+from node.console.ports import ClusterView, Judge, Store
+from node.errors import CodedError
+from node.http.asgi import Scope
+from node.identity.callers import Caller
+from node.runtime.ports import Clock
+
+T = TypeVar("T")
+
+
+class Refused(CodedError):
+    """A request that is refused; `code` is one that clients of this protocol know."""
+
+
+def wrong(message: str) -> Refused:
+    return Refused("XMinioAdminInvalidArgument", message)
+
+
+class Restarts(Protocol):
+    async def begin(self, names: tuple[str, ...], *, deadline: float) -> None: ...
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Services:
+    store: Store
+    judge: Judge
+    view: ClusterView
+    restarts: Restarts
+    clock: Clock
+    region: str
+
+
+class Allowed:
+    """The identities, for somebody who may do a first thing to them; for each other one he is asked again."""
+
+    def __init__(self, judged: Judged) -> None:
+        self._judged = judged
+        self.directory: Directory = judged.directory
+        self.now_s = judged.now_s
+        self.root_key = judged.root_key
+
+    def need(self, action: str, **given: str) -> None:
+        if not self._judged.may(action, **given):
+            raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
+
+    def may(self, action: str, **given: str) -> bool:
+        return self._judged.may(action, **given)
+
+    def new_key(self, access_key: str, secret: str) -> AccessKey:
+        return self._judged.new_key(access_key, secret)
+
+    async def change(self, modify: Callable[[Directory], Directory]) -> Directory:
+        return await self._judged.change(modify)
+
+
+@dataclass(slots=True, kw_only=True)
+class Call:
+    """One request whose signature holds. `body` is in clear."""
+
+    query: Mapping[str, tuple[str, ...]]
+    body: bytes = field(repr=False)
+    caller: Caller
+    scope: Scope
+    services: Services
+    deadline: float
+
+    def __getitem__(self, name: str) -> str:
+        value = self.get(name)
+        if not value:
+            raise wrong(f"the parameter {name} is missing")
+        return value
+
+    def get(self, name: str) -> str:
+        return self.query.get(name, ("",))[0]
+
+    def read(self, kind: type[T]) -> T:
+        """The body, which is JSON."""
+        try:
+            return msgspec.json.decode(self.body, type=kind)
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise wrong(f"the body is not what is expected here: {error}") from None
+
+    async def identities(
+        self,
+        action: str | Callable[[Directory], str],
+        given: Mapping[str, str] | None = None,
+        **named: str,
+    ) -> Allowed:
+        """AuthError("AccessDenied") where the caller may not do `action`. `given` may be filled by it."""
+        judge, given = self.services.judge, named if given is None else given
+        return Allowed(
+            await judge.identities(self.scope, self.caller, action, given, deadline=self.deadline)
+        )
+
+    def check(self, action: str) -> None:
+        """The same for what concerns the cluster."""
+        if not self.services.judge.may(self.scope, self.caller, action):
+            raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
+
+
+def time(seconds: float) -> str:
+    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+Handler = Callable[[Call], Awaitable[Any]]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Route:
+    """`sealed`: the body is encrypted; `seals`: the answer is. `status`: what its clients wait for.
+
+    The handler gives a value that becomes JSON, bytes that go as they are, or None.
+    """
+
+    handler: Handler
+    sealed: bool = False
+    seals: bool = False
+    status: int = 200
+    max_bytes: int

@@ -1,0 +1,66 @@
+"""The end of a migration: nothing is left of it but the bucket. Its document goes last: without that, it is done."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from node.buckets.listing import Lister
+from node.errors import NoSuchBucket, PreconditionFailed
+from node.limits import MIGRATION_DEADLINE_S
+from node.migration.job import MIGRATION, Job
+from node.migration.job_store import JobStore
+from node.model.versions import VERSIONING
+from node.objects.service import Objects
+from node.protocol.record import Kind, Record
+from node.runtime.ports import Clock
+
+
+def _is_one_like_any_other(settings: dict[str, str]) -> None:
+    settings.pop(MIGRATION, None)
+
+
+class Cleanup:
+    """Again is harmless."""
+
+    def __init__(self, objects: Objects, job_store: JobStore, lister: Lister, clock: Clock) -> None:
+        self._objects = objects
+        self._job_store = job_store
+        self._lister = lister
+        self._clock = clock
+
+    def _deadline(self) -> float:
+        return self._clock.monotonic() + MIGRATION_DEADLINE_S
+
+    async def run(self, job: Job) -> None:
+        try:
+            info = await self._objects.configure_bucket(
+                job.bucket, _is_one_like_any_other, at_once=True, deadline=self._deadline()
+            )
+        except NoSuchBucket:
+            pass
+        else:
+            if VERSIONING not in info.settings:
+                await self._uncover(job.bucket)
+        await self._job_store.forget_deleted(job.bucket, deadline=self._deadline())
+        await self._job_store.forget(job.bucket, deadline=self._deadline())
+
+    async def _uncover(self, bucket: str) -> None:
+        """Delete markers that node.migration.importer left where there are no versions."""
+        after: bytes | None = b""
+        while after is not None:
+            entries, after = await self._lister.entries(
+                bucket, prefix=b"", after=after, limit=1000, markers=True, deadline=self._deadline()
+            )
+            for entry in entries:
+                if entry.kind == Kind.MARKER:
+                    await drop_marker(self._objects, bucket, entry.key.decode(), self._deadline())
+
+
+async def drop_marker(objects: Objects, bucket: str, key: str, deadline: float) -> None:
+    """Of a key that a client deleted in a bucket without versions. What he has written since stays."""
+
+    def is_marker(record: Record, _current: bool) -> bool:
+        return record.kind == Kind.MARKER
+
+    with suppress(PreconditionFailed):
+        await objects.expire(bucket, key, "", is_marker, deadline=deadline)

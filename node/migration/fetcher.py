@@ -1,0 +1,143 @@
+"""Copies what a client asks for and what is not here yet, out of its turn.
+
+Requests that want the same version wait for it together. What takes longer than a client may wait comes all the same,
+so the next one finds it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import dataclass
+
+from node.buckets.registry import Buckets
+from node.errors import DeadlineExceeded, NoSuchBucket, PreconditionFailed, Shed, Unavailable
+from node.limits import BUCKET_MEMORY_S, MIGRATION_FETCHES
+from node.migration.copier import Copier
+from node.migration.job import MIGRATION, Job
+from node.migration.job_store import JobStore
+from node.migration.key_diff import KeyDiff, VersionState
+from node.migration.key_scanner import KeyScanner
+from node.migration.source import Source, Sources
+from node.migration.source_versions import SourceVersion
+from node.model.versions import NULL
+from node.quorum.sets import Cluster
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    """`one` is what a client asked for; `first`: what has to come before it."""
+
+    source: Source
+    one: SourceVersion
+    first: tuple[SourceVersion, ...] = ()
+
+
+class Fetcher:
+    """Of this node."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        buckets: Buckets,
+        job_store: JobStore,
+        sources: Sources,
+        scanner: KeyScanner,
+        copier: Copier,
+    ) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._buckets = buckets
+        self._job_store = job_store
+        self._sources = sources
+        self._scanner = scanner
+        self._copier = copier
+        self._known: dict[str, tuple[float, Job]] = {}
+        self._under_way: dict[tuple[str, str, str], asyncio.Future[None]] = {}
+
+    async def job(self, bucket: str, *, deadline: float) -> Job | None:
+        """As it was BUCKET_MEMORY_S ago at the most. None: the bucket does not migrate any more."""
+        now = self._clock.monotonic()
+        self._known = {name: one for name, one in self._known.items() if one[0] > now}
+        if bucket in self._known:
+            return self._known[bucket][1]
+        job = await self._job_store.read(bucket, deadline=deadline)
+        if job is not None:
+            self._known[bucket] = now + BUCKET_MEMORY_S, job
+            return job
+        try:
+            info = await self._buckets.get(bucket, fresh=True, deadline=deadline)
+        except NoSuchBucket:
+            return None
+        if MIGRATION in info.settings:  # nobody may be told that something is not there
+            raise Unavailable(
+                f"the start of the migration of {bucket} was cut short: give the command again"
+            )
+        return None
+
+    def source(self, job: Job) -> Source:
+        return self._sources.of(job)
+
+    async def missing(
+        self, bucket: str, key: str, version: str, *, deadline: float
+    ) -> Wanted | None:
+        """The version that a client asks for, "" for the current one, where it is there and not here.
+
+        None: there is none. Unavailable where nobody knows, unless all had come already.
+        """
+        job = await self.job(bucket, deadline=deadline)
+        if job is None:
+            return None
+        try:
+            async with asyncio.timeout(deadline - self._clock.monotonic()):
+                source = self._sources.of(job)
+                diff = await self._scanner.diff(source, job, key)
+        except TimeoutError:
+            if job.whole:
+                return None
+            raise DeadlineExceeded(f"{job.place} did not answer in time") from None
+        except Unavailable:
+            if job.whole:
+                return None
+            raise
+        return _wanted(source, diff, version)
+
+    async def fetch(self, bucket: str, wanted: Wanted, *, deadline: float) -> None:
+        """DeadlineExceeded: it comes all the same."""
+        coming = self.begin(bucket, wanted)
+        left_s = max(0.0, deadline - self._clock.monotonic())
+        done, _ = await asyncio.wait({coming}, timeout=left_s)
+        if not done:
+            raise DeadlineExceeded(
+                f"{wanted.one.key} is still being copied from {wanted.source.name}"
+            )
+        coming.result()
+
+    def begin(self, bucket: str, wanted: Wanted) -> asyncio.Future[None]:
+        """Shed where too many are under way."""
+        name = (bucket, wanted.one.key, wanted.one.place)
+        coming = self._under_way.get(name)
+        if coming is None:
+            if len(self._under_way) >= MIGRATION_FETCHES:
+                raise Shed(f"{len(self._under_way)} objects are being copied for clients")
+            coming = self._cluster.spawn(self._copy(bucket, wanted))
+            self._under_way[name] = coming
+            coming.add_done_callback(lambda _: self._under_way.pop(name, None))
+        return coming
+
+    async def _copy(self, bucket: str, wanted: Wanted) -> None:
+        for one in (*wanted.first, wanted.one):
+            with suppress(PreconditionFailed):  # a client here was faster, or it changed there
+                await self._copier.copy(wanted.source, bucket, one)
+
+
+def _wanted(source: Source, diff: KeyDiff, version: str) -> Wanted | None:
+    """What would be the current version here comes before any older one, or that would be taken for it."""
+    missing = [one for one, state, _ in diff.states() if state is VersionState.MISSING]
+    if not version:
+        return Wanted(source, missing[0]) if missing and not diff.local else None
+    for one in missing:
+        if version == (NULL if one.is_null else one.place):
+            first = () if diff.local or one is missing[0] else (missing[0],)
+            return Wanted(source, one, first)
+    return None

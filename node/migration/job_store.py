@@ -1,0 +1,106 @@
+"""Where migrations are written down, so that any node goes on with them.
+
+migration/jobs/<bucket>                          the migration (node.migration.job)
+migration/deleted/<bucket>/<key> NUL <mark>      a version that a client deleted here: it must not be copied again
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from node.buckets.documents import DocumentConflict, Documents
+from node.buckets.listing import Lister
+from node.errors import LockContended
+from node.limits import COMMIT_ATTEMPTS
+from node.migration.job import Job
+from node.quorum.sets import SYSTEM_BUCKET
+
+_JOBS, _DELETED = "migration/jobs/", "migration/deleted/"
+_PAGE = 1000
+
+
+class JobStore:
+    """Reads and changes them. Unavailable."""
+
+    def __init__(self, documents: Documents, lister: Lister) -> None:
+        self._documents = documents
+        self._lister = lister
+
+    async def buckets(self, *, deadline: float) -> list[str]:
+        names = await self._names(_JOBS, "", "", deadline)
+        return [name.removeprefix(_JOBS) for name in names]
+
+    async def read(self, bucket: str, *, deadline: float) -> Job | None:
+        document = await self._documents.read(_JOBS + bucket, deadline=deadline)
+        return None if document is None else msgspec.json.decode(document.data, type=Job)
+
+    async def begin(self, job: Job, *, deadline: float) -> None:
+        """DocumentConflict where there is one for this bucket."""
+        data = msgspec.json.encode(job)
+        await self._documents.write(_JOBS + job.bucket, data, expected=0, deadline=deadline)
+
+    async def change(
+        self, bucket: str, change: Callable[[Job], Job | None], *, deadline: float
+    ) -> Job | None:
+        """`change` may run again when others were faster; -> what is there then. None, there or of it: nothing."""
+        for _attempt in range(COMMIT_ATTEMPTS):
+            document = await self._documents.read(_JOBS + bucket, deadline=deadline)
+            if document is None:
+                return None
+            job = msgspec.json.decode(document.data, type=Job)
+            changed = change(job)
+            if changed is None or changed == job:
+                return job
+            try:
+                await self._documents.write(
+                    _JOBS + bucket,
+                    msgspec.json.encode(changed),
+                    expected=document.version,
+                    deadline=deadline,
+                )
+            except DocumentConflict:
+                continue
+            return changed
+        raise LockContended("other nodes change the migration all the time")
+
+    async def forget(self, bucket: str, *, deadline: float) -> None:
+        await self._documents.delete(_JOBS + bucket, expected=None, deadline=deadline)
+
+    # ---- what clients deleted -------------------------------------------------------------------
+    async def note_deleted(self, bucket: str, key: str, mark: str, *, deadline: float) -> None:
+        name = f"{_DELETED}{bucket}/{key}\0{mark}"
+        await self._documents.write(name, b"-", expected=None, deadline=deadline)
+
+    async def deleted(
+        self, bucket: str, after: str, until: str, *, deadline: float
+    ) -> dict[str, set[str]]:
+        """By key, those behind `after` up to `until`, "" for all."""
+        root = f"{_DELETED}{bucket}/"
+        found: dict[str, set[str]] = {}
+        for name in await self._names(root, after, until, deadline):
+            key, _, mark = name.removeprefix(root).rpartition("\0")
+            found.setdefault(key, set()).add(mark)
+        return found
+
+    async def deleted_of(self, bucket: str, key: str, *, deadline: float) -> set[str]:
+        """Of one key."""
+        names = await self._names(f"{_DELETED}{bucket}/{key}\0", "", "", deadline)
+        return {name.rpartition("\0")[2] for name in names}
+
+    async def forget_deleted(self, bucket: str, *, deadline: float) -> None:
+        for name in await self._names(f"{_DELETED}{bucket}/", "", "", deadline):
+            await self._documents.delete(name, expected=None, deadline=deadline)
+
+    async def _names(self, root: str, after: str, until: str, deadline: float) -> list[str]:
+        """`after` and `until` are keys, behind which more may stand."""
+        found: list[str] = []
+        cursor: bytes | None = f"{root}{after}".encode() + (b"\0\xff" if after else b"")
+        end = f"{root}{until}\0".encode() + b"\xff"
+        while cursor is not None and (not until or cursor < end):
+            entries, cursor = await self._lister.entries(
+                SYSTEM_BUCKET, prefix=root.encode(), after=cursor, limit=_PAGE, deadline=deadline
+            )
+            found += [e.key.decode() for e in entries if not until or e.key <= end]
+        return found

@@ -1,0 +1,77 @@
+"""A key at the source and here: which of its versions are missing, changed or deleted there. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from enum import Enum, auto
+
+from node.migration.importer import Origin, origin_of
+from node.migration.source_versions import SourceVersion, mark_of
+from node.model.listings import ListedVersion
+from node.model.versions import NULL
+from node.protocol.record import Record
+
+
+class VersionState(Enum):
+    """Of a version at the source."""
+
+    PRESENT = auto()
+    MISSING = auto()
+    CHANGED = auto()  # the null version, which was overwritten there
+    SUPERSEDED = auto()  # a client here has overwritten or deleted it
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyDiff:
+    """All versions of a key on both sides, the newest first. `deleted`: marks of those that clients deleted here."""
+
+    key: str
+    source: tuple[SourceVersion, ...] = ()
+    local: tuple[ListedVersion, ...] = ()
+    deleted: frozenset[str] = frozenset()
+
+    def states(self) -> Iterator[tuple[SourceVersion, VersionState, Record | None]]:
+        """Of each version at the source, with the one here that it is held against."""
+        by_mark = {mark: one.record for one in self.local for mark in _marks(one.record)}
+        null = next((one.record for one in self.local if one.version_id == NULL), None)
+        for one in self.source:
+            record = by_mark.get(one.mark) or (null if one.is_null else None)
+            yield one, self._state(one, record), record
+
+    def _state(self, one: SourceVersion, record: Record | None) -> VersionState:
+        if record is None:
+            return VersionState.SUPERSEDED if one.mark in self.deleted else VersionState.MISSING
+        origin = origin_of(record)
+        if origin is None:
+            return VersionState.SUPERSEDED
+        if one.is_null and (origin.etag, origin.mtime_ns) != (one.etag, one.mtime_ns):
+            return VersionState.CHANGED
+        return VersionState.PRESENT
+
+    def deleted_at_source(self) -> tuple[ListedVersion, ...]:
+        """What was copied, and is there no more."""
+        marks = {one.mark for one in self.source}
+        has_null = any(one.is_null for one in self.source)
+
+        def is_gone(one: ListedVersion, origin: Origin | None) -> bool:
+            if origin is None or origin.mark in marks:
+                return False
+            return one.version_id != NULL or not has_null
+
+        return tuple(one for one in self.local if is_gone(one, origin_of(one.record)))
+
+    def current(self) -> tuple[SourceVersion | None, ListedVersion | None]:
+        """What clients get on each side; None: there is no such key."""
+        source = self.source[0] if self.source else None
+        local = self.local[0] if self.local else None
+        return (
+            None if source is None or source.is_marker else source,
+            None if local is None or local.is_marker else local,
+        )
+
+
+def _marks(record: Record) -> tuple[str, ...]:
+    """The marks that a version here answers to: its own, and that of its copy at the source."""
+    origin, own = origin_of(record), mark_of(record)
+    return (own,) if origin is None or origin.mark == own else (own, origin.mark)

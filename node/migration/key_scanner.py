@@ -1,0 +1,111 @@
+"""Reads the source and the bucket here side by side: the keys of a range with their versions on both sides."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from itertools import groupby
+
+from node.limits import MIGRATION_DEADLINE_S
+from node.migration.job import Job
+from node.migration.job_store import JobStore
+from node.migration.key_diff import KeyDiff
+from node.migration.source import Source
+from node.migration.source_versions import SourceVersion
+from node.model.listings import ListedVersion
+from node.objects.service import Objects
+from node.runtime.ports import Clock
+
+_PAGE = 1000
+
+
+@dataclass(frozen=True, slots=True)
+class Batch:
+    """Keys in their order, up to and with `until`, "": the last ones of the range."""
+
+    diffs: tuple[KeyDiff, ...]
+    until: str
+
+
+class KeyScanner:
+    """Of buckets that migrate."""
+
+    def __init__(self, objects: Objects, job_store: JobStore, clock: Clock) -> None:
+        self._objects = objects
+        self._job_store = job_store
+        self._clock = clock
+
+    def _deadline(self) -> float:
+        return self._clock.monotonic() + MIGRATION_DEADLINE_S
+
+    async def batches(
+        self, source: Source, job: Job, after: str, until: str
+    ) -> AsyncIterator[Batch]:
+        """The keys behind `after` up to `until`, "": to the end. Those that only clients here know come, too."""
+        there = await self._source_keys(source, after, until)
+        deleted = await self._job_store.deleted(job.bucket, after, until, deadline=self._deadline())
+        more = True
+        while more:
+            local, end = await self._local_keys(job.bucket, after)
+            if end is None or (until and end.encode() >= until.encode()):
+                end, more = until, False
+            keys = {key for key in (*there, *local) if _between(key, after, end)}
+            diffs = tuple(
+                KeyDiff(
+                    key=key,
+                    source=there.get(key, ()),
+                    local=local.get(key, ()),
+                    deleted=frozenset(deleted.get(key, ())),
+                )
+                for key in sorted(keys, key=str.encode)
+            )
+            yield Batch(diffs, end)
+            after = end
+
+    async def diff(self, source: Source, job: Job, key: str) -> KeyDiff:
+        """One key, as it is now."""
+        page = await self._objects.list_versions(
+            job.bucket, prefix=key, limit=_PAGE, deadline=self._deadline()
+        )
+        deleted = await self._job_store.deleted_of(job.bucket, key, deadline=self._deadline())
+        return KeyDiff(
+            key=key,
+            source=await source.key(key),
+            local=tuple(one for one in page.versions if one.key == key),
+            deleted=frozenset(deleted),
+        )
+
+    async def _source_keys(
+        self, source: Source, after: str, until: str
+    ) -> dict[str, tuple[SourceVersion, ...]]:
+        found: dict[str, tuple[SourceVersion, ...]] = {}
+        cursor: str | None = after
+        while cursor is not None and (not until or cursor.encode() < until.encode()):
+            page = await source.page(cursor)
+            found |= {k: v for k, v in page.keys.items() if _between(k, after, until)}
+            cursor = page.after
+        return found
+
+    async def _local_keys(
+        self, bucket: str, after: str
+    ) -> tuple[dict[str, tuple[ListedVersion, ...]], str | None]:
+        """Whole keys behind `after`; the key that they go up to, None: to the end."""
+        versions: list[ListedVersion] = []
+        key, version = after, ""
+        while True:
+            page = await self._objects.list_versions(
+                bucket, after=key, after_version=version, limit=_PAGE, deadline=self._deadline()
+            )
+            versions += page.versions
+            found = {k: tuple(each) for k, each in groupby(versions, key=lambda one: one.key)}
+            if not page.next_key:
+                return found, None
+            if len(found) > 1:  # the last one may go on
+                found.popitem()
+                return found, next(reversed(found))
+            key, version = page.next_key, page.next_version
+
+
+def _between(key: str, after: str, until: str) -> bool:
+    """In the order of listings. `until` "": to the end."""
+    return key.encode() > after.encode() and (not until or key.encode() <= until.encode())

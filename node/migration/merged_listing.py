@@ -1,0 +1,250 @@
+"""Listings of a bucket while not all of it was copied: what is here and what is at the source, as one bucket."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, replace
+
+from node.buckets.registry import Buckets
+from node.migration.fetcher import Fetcher
+from node.migration.job import Job
+from node.migration.job_store import JobStore
+from node.migration.key_diff import KeyDiff, VersionState
+from node.migration.source import Source
+from node.migration.source_versions import SourceVersion
+from node.model.listings import ListedObject, ListedVersion, Listing, VersionListing
+from node.model.versions import NULL, NULL_PLACE, PLACE, place_of
+from node.objects.service import Objects
+from node.protocol import epoch as ep
+from node.protocol.record import Kind, Record, storage_class_of
+
+Row = str | tuple[ListedVersion, ...]  # a common prefix, or a key with its versions as they will be
+
+
+@dataclass(frozen=True, slots=True)
+class _Asked:
+    """What a client wants to see."""
+
+    prefix: str
+    delimiter: str
+    limit: int
+    deadline: float
+
+
+@dataclass(frozen=True, slots=True)
+class _Merged:
+    """Rows in order. `after` None: the last page."""
+
+    rows: tuple[Row, ...]
+    after: str | None
+
+
+class MergedListing:
+    """The listings of node.objects.api.ObjectStore."""
+
+    def __init__(
+        self,
+        objects: Objects,
+        buckets: Buckets,
+        job_store: JobStore,
+        fetcher: Fetcher,
+        migrates: Callable[[str, float], Awaitable[bool]],
+    ) -> None:
+        self._objects = objects
+        self._buckets = buckets
+        self._job_store = job_store
+        self._fetcher = fetcher
+        self._migrates = migrates
+
+    async def _job(self, bucket: str, deadline: float) -> Job | None:
+        """The migration of a bucket while not all was copied."""
+        if not await self._migrates(bucket, deadline):
+            return None
+        job = await self._fetcher.job(bucket, deadline=deadline)
+        return None if job is None or job.whole else job
+
+    async def objects(
+        self,
+        bucket: str,
+        *,
+        prefix: str = "",
+        delimiter: str = "",
+        after: str = "",
+        limit: int = 1000,
+        deadline: float,
+    ) -> Listing:
+        job = await self._job(bucket, deadline)
+        if job is None or limit <= 0:
+            return await self._objects.list_objects(
+                bucket,
+                prefix=prefix,
+                delimiter=delimiter,
+                after=after,
+                limit=limit,
+                deadline=deadline,
+            )
+        info = await self._buckets.get(bucket, deadline=deadline)
+        asked = _Asked(prefix, delimiter, limit, deadline)
+        rows: list[str | ListedObject] = []
+        last: str | None = after
+        while last is not None and len(rows) <= limit:
+            page = await self._page(job, asked, last)
+            for row in page.rows:
+                if isinstance(row, str):
+                    rows.append(row)
+                elif not row[0].is_marker:
+                    rows.append(_listed(row[0], info.owner))
+            last = page.after
+        shown = rows[:limit]
+        end = shown[-1] if len(rows) > limit else None
+        return Listing(
+            objects=tuple(row for row in shown if not isinstance(row, str)),
+            common_prefixes=tuple(row for row in shown if isinstance(row, str)),
+            next_after=end.key if isinstance(end, ListedObject) else end,
+        )
+
+    async def versions(
+        self,
+        bucket: str,
+        *,
+        prefix: str = "",
+        delimiter: str = "",
+        after: str = "",
+        after_version: str = "",
+        limit: int = 1000,
+        deadline: float,
+    ) -> VersionListing:
+        job = await self._job(bucket, deadline)
+        if job is None or limit <= 0:
+            return await self._objects.list_versions(
+                bucket,
+                prefix=prefix,
+                delimiter=delimiter,
+                after=after,
+                after_version=after_version,
+                limit=limit,
+                deadline=deadline,
+            )
+        asked = _Asked(prefix, delimiter, limit, deadline)
+        rows: list[str | ListedVersion] = []
+        if after_version:
+            rows += await self._rest_of_key(job, asked, after, after_version)
+        last: str | None = after
+        while last is not None and len(rows) <= limit:
+            page = await self._page(job, asked, last)
+            for row in page.rows:
+                rows += [row] if isinstance(row, str) else row
+            last = page.after
+        if not job.versioned:
+            rows = [row for row in rows if isinstance(row, str) or not row.is_marker]
+        return _version_page(rows, limit)
+
+    async def _rest_of_key(
+        self, job: Job, asked: _Asked, key: str, after_version: str
+    ) -> tuple[ListedVersion, ...]:
+        """The versions of a key behind one of them."""
+        page = await self._page(job, replace(asked, prefix=key, limit=1), "")
+        versions = next((r for r in page.rows if not isinstance(r, str) and r[0].key == key), ())
+        ids = [one.version_id for one in versions]
+        return versions[ids.index(after_version) + 1 :] if after_version in ids else ()
+
+    async def _page(self, job: Job, asked: _Asked, after: str) -> _Merged:
+        """Up to where both sides' pages reach."""
+        source: Source = self._fetcher.source(job)
+        there = await source.page(
+            after, prefix=asked.prefix, delimiter=asked.delimiter, limit=asked.limit
+        )
+        here = await self._objects.list_versions(
+            job.bucket,
+            prefix=asked.prefix,
+            delimiter=asked.delimiter,
+            after=after,
+            limit=1000,
+            deadline=asked.deadline,
+        )
+        ends = [end for end in (there.after, here.next_key or None) if end is not None]
+        # A page that ends within the versions of a key ends before it, unless it has no other.
+        cut = here.next_key if here.next_version else ""
+        until = min(ends, key=str.encode, default=None)
+        local: dict[str, list[ListedVersion]] = {}
+        for one in here.versions:
+            local.setdefault(one.key, []).append(one)
+        if cut and until == cut and len(local) > 1:
+            del local[cut]
+            until = next(reversed(local))
+        deleted = await self._job_store.deleted(
+            job.bucket, after, until or "", deadline=asked.deadline
+        )
+        rows: dict[str, Row] = {}
+        for name in (*there.prefixes, *here.common_prefixes):
+            if _reaches(name, until) and name != after:
+                rows[name] = name
+        for key in {*there.keys, *local}:
+            if _reaches(key, until):
+                diff = KeyDiff(
+                    key=key,
+                    source=there.keys.get(key, ()),
+                    local=tuple(local.get(key, ())),
+                    deleted=frozenset(deleted.get(key, ())),
+                )
+                if versions := _as_one(diff):
+                    rows[key] = versions
+        return _Merged(tuple(rows[name] for name in sorted(rows, key=str.encode)), until)
+
+
+def _reaches(name: str, until: str | None) -> bool:
+    return until is None or name.encode() <= until.encode()
+
+
+def _as_one(diff: KeyDiff) -> tuple[ListedVersion, ...]:
+    """All versions of a key, wherever they are now, the newest first."""
+    missing = [_record_of(one) for one, state, _ in diff.states() if state is VersionState.MISSING]
+    every = sorted([*missing, *(one.record for one in diff.local)], key=place_of)
+    return tuple(
+        ListedVersion(
+            key=diff.key,
+            version_id=record.version_id or NULL,
+            is_latest=number == 0,
+            record=record,
+        )
+        for number, record in enumerate(every)
+    )
+
+
+def _record_of(one: SourceVersion) -> Record:
+    """A version there, as far as its listing shows it."""
+    return Record(
+        epoch=ep.ZERO,
+        base=ep.ZERO,
+        kind=Kind.MARKER if one.is_marker else Kind.OBJECT,
+        mtime_ns=one.mtime_ns,
+        version_id="" if one.is_null else one.place,
+        size=one.size,
+        etag=one.etag,
+        system={PLACE: one.place.removesuffix(NULL_PLACE)} if one.is_null else {},
+    )
+
+
+def _version_page(rows: Sequence[str | ListedVersion], limit: int) -> VersionListing:
+    page = rows[:limit]
+    following = ("", "")
+    if len(rows) > limit:
+        last = page[-1]
+        following = (last, "") if isinstance(last, str) else (last.key, last.version_id)
+    return VersionListing(
+        tuple(row for row in page if not isinstance(row, str)),
+        tuple(row for row in page if isinstance(row, str)),
+        *following,
+    )
+
+
+def _listed(one: ListedVersion, owner: str) -> ListedObject:
+    return ListedObject(
+        key=one.key,
+        size=one.size,
+        etag=one.etag,
+        mtime_ns=one.mtime_ns,
+        owner=one.owner or owner,
+        checksums=one.record.checksums,
+        storage_class=storage_class_of(one.record),
+    )

@@ -1,0 +1,303 @@
+"""What clients see of a bucket that migrates: as if all of it were here (node.objects.api.ObjectStore).
+
+Theory of operation. Everything is first asked of this cluster. Where it has no such key or version, and the bucket
+migrates, the version is copied from the source and the question is asked again; a large one is passed on to who asks
+while it is copied. So other buckets, and what is here already, cost nothing more. What clients write or delete here
+counts at once and for good: deletes leave a note where the version might be copied again. Listings show both sides
+until all has been copied (node.migration.merged_listing).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Concatenate, ParamSpec, TypeVar, cast
+
+from node.buckets.registry import Buckets
+from node.errors import (
+    CodedError,
+    Deleted,
+    HoldfastError,
+    NoSuchBucket,
+    NoSuchKey,
+    NoSuchVersion,
+    Unavailable,
+)
+from node.limits import MIGRATION_AT_ONCE, MIGRATION_PASSED_BYTES
+from node.migration.fetcher import Fetcher, Wanted
+from node.migration.importer import Importer, by_client, origin_of
+from node.migration.job import MIGRATION
+from node.migration.job_store import JobStore
+from node.migration.merged_listing import MergedListing
+from node.migration.source_versions import mark_of
+from node.model.conditions import check_read
+from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, Deletion, Gone, Reading
+from node.model.versions import VERSIONING
+from node.objects.reader import resolve_range
+from node.objects.service import Objects
+from node.protocol import record as records
+from node.protocol.record import Record
+
+T = TypeVar("T")
+P = ParamSpec("P")
+# A use case of one key: (bucket, key, ...). It may name a `version`, has its `conditions`, and a `deadline`.
+OfKey = Callable[Concatenate[str, str, P], Awaitable[T]]
+PassOn = Callable[[Wanted], Awaitable[T]]
+
+
+class ReadThrough:
+    """What is not named here is the object layer's own."""
+
+    def __init__(
+        self,
+        objects: Objects,
+        buckets: Buckets,
+        job_store: JobStore,
+        importer: Importer,
+        fetcher: Fetcher,
+    ) -> None:
+        self._objects = objects
+        self._buckets = buckets
+        self._job_store = job_store
+        self._importer = importer
+        self._fetcher = fetcher
+        listing = MergedListing(objects, buckets, job_store, fetcher, self._migrates)
+        self.list_objects, self.list_versions = listing.objects, listing.versions
+        self.protect = self._of_version(objects.protect)
+        self.copy_part = self._of_version(objects.copy_part)
+        self._copy = self._of_version(objects.copy, "source_version")
+        self.put = self._by_conditions(objects.put)
+        self.complete_upload = self._by_conditions(objects.complete_upload)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._objects, name)
+
+    async def _migrates(self, bucket: str, deadline: float) -> bool:
+        info = self._buckets.unchanged(bucket)
+        if info is None:
+            try:
+                info = await self._buckets.get(bucket, deadline=deadline)
+            except NoSuchBucket:
+                return False
+        return MIGRATION in info.settings
+
+    async def _has_versions(self, bucket: str, deadline: float) -> bool:
+        info = await self._buckets.get(bucket, deadline=deadline)
+        return VERSIONING in info.settings
+
+    # ---- in front of the use cases --------------------------------------------------------------
+    def _of_version(self, use_case: OfKey[P, T], version: str = "version") -> OfKey[P, T]:
+        """A use case that needs a version, which is copied first where it is not here."""
+
+        async def asked(bucket: str, key: str, /, *args: P.args, **how: P.kwargs) -> T:
+            return await self._asked(
+                bucket,
+                key,
+                str(how.get(version, "")),
+                lambda: use_case(bucket, key, *args, **how),
+                cast(float, how["deadline"]),
+            )
+
+        return asked
+
+    def _by_conditions(self, use_case: OfKey[P, T]) -> OfKey[P, T]:
+        """A write, whose conditions are about what clients see."""
+
+        async def asked(bucket: str, key: str, /, *args: P.args, **how: P.kwargs) -> T:
+            conditions = cast(Conditions, how.get("conditions", NO_CONDITIONS))
+            await self._copy_for(bucket, key, conditions, cast(float, how["deadline"]))
+            return await use_case(bucket, key, *args, **how)
+
+        return asked
+
+    async def _copy_for(self, bucket: str, key: str, conditions: Conditions, d: float) -> None:
+        if conditions and await self._migrates(bucket, d):
+            wanted = await self._fetcher.missing(bucket, key, "", deadline=d)
+            if wanted is not None:
+                await self._fetcher.fetch(bucket, wanted, deadline=d)
+
+    async def _asked(
+        self,
+        bucket: str,
+        key: str,
+        version: str,
+        ask: Callable[[], Awaitable[T]],
+        deadline: float,
+        pass_on: PassOn[T] | None = None,
+    ) -> T:
+        """`ask`, and once more where what it misses could be copied. `pass_on`: from there, if that is large."""
+        try:
+            return await ask()
+        except (NoSuchKey, NoSuchVersion) as error:
+            if not await self._migrates(bucket, deadline):
+                raise
+            if isinstance(error, Deleted):
+                if await self._has_versions(bucket, deadline):
+                    raise
+                raise NoSuchKey(key=key) from None  # see Importer.hide
+            wanted = await self._fetcher.missing(bucket, key, version, deadline=deadline)
+            if wanted is None:
+                raise
+        if pass_on is not None and wanted.one.size > MIGRATION_PASSED_BYTES:
+            return await pass_on(wanted)
+        await self._fetcher.fetch(bucket, wanted, deadline=deadline)
+        try:
+            return await ask()
+        except (NoSuchKey, NoSuchVersion):
+            if await self._fetcher.missing(bucket, key, version, deadline=deadline) is None:
+                raise
+            raise Unavailable(f"{key} is being copied by another node") from None
+
+    # ---- reading --------------------------------------------------------------------------------
+    async def head(
+        self,
+        bucket: str,
+        key: str,
+        *,
+        version: str = "",
+        conditions: Conditions = NO_CONDITIONS,
+        deadline: float,
+    ) -> Record:
+        async def ask() -> Record:
+            return await self._objects.head(
+                bucket, key, version=version, conditions=conditions, deadline=deadline
+            )
+
+        async def pass_on(wanted: Wanted) -> Record:
+            record = await wanted.source.describe(wanted.one)
+            if "-" in wanted.one.etag:
+                record = records.replace(record, parts=await wanted.source.parts(wanted.one))
+            check_read(record, conditions)
+            return record
+
+        return await self._asked(bucket, key, version, ask, deadline, pass_on)
+
+    async def get(
+        self,
+        bucket: str,
+        key: str,
+        *,
+        byte_range: ByteRange | None = None,
+        part_number: int | None = None,
+        version: str = "",
+        customer_key: bytes = b"",
+        conditions: Conditions = NO_CONDITIONS,
+        deadline: float,
+    ) -> Reading:
+        async def ask() -> Reading:
+            return await self._objects.get(
+                bucket,
+                key,
+                byte_range=byte_range,
+                part_number=part_number,
+                version=version,
+                customer_key=customer_key,
+                conditions=conditions,
+                deadline=deadline,
+            )
+
+        async def pass_on(wanted: Wanted) -> Reading:
+            self._fetcher.begin(bucket, wanted)
+            reading = await wanted.source.open(wanted.one)
+            check_read(reading.record, conditions)
+            if part_number is not None and "-" in wanted.one.etag:
+                parts = await wanted.source.parts(wanted.one)
+                reading.record = records.replace(reading.record, parts=parts)
+            return reading.part(*resolve_range(reading.record, byte_range, part_number))
+
+        return await self._asked(bucket, key, version, ask, deadline, pass_on)
+
+    async def copy(self, source_bucket: str, source_key: str, *where: Any, **how: Any) -> Record:
+        conditions = how.get("conditions", NO_CONDITIONS)
+        await self._copy_for(where[0], where[1], conditions, how["deadline"])
+        return await self._copy(source_bucket, source_key, *where, **how)
+
+    # ---- describing and deleting ----------------------------------------------------------------
+    async def revise(
+        self,
+        bucket: str,
+        key: str,
+        change: Callable[[Record], Record],
+        *,
+        version: str = "",
+        deadline: float,
+    ) -> Record:
+        """What a client has described is not overwritten by what changes there."""
+
+        def changed(there: Record) -> Record:
+            record = change(there)
+            return records.replace(record, system=by_client(record.system))
+
+        own = changed if await self._migrates(bucket, deadline) else change
+        return await self._asked(
+            bucket,
+            key,
+            version,
+            lambda: self._objects.revise(bucket, key, own, version=version, deadline=deadline),
+            deadline,
+        )
+
+    async def delete(
+        self,
+        bucket: str,
+        key: str,
+        *,
+        version: str = "",
+        conditions: Conditions = NO_CONDITIONS,
+        deadline: float,
+        **how: Any,
+    ) -> Record | None:
+        async def delete() -> Record | None:
+            return await self._objects.delete(
+                bucket, key, version=version, conditions=conditions, deadline=deadline, **how
+            )
+
+        if not await self._migrates(bucket, deadline):
+            return await delete()
+        await self._copy_for(bucket, key, conditions, deadline)
+        if not await self._has_versions(bucket, deadline):
+            if conditions:
+                await delete()
+            return await self._importer.hide(bucket, key, deadline=deadline)
+        if not version:
+            return await delete()
+        wanted = await self._fetcher.missing(bucket, key, version, deadline=deadline)
+        if wanted is not None:  # it may be retained, which has to be known here
+            await self._fetcher.fetch(bucket, wanted, deadline=deadline)
+        there = await self._objects.version(bucket, key, version, deadline=deadline)
+        origin = None if there is None else origin_of(there)
+        if there is not None and origin is not None:
+            for mark in {mark_of(there), origin.mark}:
+                await self._job_store.note_deleted(bucket, key, mark, deadline=deadline)
+        return await delete()
+
+    async def delete_all(
+        self, bucket: str, deletions: Sequence[Deletion], *, deadline: float
+    ) -> list[Gone]:
+        if not await self._migrates(bucket, deadline):
+            return await self._objects.delete_all(bucket, deletions, deadline=deadline)
+        permits = asyncio.Semaphore(MIGRATION_AT_ONCE)
+
+        async def delete(one: Deletion) -> Gone:
+            async with permits:
+                try:
+                    return await self.delete(
+                        bucket,
+                        one.key,
+                        version=one.version,
+                        conditions=one.conditions,
+                        bypass_governance=one.bypass_governance,
+                        deadline=deadline,
+                    )
+                except HoldfastError as error:
+                    return error
+
+        return list(await asyncio.gather(*map(delete, deletions)))
+
+    async def delete_bucket(self, bucket: str, *, deadline: float) -> None:
+        if await self._migrates(bucket, deadline):
+            raise CodedError(
+                "OperationAborted",
+                f"The bucket is being migrated. `holdfast migrate finish {bucket}` ends that.",
+            )
+        await self._objects.delete_bucket(bucket, deadline=deadline)

@@ -1,0 +1,55 @@
+"""What a node needs for buckets that migrate, put together."""
+
+from __future__ import annotations
+
+from node.buckets.documents import Documents
+from node.buckets.pace import Pace
+from node.features.remote import Endpoints
+from node.migration.cleanup import Cleanup
+from node.migration.copier import Copier
+from node.migration.fetcher import Fetcher
+from node.migration.importer import Importer
+from node.migration.job_store import JobStore
+from node.migration.key_scanner import KeyScanner
+from node.migration.read_through import ReadThrough
+from node.migration.source import Sources
+from node.migration.tasks import TaskRunner, WriteBack
+from node.migration.worker import Log, Worker
+from node.objects.service import Objects
+from node.objects.use_cases.parts import Parts
+
+
+class MigrationService:
+    """`worker` is the job, `store` what clients see of buckets and objects."""
+
+    def __init__(
+        self,
+        parts: Parts,
+        objects: Objects,
+        documents: Documents,
+        write_back: WriteBack,
+        endpoints: Endpoints,
+        pace: Pace,
+        log: Log,
+    ) -> None:
+        clock = parts.cluster.clock
+        self.sources = Sources(endpoints, clock)
+        self.job_store = JobStore(documents, parts.lister)
+        self.importer = Importer(parts)
+        copier = Copier(self.importer, parts.uploads, clock)
+        scanner = KeyScanner(objects, self.job_store, clock)
+        fetcher = Fetcher(
+            parts.cluster, parts.buckets, self.job_store, self.sources, scanner, copier
+        )
+        self.store = ReadThrough(objects, parts.buckets, self.job_store, self.importer, fetcher)
+        self.worker = Worker(
+            parts.cluster,
+            objects,
+            self.job_store,
+            self.sources,
+            scanner,
+            TaskRunner(objects, copier, write_back, clock),
+            Cleanup(objects, self.job_store, parts.lister, clock),
+            pace,
+            log,
+        )

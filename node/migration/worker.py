@@ -1,0 +1,267 @@
+"""The job that migrates buckets: this node's part of the work, and of each task (node.migration.job).
+
+Theory of operation. Nodes agree by one document for each bucket. A node takes a range of keys, works through them
+beside each other while no client is served, one by one and with rests while some are, and gives the range back with its
+counts. What ends a node ends a range in its middle; another node, or the same one when it is back, begins it anew and
+finds what was copied. Where the source cannot be asked, the range is kept, the migration says why it waits, and the
+node goes on where it was.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, field
+from typing import Protocol
+
+import msgspec
+
+from node.buckets.pace import Pace
+from node.errors import HoldfastError, NoSuchBucket, TargetFailed
+from node.limits import (
+    MIGRATION_AHEAD_PAGES,
+    MIGRATION_AT_ONCE,
+    MIGRATION_BATCH,
+    MIGRATION_BEGIN_S,
+    MIGRATION_DEADLINE_S,
+    MIGRATION_LOOK_S,
+    MIGRATION_RETRY_S,
+    MIGRATION_TURN_S,
+)
+from node.migration import job as jobs
+from node.migration.cleanup import Cleanup
+from node.migration.job import MIGRATION, Ahead, Job, KeyRange, Tally, Task
+from node.migration.job_store import JobStore
+from node.migration.key_diff import KeyDiff
+from node.migration.key_scanner import KeyScanner
+from node.migration.source import Source, Sources
+from node.migration.tasks import TaskRunner, reason_of
+from node.objects.service import Objects
+from node.quorum.sets import Cluster
+
+
+class Log(Protocol):
+    def warning(self, event: str, **fields: object) -> object: ...
+
+    def info(self, event: str, **fields: object) -> object: ...
+
+
+class Stopped(Exception):
+    """The migration was paused or ended."""
+
+
+@dataclass(slots=True)
+class _Progress:
+    """How far this node is with a key range. `done`: keys behind `after`."""
+
+    begun_s: float  # of the migration
+    key_range: KeyRange
+    after: str
+    is_whole: bool = False
+    done: set[str] = field(default_factory=set)
+    tally: Tally = field(default_factory=Tally)
+    named: list[str] = field(default_factory=list)
+
+
+class Worker:
+    """See the module."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        objects: Objects,
+        job_store: JobStore,
+        sources: Sources,
+        scanner: KeyScanner,
+        tasks: TaskRunner,
+        cleanup: Cleanup,
+        pace: Pace,
+        log: Log,
+    ) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._objects = objects
+        self._job_store = job_store
+        self._sources = sources
+        self._scanner = scanner
+        self._tasks = tasks
+        self._cleanup = cleanup
+        self._pace = pace
+        self._log = log
+        self._looks_at = 0.0
+        self._asks_at: dict[str, float] = {}  # buckets whose source is left alone until then
+        self._progress: dict[str, _Progress] = {}  # by bucket
+
+    def _deadline(self) -> float:
+        return self._clock.monotonic() + MIGRATION_DEADLINE_S
+
+    async def turn(self) -> None:
+        """Begins ranges for MIGRATION_TURN_S at the most. Where there are none it looks now and then."""
+        now = self._clock.monotonic()
+        if now < self._looks_at:
+            return
+        self._looks_at = now + MIGRATION_LOOK_S
+        buckets = await self._job_store.buckets(deadline=self._deadline())
+        self._progress = {name: one for name, one in self._progress.items() if name in buckets}
+        while buckets and self._clock.monotonic() < now + MIGRATION_TURN_S:
+            buckets = [bucket for bucket in buckets if await self._step(bucket)]
+        if buckets:
+            self._looks_at = 0.0
+
+    async def _step(self, bucket: str) -> bool:
+        """One range of a bucket; -> whether there may be more to do at once."""
+        if self._clock.monotonic() < self._asks_at.get(bucket, 0.0):
+            return False
+        try:
+            job = await self._job_store.change(
+                bucket,
+                lambda job: None if job.paused or job.ends else jobs.begun(job, self._clock.now()),
+                deadline=self._deadline(),
+            )
+            if job is not None and job.ends and self._cluster.is_in_charge():
+                await self._cleanup.run(job)
+            if job is None or job.ends or job.paused or job.is_resting:
+                return False
+            if not await self._has_its_bucket(job):
+                return False
+            source = self._sources.of(job, self._pace.rest)
+            await self._count_ahead(job, source)
+            key_range = await self._take(job, source)
+            if key_range is None:
+                return False
+            await self._work(job, source, key_range)
+        except Stopped:
+            return False
+        except HoldfastError as error:
+            await self._wait(bucket, reason_of(error))
+            return False
+        return True
+
+    async def _has_its_bucket(self, job: Job) -> bool:
+        """A start writes the job first. One that was cut short before it made the bucket leaves nothing behind."""
+        try:
+            info = await self._objects.head_bucket(job.bucket, deadline=self._deadline())
+            if info.settings.get(MIGRATION) == job.place:
+                return True
+        except NoSuchBucket:
+            pass
+        if self._clock.now() > job.begun_s + MIGRATION_BEGIN_S:
+            await self._job_store.forget(job.bucket, deadline=self._deadline())
+            self._log.warning("a migration that never began is forgotten", bucket=job.bucket)
+        return False
+
+    async def _wait(self, bucket: str, reason: str) -> None:
+        self._asks_at[bucket] = self._clock.monotonic() + MIGRATION_RETRY_S
+        self._log.warning("a migration waits", bucket=bucket, reason=reason)
+        try:
+            await self._job_store.change(
+                bucket,
+                lambda job: msgspec.structs.replace(job, waits=reason),
+                deadline=self._deadline(),
+            )
+        except HoldfastError as error:  # of this cluster: it is told when it can be
+            self._log.warning("the state of a migration cannot be written", reason=reason_of(error))
+
+    # ---- ranges of keys -------------------------------------------------------------------------
+    async def _take(self, job: Job, source: Source) -> KeyRange | None:
+        """One that nobody works on any more, or the next keys of the listing."""
+        me, alive = self._cluster.me, {self._cluster.me, *self._cluster.membership.alive()}
+        found: list[KeyRange] = []
+
+        def inherit(now: Job) -> Job | None:
+            found.clear()
+            if now.paused or (taken := jobs.inherited(now, me, alive)) is None:
+                return None
+            found.append(taken[1])
+            return taken[0]
+
+        there = await self._job_store.change(job.bucket, inherit, deadline=self._deadline())
+        while not found and there is not None and there.cursor is not None and not there.paused:
+            after = there.cursor
+            page = await source.page(after, limit=MIGRATION_BATCH)
+            if not after and not page.keys and page.after is None:
+                _check_emptied(there)
+
+            def take(now: Job, after: str = after, until: str | None = page.after) -> Job | None:
+                found.clear()
+                if now.cursor != after or now.task_begun_s != job.task_begun_s:
+                    return None  # another node was faster
+                taken, key_range = jobs.taken(now, me, until)
+                found.append(key_range)
+                return taken
+
+            there = await self._job_store.change(job.bucket, take, deadline=self._deadline())
+        return found[0] if found else None
+
+    async def _work(self, job: Job, source: Source, key_range: KeyRange) -> None:
+        progress = self._progress.get(job.bucket)
+        if progress is None or (progress.begun_s, progress.key_range) != (job.begun_s, key_range):
+            progress = _Progress(job.begun_s, key_range, key_range.after)
+            self._progress[job.bucket] = progress
+        if not progress.is_whole:
+            await self._go_through(job, source, progress)
+        now_s = self._clock.now()
+        await self._job_store.change(
+            job.bucket,
+            lambda now: jobs.given_back(now, key_range, progress.tally, progress.named, now_s),
+            deadline=self._deadline(),
+        )
+        del self._progress[job.bucket]
+
+    async def _go_through(self, job: Job, source: Source, progress: _Progress) -> None:
+        looks_at = self._clock.monotonic() + MIGRATION_LOOK_S
+
+        async def one(diff: KeyDiff) -> None:
+            nonlocal looks_at
+            if self._clock.monotonic() >= looks_at:
+                looks_at = self._clock.monotonic() + MIGRATION_LOOK_S
+                await self._check(job)
+            outcome = await self._tasks.run(job.task, source, job.bucket, diff)
+            progress.tally += outcome.tally
+            progress.named.extend(outcome.named)
+            progress.done.add(diff.key)
+
+        until = progress.key_range.until
+        async for batch in self._scanner.batches(source, job, progress.after, until):
+            left = [diff for diff in batch.diffs if diff.key not in progress.done]
+            await self._pace.each(left, one, at_once=MIGRATION_AT_ONCE, until=math.inf)
+            progress.after = batch.until
+            progress.done.clear()
+        progress.is_whole = True
+
+    async def _check(self, job: Job) -> None:
+        now = await self._job_store.read(job.bucket, deadline=self._deadline())
+        if now is None or now.paused or now.ends or now.begun_s != job.begun_s:
+            raise Stopped()
+
+    async def _count_ahead(self, job: Job, source: Source) -> None:
+        """How much there is, for who wants to know when it is done. One node lists for all."""
+        if job.ahead.after is None or not self._cluster.is_in_charge():
+            return
+        ahead = job.ahead
+        for _page in range(MIGRATION_AHEAD_PAGES):
+            if ahead.after is None:
+                break
+            page = await source.page(ahead.after)
+            every = [one for versions in page.keys.values() for one in versions]
+            ahead = Ahead(
+                ahead.versions + len(every),
+                ahead.size_bytes + sum(one.size for one in every),
+                page.after,
+            )
+        await self._job_store.change(
+            job.bucket,
+            lambda now: (
+                msgspec.structs.replace(now, ahead=ahead) if now.ahead == job.ahead else None
+            ),
+            deadline=self._deadline(),
+        )
+
+
+def _check_emptied(job: Job) -> None:
+    """A source that lost its drive, or its bucket, lists nothing, too: that must not delete the copies."""
+    seen = max((report.tally.versions for report in job.reports.values()), default=0)
+    if job.task is Task.SWITCH and seen:
+        raise TargetFailed(
+            f"{job.place} lists no objects any more, where it had {seen} versions: nothing is deleted here. If that is "
+            f"right, end the migration by `holdfast migrate finish --force {job.bucket}` and delete them yourself"
+        )

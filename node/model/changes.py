@@ -1,0 +1,87 @@
+"""What was said of a version after it was written, and which destinations have yet to hear of it. No I/O.
+
+The record that commits a change of a replicated version says that it is pending again, as that of a new version does.
+Changes are counted, so who brings the version as it was before the last one does not end the matter.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+
+from node.model.grants import ACL
+from node.model.objects import Aspect
+from node.model.replication import REPLICATION, State, marked, rules_of, states
+from node.protocol import record as records
+from node.protocol.record import Record
+
+_CHANGES = "changes"  # among a record's annotations
+
+
+@dataclass(frozen=True, slots=True)
+class Changes:
+    """`aspects`: what changed since all destinations were alike. `behind`: those that have the version without it."""
+
+    count: int = 0
+    aspects: frozenset[str] = frozenset()
+    behind: frozenset[str] = frozenset()
+
+    def __str__(self) -> str:
+        return f"{self.count} {','.join(sorted(self.aspects))} {','.join(sorted(self.behind))}"
+
+
+def changes_of(record: Record) -> Changes:
+    text = record.system.get(_CHANGES)
+    if not text:
+        return Changes()
+    count, aspects, behind = text.split(" ")
+    return Changes(
+        int(count), frozenset(aspects.split(",")), frozenset(filter(None, behind.split(",")))
+    )
+
+
+def differences(before: Record, after: Record) -> set[Aspect]:
+    """What of the two descriptions of one version is replicated."""
+    found = {Aspect.TAGS} if before.tags != after.tags else set()
+    return found | ({Aspect.ACL} if before.system.get(ACL) != after.system.get(ACL) else set())
+
+
+def changed(record: Record, aspects: Collection[Aspect], settings: Mapping[str, str]) -> Record:
+    """As it is committed after a client's change: pending wherever it has arrived and the bucket still sends it."""
+    if not aspects or REPLICATION not in settings:
+        return record
+    there = states(record)
+    sent_to = {rule.destination for rule in rules_of(settings[REPLICATION])}
+    behind = {name for name in sent_to if there.get(name) is State.COMPLETED}
+    waits = State.PENDING in there.values()
+    if not (behind or waits):
+        return record
+    known = changes_of(record)
+    now = Changes(
+        known.count + 1,
+        frozenset(aspects) | (known.aspects if waits else frozenset()),
+        known.behind | behind,
+    )
+    return marked(_noted(record, now), dict.fromkeys(behind, State.PENDING))
+
+
+def lacking(record: Record, destination: str, aspects: Collection[str]) -> Record:
+    """The destination has the version, and waits for this of it."""
+    known = changes_of(record)
+    there = known.behind | {destination}
+    return _noted(record, Changes(known.count, known.aspects | set(aspects), there))
+
+
+def told(record: Record, destination: str, count: int) -> Record:
+    """The destination has the version as it was after so many changes."""
+    known = changes_of(record)
+    if known.count == count:
+        if destination in known.behind:
+            behind = known.behind - {destination}
+            record = _noted(record, Changes(count, known.aspects, behind))
+        return marked(record, {destination: State.COMPLETED})
+    return lacking(record, destination, ())
+
+
+def _noted(record: Record, changes: Changes) -> Record:
+    return records.replace(record, system={**record.system, _CHANGES: str(changes)})

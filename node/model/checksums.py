@@ -1,0 +1,176 @@
+"""The ten checksums of S3: running ones, and a multipart object's out of those of its parts."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import zlib
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+import xxhash
+from awscrt import checksums as crt
+
+from node.config.levels import CHECKSUMS, OLDEST
+from node.errors import CodedError
+from node.protocol.record import Part
+
+COMPOSITE = "COMPOSITE"
+FULL_OBJECT = "FULL_OBJECT"
+DEFAULT = "CRC64NVME"  # of what clients send without a checksum
+
+
+class Digest(Protocol):
+    """A running digest, as of hashlib."""
+
+    def update(self, data: memoryview, /) -> None: ...
+    def digest(self) -> bytes: ...
+
+
+class _Crc:
+    """A running CRC with hashlib's interface."""
+
+    __slots__ = ("_function", "_length", "_value")
+
+    def __init__(self, function: Callable[[Any, int], int], length: int) -> None:
+        self._function = function
+        self._length = length
+        self._value = 0
+
+    def update(self, data: memoryview, /) -> None:
+        self._value = self._function(data, self._value)
+
+    def digest(self) -> bytes:
+        return self._value.to_bytes(self._length, "big")
+
+
+@dataclass(frozen=True, slots=True)
+class Algorithm:
+    """`joined`: a CRC's value of two runs of data, out of the value of each and the length of the second.
+
+    `kinds`: what it can say of an object in parts, the usual one first.
+    """
+
+    new: Callable[[], Digest]
+    digest_bytes: int
+    joined: Callable[[int, int, int], int] | None = None
+    kinds: tuple[str, ...] = (COMPOSITE,)
+    level: int = OLDEST  # nodes of older feature levels cannot compute it
+
+
+_BOTH = (COMPOSITE, FULL_OBJECT)
+ALGORITHMS: Mapping[str, Algorithm] = {
+    # zlib's is faster here than awscrt's.
+    "CRC32": Algorithm(lambda: _Crc(zlib.crc32, 4), 4, crt.combine_crc32, _BOTH),
+    "CRC32C": Algorithm(lambda: _Crc(crt.crc32c, 4), 4, crt.combine_crc32c, _BOTH),
+    "CRC64NVME": Algorithm(
+        lambda: _Crc(crt.crc64nvme, 8), 8, crt.combine_crc64nvme, (FULL_OBJECT,)
+    ),
+    "SHA1": Algorithm(lambda: hashlib.sha1(usedforsecurity=False), 20),
+    "SHA256": Algorithm(hashlib.sha256, 32),
+    "SHA512": Algorithm(hashlib.sha512, 64, level=CHECKSUMS),
+    "MD5": Algorithm(lambda: hashlib.md5(usedforsecurity=False), 16, level=CHECKSUMS),
+    "XXHASH3": Algorithm(xxhash.xxh3_64, 8, level=CHECKSUMS),
+    "XXHASH64": Algorithm(xxhash.xxh64, 8, level=CHECKSUMS),
+    "XXHASH128": Algorithm(xxhash.xxh3_128, 16, level=CHECKSUMS),
+}
+
+
+def new_digest(algorithm: str) -> Digest:
+    """A running checksum; KeyError for an algorithm that is none of the ten."""
+    return ALGORITHMS[algorithm].new()
+
+
+def text_of(digest: Digest) -> str:
+    """As S3 writes it."""
+    return base64.b64encode(digest.digest()).decode()
+
+
+def check_algorithm(expected: str, actual: str) -> None:
+    """Whether a part's checksum is of the algorithm that its upload was made with ("": any will do)."""
+    if expected and actual and expected != actual:
+        raise CodedError(
+            "InvalidRequest",
+            f"Checksum Type mismatch occurred, expected checksum Type: {expected.lower()}, actual checksum "
+            f"Type: {actual.lower()}",
+        )
+
+
+def chosen(checksums: Mapping[str, str]) -> dict[str, str]:
+    """Of a part's, the one that its client chose: it stands in front of what is computed beside it."""
+    return dict(list(checksums.items())[:1])
+
+
+def check_completion(
+    algorithm: str, kind: str, asked: str, told: Iterable[tuple[int, Collection[str]]]
+) -> None:
+    """Whether the end of an upload goes with its beginning.
+
+    `asked`: the kind of checksum that the client names now, if it does. `told`: each part's number, and the algorithms
+    of the checksums that the client says it has.
+    """
+    kind = kind if algorithm else FULL_OBJECT
+    if asked not in ("", kind):
+        raise CodedError(
+            "InvalidRequest",
+            f"The upload was created using the {kind} checksum mode. The complete request must use the same "
+            "checksum mode.",
+        )
+    if kind == FULL_OBJECT:
+        return
+    for number, names in told:
+        if algorithm in names:
+            continue
+        for name in names:
+            raise unknown_checksum(name, number)
+        raise CodedError(
+            "InvalidRequest",
+            f"The upload was created using a {algorithm.lower()} checksum. The complete request must include the "
+            f"checksum for each part. It was missing for part {number} in the request.",
+        )
+
+
+def unknown_checksum(algorithm: str, number: int) -> CodedError:
+    """A part was not sent with what its client says of it."""
+    return CodedError(
+        "BadDigest",
+        f"The {algorithm.lower()} you specified for part {number} did not match what we received.",
+    )
+
+
+def combine(
+    algorithm: str, kind: str, parts: Sequence[Part], claimed: Mapping[str, str]
+) -> dict[str, str]:
+    """-> {algorithm: base64}, with -N where it is composite; {} when the parts carry none.
+
+    `algorithm` "": none was chosen. `claimed`: the whole object's checksum as the client states it; BadDigest when
+    it is another one.
+    """
+    if not algorithm:
+        algorithm, kind = DEFAULT, FULL_OBJECT
+    for name, stated in claimed.items():
+        # Clients send checksums with each part, though the upload was not made with any.
+        kinds = (kind,) if name == algorithm else ALGORITHMS[name].kinds
+        if not _carried(name, parts):
+            check_algorithm(algorithm, name)
+        elif not any(stated in (v := _value(name, k, parts), v.partition("-")[0]) for k in kinds):
+            raise CodedError("BadDigest", f"The {name} you specified did not match the object.")
+    return {algorithm: _value(algorithm, kind, parts)} if _carried(algorithm, parts) else {}
+
+
+def _carried(algorithm: str, parts: Sequence[Part]) -> bool:
+    return all(algorithm in part.checksums for part in parts)
+
+
+def _value(algorithm: str, kind: str, parts: Sequence[Part]) -> str:
+    digests = [base64.b64decode(part.checksums[algorithm]) for part in parts]
+    joined = ALGORITHMS[algorithm].joined
+    if kind == COMPOSITE or joined is None:  # a checksum of the parts' checksums
+        whole = new_digest(algorithm)
+        whole.update(memoryview(b"".join(digests)))
+        return f"{text_of(whole)}-{len(parts)}"
+    total = int.from_bytes(digests[0], "big")
+    for digest, part in zip(digests[1:], parts[1:], strict=True):
+        total = joined(total, int.from_bytes(digest, "big"), part.size)
+    return base64.b64encode(total.to_bytes(len(digests[0]), "big")).decode()

@@ -1,0 +1,132 @@
+"""What an inventory says of each version, and how: columns and their order are those of AWS. No I/O.
+
+Each value stands in quotes; a key is percent-encoded but for its slashes. What a version does not have is empty: its id
+where it is the null version, and of a delete marker everything but its date.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from urllib.parse import quote
+
+import msgspec
+
+from iam.model import canonical_id
+from node.model.cold import storage_class
+from node.model.encryption import METHOD, Method
+from node.model.grants import ACL, grants_of
+from node.model.lifecycle_rules import Rule, expiry
+from node.model.listings import ListedVersion
+from node.model.protection import UNPROTECTED, Protection
+from node.model.replication import status
+from node.model.versions import NULL
+from node.protocol.record import Record
+
+_ENCRYPTIONS = {Method.S3: "SSE-S3", Method.KMS: "SSE-KMS", Method.CUSTOMER: "SSE-C"}
+EXPIRATION = "LifecycleExpirationDate"
+_BASE = ("Bucket", "Key")
+_OF_VERSIONS = ("VersionId", "IsLatest", "IsDeleteMarker")
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """A version and what its bucket has for it. `owner`: the bucket's; `rules`: of its lifecycle."""
+
+    version: ListedVersion
+    owner: str
+    protection: Protection = UNPROTECTED
+    rules: tuple[Rule, ...] = ()
+    day_ns: int = 0
+
+    @property
+    def record(self) -> Record:
+        return self.version.record
+
+
+def _moment(time_ns: int) -> str:
+    """2009-10-12T17:50:30.000Z"""
+    when = datetime.fromtimestamp(time_ns // 1_000_000 / 1000, UTC)
+    return when.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def _retained_until(entry: Entry) -> str:
+    return _moment(entry.protection.until_ns) if entry.protection.mode is not None else ""
+
+
+def _encryption(entry: Entry) -> str:
+    method = entry.record.system.get(METHOD)
+    return "NOT-SSE" if method is None else _ENCRYPTIONS[Method(method)]
+
+
+def _bucket_key(entry: Entry) -> str:
+    return "DISABLED" if entry.record.system.get(METHOD) == Method.KMS else ""
+
+
+def _acl(entry: Entry) -> str:
+    """JSON in base64, in the form of 2022."""
+    owner_id = canonical_id(entry.record.owner or entry.owner)
+    grants = [
+        {"uri": grant.grantee, "permission": grant.permission, "type": "Group"}
+        if "/" in grant.grantee
+        else {"canonicalId": grant.grantee, "type": "CanonicalUser", "permission": grant.permission}
+        for grant in grants_of(entry.record.system.get(ACL, ""), owner_id)
+    ]
+    document = {"version": "2022-11-10", "status": "AVAILABLE", "grants": grants}
+    return base64.b64encode(msgspec.json.encode(document)).decode()
+
+
+def _expires(entry: Entry) -> str:
+    """Of a current version."""
+    record, version = entry.record, entry.version
+    if not entry.rules or not version.is_latest:
+        return ""
+    end = expiry(entry.rules, version.key, record.size, record.tags, record.mtime_ns, entry.day_ns)
+    return "" if end is None else _moment(end[0])
+
+
+OPTIONAL: dict[str, Callable[[Entry], str]] = {
+    "Size": lambda entry: str(entry.record.size),
+    "LastModifiedDate": lambda entry: _moment(entry.record.mtime_ns),
+    "ETag": lambda entry: entry.record.etag,
+    "StorageClass": lambda entry: storage_class(entry.record),
+    "IsMultipartUploaded": lambda entry: _flag("-" in entry.record.etag),
+    "ReplicationStatus": lambda entry: status(entry.record),
+    "EncryptionStatus": _encryption,
+    "ObjectLockRetainUntilDate": _retained_until,
+    "ObjectLockMode": lambda entry: entry.protection.mode or "",
+    "ObjectLockLegalHoldStatus": lambda entry: "ON" if entry.protection.legal_hold else "OFF",
+    "IntelligentTieringAccessTier": lambda entry: "",
+    "BucketKeyStatus": _bucket_key,
+    "ChecksumAlgorithm": lambda entry: ",".join(entry.record.checksums),
+    "ObjectAccessControlList": _acl,
+    "ObjectOwner": lambda entry: canonical_id(entry.record.owner or entry.owner),
+    EXPIRATION: _expires,
+}
+OF_MARKERS = frozenset({"LastModifiedDate"})
+OF_LOCKS = frozenset({"ObjectLockRetainUntilDate", "ObjectLockMode", "ObjectLockLegalHoldStatus"})
+
+
+def schema(fields: tuple[str, ...], *, all_versions: bool) -> str:
+    """The columns of a row."""
+    return ", ".join((*_BASE, *(_OF_VERSIONS if all_versions else ()), *fields))
+
+
+def row(bucket: str, entry: Entry, fields: tuple[str, ...], *, all_versions: bool) -> str:
+    """One line of CSV."""
+    version = entry.version
+    values = [bucket, quote(version.key, safe="/")]
+    if all_versions:
+        version_id = "" if version.version_id == NULL else version.version_id
+        values += (version_id, _flag(version.is_latest), _flag(version.is_marker))
+    if version.is_marker:
+        values += (OPTIONAL[name](entry) if name in OF_MARKERS else "" for name in fields)
+    else:
+        values += (OPTIONAL[name](entry) for name in fields)
+    return '"' + '","'.join(values) + '"\n'
+
+
+def _flag(value: bool) -> str:
+    return "true" if value else "false"

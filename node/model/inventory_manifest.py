@@ -1,0 +1,64 @@
+"""Where the objects of an inventory report lie, and its manifests, as AWS has them. No I/O.
+
+<directory>/<source bucket>/<id>/data/<name>.csv.gz
+<directory>/<source bucket>/<id>/<moment>/manifest.json, manifest.checksum
+<directory>/<source bucket>/<id>/hive/dt=<moment>/symlink.txt
+"""
+
+from __future__ import annotations
+
+import hashlib
+import time
+from collections.abc import Iterator
+
+import msgspec
+
+from node.model.inventory_columns import schema
+from node.model.inventory_rules import Inventory
+
+_VERSION = "2016-11-30"  # of the format
+
+
+class DataFile(msgspec.Struct, frozen=True):
+    """As the manifest names it. `md5`: of the compressed file, in hex."""
+
+    key: str
+    size: int
+    md5: str = msgspec.field(name="MD5checksum")
+
+
+def data_key(source: str, inventory: Inventory, name: str) -> str:
+    return f"{_root(source, inventory)}/data/{name}.csv.gz"
+
+
+def _root(source: str, inventory: Inventory) -> str:
+    # At AWS a slash at the end of the prefix comes twice, and the manifest's keys are wrong then.
+    directory = inventory.directory.rstrip("/")
+    return "/".join((*([directory] if directory else ()), source, inventory.inventory_id))
+
+
+def manifests(
+    source: str, inventory: Inventory, begun_s: float, files: tuple[DataFile, ...]
+) -> Iterator[tuple[str, str, bytes]]:
+    """(key, content type, data) of each, in the order of writing: with the checksum the report is complete."""
+    root, moment = _root(source, inventory), time.gmtime(begun_s)
+    links = "\n".join(f"s3://{inventory.bucket}/{file.key}" for file in files)
+    yield (
+        f"{root}/hive/dt={time.strftime('%Y-%m-%d-%H-%M', moment)}/symlink.txt",
+        "text/plain",
+        links.encode(),
+    )
+    document = {
+        "sourceBucket": source,
+        "destinationBucket": f"arn:aws:s3:::{inventory.bucket}",
+        "version": _VERSION,
+        "creationTimestamp": str(int(begun_s * 1000)),
+        "fileFormat": "CSV",
+        "fileSchema": schema(inventory.fields, all_versions=inventory.all_versions),
+        "files": files,
+    }
+    manifest = msgspec.json.format(msgspec.json.encode(document), indent=2)
+    directory = f"{root}/{time.strftime('%Y-%m-%dT%H-%MZ', moment)}"
+    yield f"{directory}/manifest.json", "application/json", manifest
+    checksum = hashlib.md5(manifest, usedforsecurity=False).hexdigest()
+    yield f"{directory}/manifest.checksum", "text/plain", checksum.encode()

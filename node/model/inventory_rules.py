@@ -1,0 +1,161 @@
+"""What a bucket's inventory configurations ask for, and when the next report is due. No I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import lru_cache
+from xml.etree.ElementTree import Element
+
+import msgspec
+from defusedxml.ElementTree import fromstring
+
+from node.errors import CodedError
+from node.limits import MAX_CONFIGURATION_BYTES, MAX_INVENTORIES
+from node.model.encryption import Encryption, Method, key_name
+from node.model.inventory_columns import OPTIONAL
+
+INVENTORY = "inventory"  # the bucket's setting: its configurations by their ids, as JSON
+_ID = re.compile(r"[A-Za-z0-9._-]{1,64}")
+_BUCKET = re.compile(r"arn:[a-z-]+:s3:::([a-z0-9][a-z0-9.-]{1,61}[a-z0-9])")
+_SUNDAY = 3  # the first one since 1970 began
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Inventory:
+    """One configuration. `bucket`, `directory`, `account`, `encryption`: of where its reports go.
+
+    `fields`: in the order of their columns. `account` "": nobody said whose bucket that is.
+    """
+
+    inventory_id: str
+    enabled: bool
+    prefix: str
+    all_versions: bool
+    weekly: bool
+    fields: tuple[str, ...]
+    bucket: str
+    directory: str
+    account: str
+    encryption: Encryption | None
+
+    def is_due(self, last_s: float, now_s: float, day_s: float) -> bool:
+        """Whether a report is due after one that was begun at `last_s`: daily after midnight UTC, weekly on Sundays."""
+        last, now = int(last_s // day_s), int(now_s // day_s)
+        if self.weekly:
+            last, now = (last - _SUNDAY) // 7, (now - _SUNDAY) // 7
+        return now > last
+
+
+# ---- the documents -----------------------------------------------------------------------------------
+def documents_of(settings: Mapping[str, str]) -> dict[str, str]:
+    """The configurations of a bucket as they were written, by id and in that order."""
+    text = settings.get(INVENTORY)
+    return msgspec.json.decode(text, type=dict[str, str]) if text else {}
+
+
+def keep(settings: dict[str, str], documents: Mapping[str, str]) -> None:
+    """Changes the setting. TooManyConfigurations."""
+    text = msgspec.json.encode(documents, order="sorted").decode()
+    if len(documents) > MAX_INVENTORIES or len(text) > MAX_CONFIGURATION_BYTES:
+        raise CodedError(
+            "TooManyConfigurations",
+            f"A bucket has at most {MAX_INVENTORIES} inventory configurations, and together they have at most "
+            f"{MAX_CONFIGURATION_BYTES} bytes",
+        )
+    if documents:
+        settings[INVENTORY] = text
+    else:
+        settings.pop(INVENTORY, None)
+
+
+@lru_cache(maxsize=1024)
+def inventory_of(text: str) -> Inventory:
+    """Of a document that was checked when it was written."""
+    return checked(fromstring(text))
+
+
+def checked(document: Element) -> Inventory:
+    """CodedError where it is none, or asks for what is not done."""
+    inventory_id = _text(document, "Id")
+    if not _ID.fullmatch(inventory_id):
+        raise CodedError(
+            "InvalidConfigurationId",
+            "The specified configuration id is invalid: it has 1 to 64 letters, digits, dots, dashes and underscores",
+        )
+    there = document.find("{*}Destination/{*}S3BucketDestination")
+    if there is None:
+        raise _malformed("Destination has no S3BucketDestination")
+    file_format = _one_of(there, "Format", "CSV", "ORC", "Parquet")
+    if file_format != "CSV":
+        raise CodedError(
+            "NotImplemented",
+            f"The format {file_format} is not implemented: inventories come as CSV",
+        )
+    bucket = _BUCKET.fullmatch(_text(there, "Bucket"))
+    if bucket is None:
+        raise CodedError(
+            "InvalidS3DestinationBucket", "Invalid bucket ARN: it looks like arn:aws:s3:::BUCKET"
+        )
+    return Inventory(
+        inventory_id=inventory_id,
+        enabled=_one_of(document, "IsEnabled", "true", "false") == "true",
+        prefix=document.findtext("{*}Filter/{*}Prefix") or "",
+        all_versions=_one_of(document, "IncludedObjectVersions", "All", "Current") == "All",
+        weekly=_one_of(document.find("{*}Schedule"), "Frequency", "Daily", "Weekly") == "Weekly",
+        fields=_fields(document),
+        bucket=bucket[1],
+        directory=there.findtext("{*}Prefix") or "",
+        account=_text(there, "AccountId"),
+        encryption=_encryption(there.find("{*}Encryption")),
+    )
+
+
+def _fields(document: Element) -> tuple[str, ...]:
+    wanted = [
+        (field.text or "").strip() for field in document.iterfind("{*}OptionalFields/{*}Field")
+    ]
+    for name in wanted:
+        if name in _NOT_DONE:
+            raise CodedError("NotImplemented", f"The field {name} is not implemented")
+        if name not in OPTIONAL:
+            raise _malformed(f"{name[:100]} is no field of an inventory")
+    if len(set(wanted)) < len(wanted):
+        raise _malformed("A field is named twice")
+    return tuple(name for name in OPTIONAL if name in wanted)
+
+
+# Objects have none of that here.
+_NOT_DONE = (
+    "ObjectLockEventHoldStatus",
+    "ObjectLockEventHoldDuration",
+    "IntelligentTieringReferenceDate",
+)
+
+
+def _encryption(element: Element | None) -> Encryption | None:
+    """None: as the destination has it."""
+    if element is None or not len(element):
+        return None
+    if len(element) > 1:
+        raise _malformed("Encryption has one of SSE-S3 and SSE-KMS")
+    key = element.find("{*}SSE-KMS")
+    if key is None:
+        return Encryption(method=Method.S3)
+    return Encryption(method=Method.KMS, key_id=key_name(_text(key, "KeyId")))
+
+
+def _text(element: Element | None, name: str) -> str:
+    return "" if element is None else (element.findtext(f"{{*}}{name}") or "").strip()
+
+
+def _one_of(element: Element | None, name: str, *values: str) -> str:
+    found = _text(element, name)
+    if found not in values:
+        raise _malformed(f"{name} is one of {', '.join(values)}")
+    return found
+
+
+def _malformed(message: str) -> CodedError:
+    return CodedError("MalformedXML", message)

@@ -1,0 +1,285 @@
+"""The rules of a LifecycleConfiguration: what they say of an object, a version or an upload. No I/O."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import lru_cache
+from xml.etree.ElementTree import Element, SubElement, tostring
+
+from defusedxml.ElementTree import fromstring
+
+from node.errors import CodedError
+from node.limits import MAX_LIFECYCLE_RULES, MAX_NEWER_VERSIONS
+
+LIFECYCLE = "lifecycle"  # the bucket's setting
+DAY_NS = 86_400 * 1_000_000_000
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Transition:
+    """To another storage class: of current versions by age or date, or of older ones (`is_old`) since they are."""
+
+    storage_class: str
+    days: int = 0
+    date_ns: int | None = None
+    is_old: bool = False
+    newest_kept: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rule:
+    """What is None is not asked for. Sizes in bytes: more than `above`, less than `below`."""
+
+    rule_id: str
+    prefix: str = ""
+    tags: tuple[tuple[str, str], ...] = ()
+    above: int | None = None
+    below: int | None = None
+    days: int | None = None
+    date_ns: int | None = None
+    lone_markers: bool = False  # delete markers that hide nothing any more
+    noncurrent_days: int | None = None
+    newest_kept: int = 0  # of the versions that are not current
+    upload_days: int | None = None
+    transitions: tuple[Transition, ...] = ()
+
+    def fits(self, key: str, size: int, tags: Mapping[str, str]) -> bool:
+        return (
+            key.startswith(self.prefix)
+            and (self.above is None or size > self.above)
+            and (self.below is None or size < self.below)
+            and all(tags.get(name) == value for name, value in self.tags)
+        )
+
+    def ends_ns(self, since_ns: int, day_ns: int) -> int | None:
+        """When an object of this age expires."""
+        if self.date_ns is not None:
+            return self.date_ns
+        return None if self.days is None else due_ns(since_ns, self.days, day_ns)
+
+    @property
+    def by_name_alone(self) -> bool:
+        return not self.tags and self.above is None and self.below is None
+
+
+def due_ns(since_ns: int, days: int, day_ns: int) -> int:
+    """The first midnight (UTC) after so many days."""
+    return -(-(since_ns + days * day_ns) // day_ns) * day_ns
+
+
+def expiry(
+    rules: tuple[Rule, ...],
+    key: str,
+    size: int,
+    tags: Mapping[str, str],
+    mtime_ns: int,
+    day_ns: int = DAY_NS,
+) -> tuple[int, str] | None:
+    """(when, by which rule) a current version expires first; None: never."""
+    ends = [
+        (end, rule.rule_id)
+        for rule in rules
+        if rule.fits(key, size, tags) and (end := rule.ends_ns(mtime_ns, day_ns)) is not None
+    ]
+    return min(ends, default=None)
+
+
+def class_due(
+    rules: tuple[Rule, ...],
+    key: str,
+    size: int,
+    tags: Mapping[str, str],
+    since_ns: int,
+    now_ns: int,
+    *,
+    older: int | None = None,
+    day_ns: int = DAY_NS,
+) -> str:
+    """The storage class that a version should have by now, the latest one that is due; "": none.
+
+    `older`: how many newer versions that are not current there are; None: it is the current one. `since_ns`: when it
+    was written, or ceased to be current.
+    """
+    due = [
+        (when, each.storage_class)
+        for rule in rules
+        if rule.fits(key, size, tags)
+        for each in rule.transitions
+        if each.is_old == (older is not None) and (older or 0) >= each.newest_kept
+        for when in (
+            each.date_ns if each.date_ns is not None else due_ns(since_ns, each.days, day_ns),
+        )
+        if when <= now_ns
+    ]
+    return max(due, default=(0, ""))[1]
+
+
+# ---- the document ------------------------------------------------------------------------------------
+@lru_cache(maxsize=256)
+def rules_of(text: str) -> tuple[Rule, ...]:
+    """The rules that are on, of a document that was checked when it was written."""
+    return tuple(rule for rule in checked(fromstring(text)) if rule is not None)
+
+
+def checked(document: Element) -> tuple[Rule | None, ...]:
+    """Every rule, None for one that is off. CodedError where it is none, or asks for what is not done.
+
+    A rule without an ID gets one in the document.
+    """
+    elements = document.findall("{*}Rule")
+    if len(elements) > MAX_LIFECYCLE_RULES:
+        raise _malformed(f"There cannot be more than {MAX_LIFECYCLE_RULES} rules")
+    rules = [_rule(element) for element in elements]
+    ids = [_text(element, "ID") for element in elements]
+    if len(set(ids)) < len(ids):
+        raise _invalid("Rule ID must be unique. Found same ID for more than one rule")
+    return tuple(
+        rule if _text(element, "Status") == "Enabled" else None
+        for element, rule in zip(elements, rules, strict=True)
+    )
+
+
+def _rule(element: Element) -> Rule:
+    if _text(element, "Status") not in ("Enabled", "Disabled"):
+        raise _malformed("The Status of a rule is Enabled or Disabled")
+    rule_id = _text(element, "ID")
+    if not rule_id:
+        rule_id = hashlib.sha256(tostring(element)).hexdigest()[:32]
+        for empty in element.findall("{*}ID"):
+            element.remove(empty)
+        SubElement(element, "ID").text = rule_id
+    if len(rule_id) > 255:
+        raise _invalid("ID length should not exceed allowed limit of 255")
+    prefix, tags, above, below = _filter(element)
+    days, date_ns, lone_markers = _expiration(element)
+    old = element.find("{*}NoncurrentVersionExpiration")
+    uploads = element.find("{*}AbortIncompleteMultipartUpload")
+    rule = Rule(
+        rule_id=rule_id,
+        prefix=prefix,
+        tags=tags,
+        above=above,
+        below=below,
+        days=days,
+        date_ns=date_ns,
+        lone_markers=lone_markers,
+        noncurrent_days=None if old is None else _number(old, "NoncurrentDays"),
+        newest_kept=0
+        if old is None or old.find("{*}NewerNoncurrentVersions") is None
+        else _number(old, "NewerNoncurrentVersions", MAX_NEWER_VERSIONS),
+        upload_days=None if uploads is None else _number(uploads, "DaysAfterInitiation"),
+        transitions=_transitions(element),
+    )
+    has_action = rule.transitions or old is not None or uploads is not None
+    if element.find("{*}Expiration") is None and not has_action:
+        raise CodedError("InvalidRequest", "At least one action needs to be specified in a rule")
+    if (rule.lone_markers or uploads is not None) and not rule.by_name_alone:
+        what = (
+            "ExpiredObjectDeleteMarker" if rule.lone_markers else "AbortIncompleteMultipartUpload"
+        )
+        raise CodedError("InvalidRequest", f"{what} cannot be specified with tags or sizes")
+    return rule
+
+
+def _filter(
+    element: Element,
+) -> tuple[str, tuple[tuple[str, str], ...], int | None, int | None]:
+    """(prefix, tags, above, below)"""
+    older, found = element.findall("{*}Prefix"), element.find("{*}Filter")
+    if (found is None) != bool(older):
+        raise _malformed("A rule needs either a Filter or, as of old, a Prefix")
+    if found is None:
+        return older[0].text or "", (), None, None
+    if len(found) > 1:
+        raise _malformed("A Filter has one element; And holds several")
+    if (several := found.find("{*}And")) is not None:
+        found = several
+    tags = tuple((_text(tag, "Key"), _text(tag, "Value")) for tag in found.findall("{*}Tag"))
+    if len({name for name, _ in tags}) < len(tags):
+        raise _invalid("Duplicate Tag Keys are not allowed.")
+    sizes = [
+        None if found.find(f"{{*}}{name}") is None else _number(found, name, 1 << 62, least=0)
+        for name in ("ObjectSizeGreaterThan", "ObjectSizeLessThan")
+    ]
+    return _text(found, "Prefix"), tags, sizes[0], sizes[1]
+
+
+def _expiration(element: Element) -> tuple[int | None, int | None, bool]:
+    """(days, date, lone markers)"""
+    found = element.find("{*}Expiration")
+    if found is None:
+        return None, None, False
+    if len(found) != 1:
+        raise _malformed("Expiration has one of Days, Date and ExpiredObjectDeleteMarker")
+    if found.find("{*}Days") is not None:
+        return _number(found, "Days"), None, False
+    if found.find("{*}Date") is None:
+        return None, None, _text(found, "ExpiredObjectDeleteMarker").lower() == "true"
+    return None, _date_ns(found), False
+
+
+def _transitions(element: Element) -> tuple[Transition, ...]:
+    found = []
+    for each in element.findall("{*}Transition"):
+        if (each.find("{*}Days") is None) == (each.find("{*}Date") is None):
+            raise _malformed("A Transition has one of Days and Date")
+        dated = each.find("{*}Date") is not None
+        found.append(
+            Transition(
+                storage_class=_class(each),
+                days=0 if dated else _number(each, "Days", least=0),
+                date_ns=_date_ns(each) if dated else None,
+            )
+        )
+    for each in element.findall("{*}NoncurrentVersionTransition"):
+        kept = each.find("{*}NewerNoncurrentVersions") is not None
+        found.append(
+            Transition(
+                storage_class=_class(each),
+                days=_number(each, "NoncurrentDays", least=0),
+                is_old=True,
+                newest_kept=_number(each, "NewerNoncurrentVersions", MAX_NEWER_VERSIONS)
+                if kept
+                else 0,
+            )
+        )
+    return tuple(found)
+
+
+def _class(element: Element) -> str:
+    if not (name := _text(element, "StorageClass")):
+        raise _malformed("A transition needs a StorageClass")
+    return name
+
+
+def _date_ns(element: Element) -> int:
+    try:
+        when = datetime.fromisoformat(_text(element, "Date"))
+        seconds = (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp()
+    except (ValueError, OverflowError):
+        raise _malformed("A Date looks like 2030-01-31T00:00:00Z") from None
+    if seconds % 86_400:
+        raise _invalid("'Date' must be at midnight GMT")
+    return int(seconds) * 1_000_000_000
+
+
+def _text(element: Element, name: str) -> str:
+    return (element.findtext(f"{{*}}{name}") or "").strip()
+
+
+def _number(element: Element, name: str, most: int = 2**31 - 1, *, least: int = 1) -> int:
+    text = _text(element, name)
+    if not text.isascii() or not text.isdigit() or not least <= int(text[:20]) <= most:
+        raise _invalid(f"'{name}' must be a number from {least} to {most}")
+    return int(text)
+
+
+def _malformed(message: str) -> CodedError:
+    return CodedError("MalformedXML", message)
+
+
+def _invalid(message: str) -> CodedError:
+    return CodedError("InvalidArgument", message)

@@ -1,0 +1,207 @@
+"""What a bucket's NotificationConfiguration asks for, and how an event looks. No I/O.
+
+A queue in the configuration is a webhook that the operator has named: the owner of a bucket chooses among those, and
+cannot make the nodes call addresses of its own.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import lru_cache
+from urllib.parse import quote_plus
+from xml.etree.ElementTree import Element
+
+import msgspec
+from defusedxml.ElementTree import fromstring
+
+from iam.model import canonical_id
+from node.errors import CodedError
+from node.model.buckets import BucketInfo
+from node.model.versions import public_id
+from node.protocol.record import Kind, Record
+
+NOTIFICATION = "notification"  # the bucket's setting
+MAX_RULES = 100
+CREATED = ("Put", "Post", "Copy", "CompleteMultipartUpload")
+REMOVED = ("Delete", "DeleteMarkerCreated")
+KNOWN = frozenset(
+    f"s3:{group}:{name}"
+    for group, names in (("ObjectCreated", CREATED), ("ObjectRemoved", REMOVED))
+    for name in ("*", *names)
+)
+_NAME = "([A-Za-z0-9_-]{1,80})"
+_QUEUE = re.compile(rf"arn:[a-z-]+:sqs:[a-z0-9-]*:[0-9]*:{_NAME}")
+_QUEUE_OF_MINIO = re.compile(rf"arn:(?:minio|rustfs):sqs:[a-z0-9-]*:{_NAME}:webhook")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rule:
+    """One QueueConfiguration."""
+
+    rule_id: str
+    target: str  # the webhook's name
+    events: tuple[str, ...]
+    prefix: str = ""
+    suffix: str = ""
+
+    def fits(self, event: str, key: str) -> bool:
+        """`event`: as in ObjectCreated:Put."""
+        group = event.partition(":")[0]
+        asked = f"s3:{event}" in self.events or f"s3:{group}:*" in self.events
+        return asked and key.startswith(self.prefix) and key.endswith(self.suffix)
+
+
+@dataclass(frozen=True, slots=True)
+class Origin:
+    """Whose request an event comes from."""
+
+    principal: str
+    address: str = ""
+    request_id: str = ""
+    host_id: str = ""
+
+
+class Event(msgspec.Struct, frozen=True, array_like=True):
+    """One message for one webhook. `order` grows with the writes of a key; `record`: the entry of "Records", JSON."""
+
+    target: str
+    bucket: str
+    key: str
+    order: str
+    time_s: float
+    record: str
+
+    @property
+    def name(self) -> tuple[str, str, str, str]:
+        """No other event has it, however often this one is met."""
+        return self.target, self.bucket, self.key, self.order
+
+    @property
+    def message(self) -> bytes:
+        """The whole body, as S3 sends it."""
+        return f'{{"Records":[{self.record}]}}'.encode()
+
+
+# ---- the document ------------------------------------------------------------------------------------
+@lru_cache(maxsize=256)
+def rules_of(text: str) -> tuple[Rule, ...]:
+    """Of a document that was checked when it was written."""
+    return checked(fromstring(text))
+
+
+def checked(document: Element) -> tuple[Rule, ...]:
+    """CodedError where a rule is none, or asks for what is not done."""
+    elements = document.findall("{*}QueueConfiguration")
+    if len(elements) < len(document):
+        raise CodedError(
+            "NotImplemented",
+            "Only QueueConfiguration is implemented: its queues are the webhooks of this server",
+        )
+    if len(elements) > MAX_RULES:
+        raise _invalid(f"There cannot be more than {MAX_RULES} notification configurations")
+    rules = tuple(_rule(element) for element in elements)
+    ids = [rule.rule_id for rule in rules if rule.rule_id]
+    if len(set(ids)) < len(ids):
+        raise _invalid("Configurations must have different IDs")
+    return rules
+
+
+def _rule(element: Element) -> Rule:
+    arn = _text(element, "Queue")
+    queue = _QUEUE_OF_MINIO.fullmatch(arn) or _QUEUE.fullmatch(arn)
+    if queue is None:
+        raise _invalid("The ARN is not well formed: write arn:aws:sqs:REGION:ACCOUNT:WEBHOOK")
+    events = tuple((event.text or "").strip() for event in element.findall("{*}Event"))
+    for event in events:
+        if event not in KNOWN:
+            raise CodedError("NotImplemented", f"The event {event[:100]} is not implemented")
+    ends = {"prefix": "", "suffix": ""}
+    given = set()
+    for item in element.findall("{*}Filter/{*}S3Key/{*}FilterRule"):
+        name = _text(item, "Name").lower()
+        if name not in ends or name in given:
+            raise _invalid("A filter has one rule named prefix and one named suffix at the most")
+        given.add(name)
+        ends[name] = item.findtext("{*}Value") or ""
+    return Rule(rule_id=_text(element, "Id"), target=queue[1], events=events, **ends)
+
+
+def _text(element: Element, name: str) -> str:
+    return (element.findtext(f"{{*}}{name}") or "").strip()
+
+
+def _invalid(message: str) -> CodedError:
+    return CodedError("InvalidArgument", message)
+
+
+# ---- events ------------------------------------------------------------------------------------------
+def removal(gone: Record, version: str = "") -> str:
+    """The event of a delete. `gone`: as ObjectStore.delete gave it; `version`: what it was asked to delete."""
+    marked = gone.kind == Kind.MARKER and not version
+    return "ObjectRemoved:DeleteMarkerCreated" if marked else "ObjectRemoved:Delete"
+
+
+def is_removed_version(event: str, record: Record) -> bool:
+    """Whether `record` is a version that was deleted for good, and not what the request wrote."""
+    return event == "ObjectRemoved:Delete" and record.kind != Kind.TOMBSTONE
+
+
+def events_of(
+    info: BucketInfo, key: str, event: str, record: Record, origin: Origin, now_s: float
+) -> Iterator[Event]:
+    """The messages about a write of `key`: one for each webhook that a rule names.
+
+    `record`: what was written, or the version that was deleted for good.
+    """
+    order = record.epoch.hex().upper()
+    if is_removed_version(event, record):
+        order += "1"  # behind the event that told of this version
+    told: set[str] = set()
+    for rule in rules_of(info.settings[NOTIFICATION]):
+        if rule.target in told or not rule.fits(event, key):
+            continue
+        told.add(rule.target)
+        entry = _entry(info, key, event, record, origin, now_s, order, rule.rule_id)
+        yield Event(rule.target, info.name, key, order, now_s, msgspec.json.encode(entry).decode())
+
+
+def _entry(
+    info: BucketInfo,
+    key: str,
+    event: str,
+    record: Record,
+    origin: Origin,
+    now_s: float,
+    order: str,
+    rule_id: str,
+) -> dict[str, object]:
+    """The structure that AWS documents as version 2.5."""
+    about: dict[str, object] = {"key": quote_plus(key, safe="/")}
+    if event.startswith("ObjectCreated:"):
+        about |= {"size": record.size, "eTag": record.etag}
+    if record.version_id:
+        about["versionId"] = public_id(record)
+    when = datetime.fromtimestamp(now_s, UTC).isoformat(timespec="milliseconds")
+    return {
+        "eventVersion": "2.5",
+        "eventSource": "aws:s3",
+        "awsRegion": info.region or "us-east-1",
+        "eventTime": when.replace("+00:00", "Z"),
+        "eventName": event,
+        "userIdentity": {"principalId": origin.principal},
+        "requestParameters": {"sourceIPAddress": origin.address},
+        "responseElements": {"x-amz-request-id": origin.request_id, "x-amz-id-2": origin.host_id},
+        "s3": {
+            "s3SchemaVersion": "1.0",
+            "configurationId": rule_id,
+            "bucket": {
+                "name": info.name,
+                "ownerIdentity": {"principalId": canonical_id(info.owner)},
+                "arn": f"arn:aws:s3:::{info.name}",
+            },
+            "object": {**about, "sequencer": order},
+        },
+    }

@@ -1,0 +1,349 @@
+"""What a bucket's ReplicationConfiguration asks for, and what versions say of it. No I/O.
+
+A new version is marked as pending in the very record that commits it, so no power-off parts the two. A destination is
+"TARGET/BUCKET": the operator has named the other endpoint and given its credentials, the bucket's owner chooses among
+those. A version that came by replication is a replica and goes no further, so two clusters may replicate to each other.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+from functools import lru_cache
+from xml.etree.ElementTree import Element
+
+import msgspec
+from defusedxml.ElementTree import fromstring
+
+from node.errors import CodedError
+from node.limits import REPLICA_AHEAD_S
+from node.model.encryption import METHOD, Method
+from node.model.versions import NULL, NULL_PLACE, PLACE, time_of
+from node.protocol import record as records
+from node.protocol.record import Kind, Record
+
+REPLICATION = (
+    "replication"  # the bucket's setting, and a version's own among its record's annotations
+)
+MAX_RULES = 1000
+DEFAULT_TARGET = "default"  # that a plain ARN means
+REPLICA_HEADER = "x-holdfast-replica"  # of the request that brings a version: its id and its time
+LATE = " late"  # behind the version in an event: newer ones may have arrived before
+_ARRIVING = "replica"  # the same in the annotations that a request gives
+_EXACT = " exact"
+_BUCKET = re.compile(
+    r"arn:[a-z-]+:s3:([A-Za-z0-9_-]{0,80}):[0-9]*:([a-z0-9][a-z0-9.-]{1,61}[a-z0-9])"
+)
+
+
+class State(StrEnum):
+    """As x-amz-replication-status has it."""
+
+    PENDING = "PENDING"
+    COMPLETED = "COMPLETED"
+    FAILED = "FAILED"
+    REPLICA = "REPLICA"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Filter:
+    """Which versions a rule is about."""
+
+    prefix: str = ""
+    tags: frozenset[tuple[str, str]] = frozenset()
+    not_prefixes: tuple[str, ...] = ()
+    not_tags: frozenset[tuple[str, str]] = frozenset()
+
+    @property
+    def by_tags(self) -> bool:
+        return bool(self.tags or self.not_tags)
+
+    def fits(self, key: str, record: Record) -> bool:
+        if record.kind != Kind.OBJECT and self.by_tags:
+            return False  # a delete marker has none to go by
+        if not key.startswith(self.prefix) or key.startswith(self.not_prefixes):
+            return False
+        return self.tags <= record.tags.items() and self.not_tags.isdisjoint(record.tags.items())
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rule:
+    """One rule that is enabled."""
+
+    destination: str
+    about: Filter
+    priority: int = 0
+    markers: bool = False  # delete markers, too
+    kms: bool = False  # versions that are encrypted by named master keys, too
+    existing: bool = False  # what was there before, too
+
+    def takes(self, record: Record) -> bool:
+        """Its decision."""
+        if record.kind != Kind.OBJECT:
+            return self.markers
+        return self.kms or record.system.get(METHOD) != Method.KMS
+
+
+# ---- the document ------------------------------------------------------------------------------------
+@lru_cache(maxsize=256)
+def rules_of(text: str) -> tuple[Rule, ...]:
+    """The enabled rules of a document that was checked when it was written, the most important first."""
+    return checked(fromstring(text))
+
+
+def checked(document: Element) -> tuple[Rule, ...]:
+    """CodedError where a rule is none, or asks for what is not done."""
+    elements = document.findall("{*}Rule")
+    if len(elements) > MAX_RULES:
+        raise _invalid(f"There cannot be more than {MAX_RULES} replication rules")
+    ids = [text for element in elements if (text := _text(element, "ID"))]
+    if len(set(ids)) < len(ids):
+        raise _invalid("Rule Id must be unique")
+    found = [_rule(element) for element in elements]
+    ranks = [(rule.destination, rule.priority) for _on, rule, newer in found if newer]
+    if len(set(ranks)) < len(ranks):
+        raise _invalid("Rules for the same destination must have different priorities")
+    rules = [rule for is_on, rule, _newer in found if is_on]
+    return tuple(sorted(rules, key=lambda rule: -rule.priority))
+
+
+def _rule(element: Element) -> tuple[bool, Rule, bool]:
+    """-> whether it is enabled, the rule, whether it has the newer form, with a Filter."""
+    _refuse_unsupported(element)
+    match = _BUCKET.fullmatch(_text(element, "Destination/{*}Bucket"))
+    if match is None:
+        raise _invalid(
+            "The destination bucket is not well formed: write arn:aws:s3:TARGET::BUCKET, where the server "
+            "has TARGET in HOLDFAST_REPLICATION_TARGETS"
+        )
+    choice = element.find("{*}Filter")
+    markers = _status(element, "DeleteMarkerReplication", "Disabled")
+    if choice is None:
+        about = Filter(prefix=element.findtext("{*}Prefix") or "")
+        markers = markers or element.find("{*}DeleteMarkerReplication") is None
+    else:
+        _check_newer(element, choice)
+        about = _filter(choice)
+    if markers and about.by_tags:
+        raise _request("Delete marker replication is not supported if any Tag filter is there")
+    rule = Rule(
+        destination=f"{match[1] or DEFAULT_TARGET}/{match[2]}",
+        about=about,
+        priority=_priority(element),
+        markers=markers,
+        kms=_status(element, "SourceSelectionCriteria/{*}SseKmsEncryptedObjects", "Disabled"),
+        existing=_status(element, "ExistingObjectReplication", "Disabled"),
+    )
+    return _status(element, "", "", "Status"), rule, choice is not None
+
+
+def _filter(choice: Element) -> Filter:
+    wanted = _inside(choice, "And")
+    excluded = wanted.find("{*}Not")
+    unwanted = Element("Not") if excluded is None else _inside(excluded, "Or")
+    prefixes = (prefix.text or "" for prefix in unwanted.findall("{*}Prefix"))
+    return Filter(
+        prefix=wanted.findtext("{*}Prefix") or "",
+        tags=_tags(wanted),
+        not_prefixes=tuple(filter(None, prefixes)),
+        not_tags=_tags(unwanted),
+    )
+
+
+def _check_newer(element: Element, choice: Element) -> None:
+    """What a rule with a Filter must say."""
+    for name in ("Priority", "DeleteMarkerReplication"):
+        if element.find(f"{{*}}{name}") is None:
+            raise _request(f"{name} must be specified for a rule with a Filter")
+    if len(choice) > 1:
+        raise _malformed("A Filter has one of Prefix, Tag, And and Not")
+
+
+def _inside(element: Element, name: str) -> Element:
+    """The child of this name, which gathers several conditions, or else the element with its one."""
+    found = element.find(f"{{*}}{name}")
+    return element if found is None else found
+
+
+def _tags(element: Element) -> frozenset[tuple[str, str]]:
+    return frozenset(
+        (tag.findtext("{*}Key") or "", tag.findtext("{*}Value") or "")
+        for tag in element.findall("{*}Tag")
+    )
+
+
+def _refuse_unsupported(element: Element) -> None:
+    for path, name in (
+        ("SourceSelectionCriteria/{*}ReplicaModifications", "ReplicaModifications"),
+        ("Destination/{*}ReplicationTime", "ReplicationTime"),
+        ("Destination/{*}Metrics", "Metrics"),
+    ):
+        if _status(element, path, "Disabled"):
+            raise CodedError("NotImplemented", f"{name} is not implemented")
+    for name in ("AccessControlTranslation", "EncryptionConfiguration"):
+        if element.find(f"{{*}}Destination/{{*}}{name}") is not None:
+            raise CodedError(
+                "NotImplemented", f"{name} is not implemented: the destination's own settings count"
+            )
+    if _text(element, "Destination/{*}StorageClass") not in ("", "STANDARD"):
+        raise CodedError("NotImplemented", "Only the storage class STANDARD is implemented")
+
+
+def _status(element: Element, path: str, default: str, name: str = "Status") -> bool:
+    """Whether what lies at `path` is Enabled."""
+    text = _text(element, f"{path}/{{*}}{name}" if path else name) or default
+    if text not in ("Enabled", "Disabled"):
+        raise _malformed(f"{name} is Enabled or Disabled")
+    return text == "Enabled"
+
+
+def _priority(element: Element) -> int:
+    text = _text(element, "Priority") or "0"
+    if not re.fullmatch(r"[0-9]{1,9}", text):
+        raise _malformed("Priority is a number")
+    return int(text)
+
+
+def _text(element: Element, path: str) -> str:
+    return (element.findtext(f"{{*}}{path}") or "").strip()
+
+
+def _invalid(message: str) -> CodedError:
+    return CodedError("InvalidArgument", message)
+
+
+def _request(message: str) -> CodedError:
+    return CodedError("InvalidRequest", message)
+
+
+def _malformed(message: str) -> CodedError:
+    return CodedError("MalformedXML", message)
+
+
+# ---- what a version says -----------------------------------------------------------------------------
+def destinations(settings: Mapping[str, str], key: str, record: Record) -> list[str]:
+    """Where a version of this bucket is to go. Of several rules for one destination the most important counts."""
+    if REPLICATION not in settings or record.system.get(METHOD) == Method.CUSTOMER:
+        return []  # nobody here can read what a client's own key encrypts
+    found: dict[str, bool] = {}
+    for rule in rules_of(settings[REPLICATION]):
+        if rule.about.fits(key, record):
+            found.setdefault(rule.destination, rule.takes(record))
+    return [destination for destination, wanted in found.items() if wanted]
+
+
+def states(record: Record) -> dict[str, State]:
+    """By destination. Empty: nothing was ever asked for, or it is a replica."""
+    text = record.system.get(REPLICATION, "")
+    if not text or text == State.REPLICA:
+        return {}
+    pairs = (item.rpartition("=") for item in text.split(" "))
+    return {destination: State(state) for destination, _, state in pairs}
+
+
+def status(record: Record) -> str:
+    """x-amz-replication-status, "" for none."""
+    found = states(record).values()
+    for state in (State.FAILED, State.PENDING, State.COMPLETED):
+        if state in found:
+            return state
+    return record.system.get(REPLICATION, "")
+
+
+def marked(record: Record, changes: Mapping[str, State]) -> Record:
+    """The record with other states of some destinations."""
+    text = " ".join(f"{name}={state}" for name, state in (states(record) | dict(changes)).items())
+    return records.replace(record, system={**record.system, REPLICATION: text})
+
+
+def begun(record: Record, settings: Mapping[str, str], key: str) -> Record:
+    """A new version of a bucket: pending where it is to go. What says already what it is stays so."""
+    if REPLICATION in record.system:
+        return record
+    wanted = destinations(settings, key, record)
+    return marked(record, dict.fromkeys(wanted, State.PENDING)) if wanted else record
+
+
+# The annotation of a delete marker that a lifecycle rule makes: the other side has rules of its own.
+STAYS = ""
+STAYS_HERE = {REPLICATION: STAYS}
+
+
+# ---- replicas ----------------------------------------------------------------------------------------
+@dataclass(frozen=True, slots=True)
+class Replica:
+    """What a version has from its origin.
+
+    `exact`: it moves in as it was, so a null version stays one (`version_id` is its place then), and the bucket's
+    default retention is not for it.
+    """
+
+    version_id: str
+    mtime_ns: int
+    exact: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.version_id} {self.mtime_ns}" + (_EXACT if self.exact else "")
+
+    @property
+    def public_id(self) -> str:
+        return NULL if self.version_id.endswith(NULL_PLACE) else self.version_id
+
+    def check(self, now_s: float) -> None:
+        """InvalidArgument for one out of the future: later versions of its key could never be newer."""
+        latest_s = max(time_of(self.version_id) / 1e6, self.mtime_ns / 1e9)
+        if latest_s > now_s + REPLICA_AHEAD_S:
+            raise _invalid("The version is of the future: compare the clocks of both clusters")
+
+
+def parsed_replica(text: str) -> Replica:
+    """Of REPLICA_HEADER. InvalidArgument."""
+    match = re.fullmatch(r"([0-9a-f]{48}) ([0-9]{1,19})", text)
+    if match is None:
+        raise _invalid(f"{REPLICA_HEADER} has a version's id and its time in nanoseconds")
+    return Replica(match[1], int(match[2]))
+
+
+def arriving(replica: Replica) -> dict[str, str]:
+    """Annotations for the record of a new version or of an upload. What moves in may be replicated from here on."""
+    own = {} if replica.exact else {REPLICATION: State.REPLICA.value}
+    return {_ARRIVING: str(replica), **own}
+
+
+def replica_of(record: Record) -> Replica | None:
+    """Of a record that `arriving` annotated and that is not committed yet."""
+    text = record.system.get(_ARRIVING)
+    if not text:
+        return None
+    version_id, mtime_ns, *exact = text.split(" ")
+    return Replica(version_id, int(mtime_ns), exact=bool(exact))
+
+
+def arrived(record: Record, replica: Replica) -> Record:
+    """As it is committed."""
+    system = {n: text for n, text in record.system.items() if n not in (_ARRIVING, PLACE)}
+    version_id = replica.version_id
+    if replica.public_id == NULL:
+        version_id, system[PLACE] = "", version_id.removesuffix(NULL_PLACE)
+    return records.replace(record, version_id=version_id, mtime_ns=replica.mtime_ns, system=system)
+
+
+class Walk(msgspec.Struct, frozen=True):
+    """Over one bucket. It goes on behind `version` of `key`. Times are of the wall clock; 0: not yet.
+
+    `everything`: with what was there before the rules, and what has failed. `seen`, `lined_up`: versions so far.
+    """
+
+    begun_s: float = 0.0
+    everything: bool = False
+    key: str = ""
+    version: str = ""
+    seen: int = 0
+    lined_up: int = 0
+    finished_s: float = 0.0
+
+    @property
+    def is_under_way(self) -> bool:
+        return self.begun_s > 0 and not self.finished_s

@@ -1,0 +1,52 @@
+"""The data of an object that lies at another endpoint, read as if it were here, and verified block by block."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Protocol
+
+import xxhash
+
+from node.errors import QuorumLost
+from node.limits import COLD_BLOCK_BYTES
+from node.model.cold import Place
+from node.model.objects import Room
+from node.protocol.record import Record
+
+_SUM_BYTES = 8
+
+
+class ColdData(Protocol):
+    """Bytes [start, end) of what lies at a place. Unavailable where they cannot be had now."""
+
+    async def __call__(self, place: Place, start: int, end: int) -> bytes: ...
+
+
+class ColdReading:
+    """node.model.objects.Reading of it."""
+
+    def __init__(self, read: ColdData, record: Record, place: Place, start: int, end: int) -> None:
+        """`record`: with its parts."""
+        self.record = record
+        self.start = start
+        self.end = end
+        self.least_bytes = min(end - start, COLD_BLOCK_BYTES)
+        self._read = read
+        self._place = place
+
+    async def chunks(self, room: Room | None = None) -> AsyncIterator[bytes | memoryview]:
+        at = self.start
+        while at < self.end:
+            number = at // COLD_BLOCK_BYTES
+            first = number * COLD_BLOCK_BYTES
+            past = min(first + COLD_BLOCK_BYTES, self.record.size)
+            data = await self._read(self._place, first, past)
+            expected = self._place.sums[number * _SUM_BYTES : (number + 1) * _SUM_BYTES]
+            if len(data) != past - first or xxhash.xxh3_64_digest(data) != expected:
+                raise QuorumLost(f"{self._place.target} has other data than was written there")
+            until = min(past, self.end)
+            yield memoryview(data)[at - first : until - first]
+            at = until
+
+    async def close(self) -> None:
+        """Nothing is held there."""

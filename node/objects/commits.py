@@ -1,0 +1,71 @@
+"""A record for a key of a bucket, as the bucket is: with versions or without, and under its newest generation."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from node.buckets.registry import RENEWALS, Buckets, under
+from node.errors import NoSuchBucket
+from node.model.buckets import BucketInfo
+from node.model.conditions import Condition
+from node.model.versions import VERSIONING
+from node.objects.versions import Home, Versions
+from node.protocol.record import Record
+from node.quorum.coordinator import Make, Writer
+from node.quorum.sets import SetView
+
+
+class Commits:
+    """What every write of an object ends with."""
+
+    def __init__(self, buckets: Buckets, writer: Writer, versions: Versions) -> None:
+        self._buckets = buckets
+        self._writer = writer
+        self._versions = versions
+
+    async def commit(
+        self,
+        view: SetView,
+        info: BucketInfo,
+        key: str,
+        make: Make,
+        *,
+        shards: Mapping[int, bytes] | None = None,
+        staged: frozenset[int] | None = None,
+        condition: Condition | None = None,
+        skip_absent: bool = False,
+        deadline: float,
+    ) -> Record | None:
+        """See Writer.write. `make` gives records of the generation in `info`, which may be old: when the drives refuse
+        that, the bucket is read anew.
+        """
+        left = RENEWALS
+        while True:
+            try:
+                if VERSIONING in info.settings:
+                    return await self._versions.replace(
+                        Home(view, info.name, key),
+                        info,
+                        make,
+                        shards=shards,
+                        staged=staged,
+                        condition=condition,
+                        deadline=deadline,
+                    )
+                return await self._writer.write(
+                    view,
+                    (info.name, key),
+                    make,
+                    shards=shards,
+                    staged=staged,
+                    condition=condition,
+                    skip_absent=skip_absent,
+                    former=view.previous_placement(info.name, key),
+                    deadline=deadline,
+                )
+            except NoSuchBucket:
+                if not left:
+                    raise
+            left -= 1
+            info = await self._buckets.renew(info, deadline=deadline)
+            make = under(info, make)

@@ -1,0 +1,175 @@
+"""Many deletes of one bucket: keys of a set go in groups (node.quorum.group_commit), what is unusual one by one.
+
+Theory of operation. A group holds the locks of its keys, looks at all of them in one question, and commits all
+tombstones or delete markers at once. Whatever does not fit (a key that moves, an undecided write, somebody who was
+faster) is left to the delete of one key, so a group needs no rule of its own. Groups follow each other in the order of
+their keys: clients that delete the same ones meet once, and then go one behind the other.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+
+from locks.driver import HeldLock
+from node.errors import HoldfastError, LockContended, QuorumLost
+from node.limits import DELETED_TOGETHER, GROUP_LOCK_S, GROUPS_AT_ONCE, SINGLES_AT_ONCE
+from node.model.buckets import BucketInfo
+from node.model.objects import Gone
+from node.model.versions import NULL, VERSIONING
+from node.objects.removal import Group, Removal, is_settled_base
+from node.objects.version_removals import VersionRemovals
+from node.protocol import record as records
+from node.protocol.record import Kind
+from node.quorum.coordinator import Writer
+from node.quorum.group_commit import Draft, Together, tombstone
+from node.quorum.key_locks import resource_of
+from node.quorum.lookup import Lookup
+from node.quorum.sets import Cluster, SetView
+
+
+class Removals:
+    """Carries them out."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        lookup: Lookup,
+        writer: Writer,
+        together: Together,
+        versions: VersionRemovals,
+    ) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._lookup = lookup
+        self._locks = writer.locks
+        self._together = together
+        self._versions = versions
+
+    async def all(
+        self, info: BucketInfo, removals: Sequence[Removal], *, deadline: float
+    ) -> list[Gone]:
+        """What became of each, in their order."""
+        done: dict[int, Gone] = {}
+        groups = self._groups(info, removals)
+
+        async def worker() -> None:
+            for view, group in groups:  # one iterator for all: they begin in its order
+                done.update(await self._remove(view, info, group, deadline))
+
+        await asyncio.gather(*(worker() for _ in range(GROUPS_AT_ONCE)))
+        limit = asyncio.Semaphore(SINGLES_AT_ONCE)
+
+        async def alone(number: int) -> None:
+            async with limit:
+                try:
+                    done[number] = await removals[number].alone()
+                except HoldfastError as error:
+                    done[number] = error
+
+        await asyncio.gather(*(alone(n) for n in range(len(removals)) if n not in done))
+        return [done[number] for number in range(len(removals))]
+
+    def _groups(
+        self, info: BucketInfo, removals: Sequence[Removal]
+    ) -> Iterator[tuple[SetView, Group]]:
+        """Of one set each, no version named twice, a key's versions from the oldest to the newest."""
+        by_set: dict[int, tuple[SetView, list[int]]] = {}
+        seen: set[tuple[str, str]] = set()
+        newest_last = sorted(range(len(removals)), key=lambda n: removals[n].version, reverse=True)
+        for number in sorted(newest_last, key=lambda n: removals[n].key):
+            name = removals[number].key, removals[number].version
+            view = self._cluster.view(info.name, name[0])
+            if name not in seen and view.previous_placement(info.name, name[0]) is None:
+                seen.add(name)
+                by_set.setdefault(view.index, (view, []))[1].append(number)
+        for view, numbers in by_set.values():
+            for at in range(0, len(numbers), DELETED_TOGETHER):
+                yield view, {n: removals[n] for n in numbers[at : at + DELETED_TOGETHER]}
+
+    async def _remove(
+        self, view: SetView, info: BucketInfo, group: Group, deadline: float
+    ) -> dict[int, Gone]:
+        """Those that are not in the answer are to be deleted alone."""
+        versioning = info.settings.get(VERSIONING)
+        by_id = {n: one for n, one in group.items() if versioning and one.version}
+        current = {
+            n: one for n, one in group.items() if one.version in ("", NULL) and n not in by_id
+        }
+        done: dict[int, Gone] = {}
+        if by_id:
+            done |= await self._locked(by_id, info, self._versions.by_id, view, deadline)
+        if current and versioning:
+            done |= await self._locked(current, info, self._versions.behind_markers, view, deadline)
+        elif current:
+            done |= await self._locked(current, info, self._plain, view, deadline)
+        return done
+
+    async def _locked(
+        self,
+        group: Group,
+        info: BucketInfo,
+        remove: Callable[[SetView, BucketInfo, Group, float], Awaitable[dict[int, Gone]]],
+        view: SetView,
+        deadline: float,
+    ) -> dict[int, Gone]:
+        """Where somebody else holds a lock for long, the group is halved until only that key has to wait."""
+        names = {(info.name, one.key) for one in group.values()}
+        resources = set(map(resource_of, names))
+        if VERSIONING in info.settings:
+            resources |= {f"versions:{bucket}/{key}" for bucket, key in names}
+        try:
+            held = await self._hold(resources, deadline)
+        except LockContended:
+            numbers = list(group)
+            if len(numbers) == 1:
+                return {}
+            found: dict[int, Gone] = {}
+            half = len(numbers) // 2
+            for some in (numbers[:half], numbers[half:]):
+                part = {number: group[number] for number in some}
+                found |= await self._locked(part, info, remove, view, deadline)
+            return found
+        except HoldfastError as error:  # no quorum of lock servers: for none of them
+            return dict.fromkeys(group, error)
+        try:
+            return await remove(view, info, group, deadline)
+        except HoldfastError:  # of what they have in common: alone each learns what becomes of it
+            return {}
+        finally:
+            held.release()
+
+    async def _hold(self, resources: Collection[str], deadline: float) -> HeldLock:
+        """Who holds one of them is not waited for as long as lock servers that cannot answer now."""
+        until = min(deadline, self._clock.monotonic() + GROUP_LOCK_S)
+        try:
+            return await self._locks.take_all(resources, until)
+        except QuorumLost:
+            return await self._locks.take_all(resources, deadline)
+
+    async def _plain(
+        self, view: SetView, info: BucketInfo, group: Group, deadline: float
+    ) -> dict[int, Gone]:
+        keys = {n: records.catalog_key(info.name, one.key) for n, one in group.items()}
+        there = await self._lookup.find_many(view, list(keys.values()), deadline=deadline)
+        now_ns = int(self._clock.now() * 1e9)
+        done: dict[int, Gone] = {}
+        drafts: dict[int, Draft] = {}
+        for number, one in group.items():
+            found = there.get(keys[number])
+            if found is None:
+                continue
+            record = found.record
+            if record is not None and record.kind == Kind.TOMBSTONE:
+                record = None
+            try:
+                one.check(record, True)
+            except HoldfastError as error:
+                done[number] = error
+                continue
+            if record is None:
+                done[number] = None
+            elif is_settled_base(found) and record.kind == Kind.OBJECT:
+                make = tombstone(now_ns, info.generation, one.system)
+                drafts[number] = Draft((info.name, one.key), make, found.highest)
+        return done | await self._together.replace(view, drafts, deadline=deadline)

@@ -1,0 +1,162 @@
+"""Data of versions leaves for another endpoint, and comes back: the same version under a new record."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from node.errors import (
+    ClientError,
+    CodedError,
+    HoldfastError,
+    LockContended,
+    NoSuchVersion,
+    PreconditionFailed,
+    QuorumLost,
+    Undecided,
+)
+from node.limits import SYNC_BUDGET_S
+from node.model import cold
+from node.model.objects import Reading
+from node.objects.cold import ColdReading
+from node.objects.use_cases.parts import Parts
+from node.objects.use_cases.revising import Revisions
+from node.objects.versions import Home
+from node.protocol import record as records
+from node.protocol.record import Part, Record
+from node.quorum.lookup import Found
+from node.quorum.sets import SetView
+from node.shards.bodies import ReadingBody
+from node.shards.writer import Stored
+
+
+class ColdCases:
+    """`version`: an id, "null" for the version without one."""
+
+    def __init__(self, parts: Parts, revisions: Revisions) -> None:
+        self._parts = parts
+        self._cluster = parts.cluster
+        self._clock = parts.cluster.clock
+        self._revisions = revisions
+
+    async def _find(self, bucket: str, key: str, version: str, deadline: float) -> Found:
+        home = Home(self._cluster.view(bucket, key), bucket, key)
+        found = await self._parts.versions.find(home, version, inline=True, deadline=deadline)
+        if found is None or found.record is None:
+            raise NoSuchVersion(key=key, VersionId=version)
+        return found
+
+    async def stored(self, bucket: str, key: str, version: str, *, deadline: float) -> Reading:
+        """The data as it is stored: what is encrypted here leaves no other way. Its record is the version's."""
+        found = await self._find(bucket, key, version, deadline)
+        assert found.record is not None
+        return await self._parts.reader.stored(found, 0, found.record.size, deadline=deadline)
+
+    async def reword(
+        self,
+        bucket: str,
+        key: str,
+        version: str,
+        change: Callable[[Record], Record],
+        *,
+        deadline: float,
+        staged: frozenset[int] | None = None,
+    ) -> Record:
+        """`change` gives the new record out of the one that is there, or raises what goes to the caller."""
+        return await self._revisions.revise_found(
+            bucket,
+            key,
+            lambda: self._find(bucket, key, version, deadline),
+            change,
+            staged=staged,
+            deadline=deadline,
+        )
+
+    async def restore(
+        self, bucket: str, key: str, version: str, until_s: float, *, deadline: float
+    ) -> bool:
+        """A copy of the data is to be here until then; -> whether it is. CodedError where it never left."""
+        found = await self._find(bucket, key, version, deadline)
+        assert found.record is not None
+        if cold.place_of(found.record) is None:
+            raise CodedError(
+                "InvalidObjectState",
+                "Restore is not allowed for the object's current storage class",
+            )
+        record = await self.reword(
+            bucket, key, version, lambda now: cold.wanted(now, until_s), deadline=deadline
+        )
+        if cold.is_away(record):  # what ends this node is made good by node.features.cold
+            self._cluster.spawn(self._bring_back_now(bucket, key, version))
+        return not cold.is_away(record)
+
+    async def _bring_back_now(self, bucket: str, key: str, version: str) -> None:
+        with suppress(HoldfastError):
+            await self.bring_back(
+                bucket, key, version, deadline=self._clock.monotonic() + SYNC_BUDGET_S
+            )
+
+    async def bring_back(self, bucket: str, key: str, version: str, *, deadline: float) -> None:
+        """Copies the data here where somebody wants it. PreconditionFailed where nobody does, or it is here."""
+        found = await self._find(bucket, key, version, deadline)
+        assert found.record is not None
+        away = found.record
+        place, until_s = cold.place_of(away), cold.wanted_until(away)
+        if place is None or until_s is None or not cold.is_away(away):
+            raise PreconditionFailed()
+        view = self._cluster.view(bucket, key)
+        geometry = view.geometry_for(bucket)
+        rotation = self._cluster.rotation(view, bucket, key)
+        stored: list[Stored] = []
+        parts: list[Part] = []
+        begin = 0
+        try:
+            for part in place.parts:
+                if not part.size:
+                    parts.append(part)
+                    continue
+                reading = ColdReading(
+                    self._parts.cold_data, cold.whole(away), place, begin, begin + part.size
+                )
+                one = await self._parts.intake.store(
+                    view,
+                    geometry,
+                    rotation,
+                    ReadingBody(reading),
+                    number=part.number,
+                    may_inline=False,
+                    budget_s=SYNC_BUDGET_S,
+                )
+                stored.append(one)
+                parts.append(records.replace(one.part, etag=part.etag, checksums=part.checksums))
+                begin += part.size
+        except HoldfastError:
+            self._abandon(view, stored)
+            raise
+
+        def here(now: Record) -> Record:
+            until_s = cold.wanted_until(now)
+            if until_s is None or not cold.is_away(now) or cold.place_of(now) != place:
+                raise PreconditionFailed()
+            here = records.replace(
+                now, parts=tuple(parts), k=geometry.k, n=geometry.n, rotation=rotation
+            )
+            return cold.wanted(here, until_s)
+
+        slots = [one.staged for one in stored if one.staged is not None]
+        try:
+            await self.reword(
+                bucket,
+                key,
+                version,
+                here,
+                staged=frozenset.intersection(*slots) if slots else None,
+                deadline=self._clock.monotonic() + SYNC_BUDGET_S,
+            )
+        except (ClientError, LockContended, QuorumLost, Undecided):  # else a record may name them
+            self._abandon(view, stored)
+            raise
+
+    def _abandon(self, view: SetView, stored: Sequence[Stored]) -> None:
+        for one in stored:
+            self._parts.intake.abandon(view, one)

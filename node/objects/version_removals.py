@@ -1,0 +1,352 @@
+"""Many deletes in a bucket with versions: new delete markers, and versions that go by their ids.
+
+The steps are those of node.objects.versions, each for a whole group. What takes more than these (a null version that
+was kept and has to go, a protection that was set later) is left to the delete of one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from node.buckets.listing import Lister
+from node.buckets.registry import Buckets
+from node.errors import HoldfastError, QuorumLost
+from node.limits import DELETED_TOGETHER_BYTES
+from node.model.buckets import BucketInfo
+from node.model.objects import Gone
+from node.model.protection import OBJECT_LOCK, at_birth
+from node.model.versions import (
+    ENABLED,
+    NULL,
+    VERSION_PREFIX,
+    VERSIONING,
+    is_version,
+    place_of,
+    public_id,
+)
+from node.objects.object_lock import document_name
+from node.objects.removal import Group, Removal, is_settled_base
+from node.objects.versions import CLAIMED, is_null_place, kept_name, split_kept, successor
+from node.protocol import epoch as ep
+from node.protocol import record as records
+from node.protocol.record import Kind, Record
+from node.quorum.group_commit import Draft, Name, Outcome, Together, tombstone
+from node.quorum.lookup import Found, Lookup
+from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
+from node.repair.heal import Healer
+
+_PAGES = 4  # of older versions that are looked through for a group
+
+
+@dataclass(frozen=True, slots=True)
+class _Version:
+    """A version that is to go."""
+
+    found: Found
+    record: Record
+    current: bool
+
+
+class VersionRemovals:
+    """What node.objects.removals does with the groups of such a bucket. The locks of the keys are held."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        lookup: Lookup,
+        lister: Lister,
+        buckets: Buckets,
+        together: Together,
+    ) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._lookup = lookup
+        self._lister = lister
+        self._buckets = buckets
+        self._together = together
+
+    # ---- delete markers -------------------------------------------------------------------------
+    async def behind_markers(
+        self, view: SetView, info: BucketInfo, group: Group, deadline: float
+    ) -> dict[int, Gone]:
+        """Keeps the current versions, then puts a delete marker in the place of each."""
+        keys = {n: records.catalog_key(info.name, one.key) for n, one in group.items()}
+        there = await self._lookup.find_many(view, list(keys.values()), deadline=deadline)
+        staying = {key: found for key, found in there.items() if _stays(info, found.record)}
+        if info.settings.get(VERSIONING) != ENABLED:
+            staying = await self._without_null(info.name, staying, deadline)
+        there = {key: found for key, found in there.items() if not _stays(info, found.record)}
+        there |= await self._with_data(view, staying, deadline)
+        now_ns = int(self._clock.now() * 1e9)
+        done: dict[int, Gone] = {}
+        kept: dict[int, Draft] = {}
+        markers: dict[int, Draft] = {}
+        for number, one in group.items():
+            found = there.get(keys[number])
+            if found is None or not is_settled_base(found):
+                continue
+            version = found.record if is_version(found.record) else None
+            if (error := _checked(one, version, True)) is not None:
+                done[number] = error
+                continue
+            if version is not None and _stays(info, version):
+                try:
+                    kept[number] = _copy(info.name, one.key, found, version)
+                except QuorumLost:  # of its shards: alone it asks more drives
+                    continue
+            make = tombstone(now_ns, info.generation, one.system)
+            markers[number] = Draft(
+                (info.name, one.key), successor(make, info, one.key, version), found.highest
+            )
+        copies = await self._together.replace(view, kept, deadline=deadline)
+        ready = {
+            number: draft
+            for number, draft in markers.items()
+            if number not in kept or isinstance(copies.get(number), Record)
+        }
+        return done | await self._together.replace(view, ready, deadline=deadline)
+
+    async def _without_null(
+        self, bucket: str, staying: Mapping[bytes, Found], deadline: float
+    ) -> dict[bytes, Found]:
+        """Those beside which no null version is kept: a new one would have to take its place."""
+        names = {records.split_catalog_key(key)[1]: key for key in staying}
+        older = await self._older(bucket, names, deadline)
+        return {
+            key: staying[key]
+            for name, key in names.items()
+            if (places := older[name]) is not None and not any(map(is_null_place, places))
+        }
+
+    async def _with_data(
+        self, view: SetView, there: Mapping[bytes, Found], deadline: float
+    ) -> dict[bytes, Found]:
+        """Small objects with their shards; those are left out that have them not at hand, or would be too many."""
+        room = DELETED_TOGETHER_BYTES
+        ready: dict[bytes, Found] = {}
+        small: list[bytes] = []
+        for key, found in there.items():
+            record = found.record
+            if record is None or not record.inline or not record.size:
+                ready[key] = found
+            elif record.size <= room:
+                room -= record.size
+                small.append(key)
+        if small:
+            ready |= await self._lookup.find_many(view, small, inline=True, deadline=deadline)
+        return ready
+
+    # ---- by their ids -----------------------------------------------------------------------------
+    async def by_id(
+        self, view: SetView, info: BucketInfo, group: Group, deadline: float
+    ) -> dict[int, Gone]:
+        """Older versions first: then the current one has nothing to make way for, where all of a key's go."""
+        versions, absent = await self._find(view, info.name, group, deadline)
+        if absent:  # one may have gone from one place to the other meanwhile
+            _, still_absent = await self._find(
+                view, info.name, {n: group[n] for n in absent}, deadline
+            )
+            absent &= still_absent
+        done: dict[int, Gone] = {}
+        for number in absent:
+            done[number] = _checked(group[number], None, False)
+        # Read after the versions: who protects one later finds it gone, or touches it in time.
+        info = await self._buckets.get(info.name, fresh=True, deadline=deadline)
+        if OBJECT_LOCK in info.settings:
+            said = await self._said_later(info.name, group, versions, deadline)
+            versions = {n: one for n, one in versions.items() if n not in said}
+        for number, one in list(versions.items()):
+            error = _checked(group[number], one.record, one.current)
+            if error is None and one.record.kind != Kind.MARKER:
+                error = self._protected(one.record, bypass=group[number].bypass_governance)
+            if error is not None:
+                done[number] = error
+                del versions[number]
+        now_ns = int(self._clock.now() * 1e9)
+        older = {
+            number: Draft(
+                records.split_catalog_key(one.found.key), tombstone(now_ns, 0), one.found.highest
+            )
+            for number, one in versions.items()
+            if not one.current
+        }
+        gone = await self._together.replace(view, older, deadline=deadline)
+        current = {n: group[n].key for n, one in versions.items() if one.current}
+        behind = await self._older(info.name, current.values(), deadline)
+        last = {
+            number: Draft(
+                (info.name, key), tombstone(now_ns, info.generation), versions[number].found.highest
+            )
+            for number, key in current.items()
+            if behind[key] == []
+        }
+        gone |= await self._together.replace(view, last, deadline=deadline)
+        leaving = {
+            number: (versions[number].found, kept_name(info.name, key, places[0]))
+            for number, key in current.items()
+            if (places := behind[key])
+        }
+        gone |= await self._promote(view, info, leaving, deadline)
+        for number, outcome in gone.items():
+            done[number] = versions[number].record if isinstance(outcome, Record) else outcome
+        return done
+
+    async def _promote(
+        self,
+        view: SetView,
+        info: BucketInfo,
+        leaving: Mapping[int, tuple[Found, str]],
+        deadline: float,
+    ) -> dict[int, Outcome]:
+        """Puts the newest older version, kept under the name that is given, in the place of each current one."""
+        keys = {n: records.catalog_key(SYSTEM_BUCKET, name) for n, (_, name) in leaving.items()}
+        there = await self._lookup.find_many(view, list(keys.values()), deadline=deadline)
+        there = await self._with_data(view, there, deadline)
+        claims: dict[int, Draft] = {}
+        heirs: dict[int, Draft] = {}
+        for number, (current, name) in leaving.items():
+            older = there.get(keys[number])
+            if older is None or not is_version(older.record) or not is_settled_base(older):
+                continue
+            system = older.record.system
+            if CLAIMED in system:
+                continue
+            try:
+                shards = Healer.inline_shards(older, range(view.n))
+            except QuorumLost:  # alone it asks more drives
+                continue
+            kept_as, home = (SYSTEM_BUCKET, name), records.split_catalog_key(current.key)
+            claim = {**system, CLAIMED: ""}
+            claims[number] = _again(kept_as, older.record, older.highest, shards, system=claim)
+            heirs[number] = _again(
+                home, older.record, current.highest, shards, bucket_generation=info.generation
+            )
+        claimed = await self._together.replace(view, claims, deadline=deadline)
+        kept = {n: one for n, one in claimed.items() if isinstance(one, Record)}
+        gone = await self._together.replace(view, {n: heirs[n] for n in kept}, deadline=deadline)
+        forget = tombstone(int(self._clock.now() * 1e9), 0)
+        twice = {
+            number: Draft(claims[number].name, forget, kept[number].epoch)
+            for number, outcome in gone.items()
+            if isinstance(outcome, Record)
+        }
+        forgotten = await self._together.replace(view, twice, deadline=deadline)
+        return gone | {n: one for n, one in forgotten.items() if isinstance(one, HoldfastError)}
+
+    async def _find(
+        self, view: SetView, bucket: str, group: Group, deadline: float
+    ) -> tuple[dict[int, _Version], set[int]]:
+        """The versions that can go like this, and the numbers of those that are in neither place."""
+        keys = {n: records.catalog_key(bucket, one.key) for n, one in group.items()}
+        kept = {
+            n: records.catalog_key(SYSTEM_BUCKET, kept_name(bucket, one.key, one.version))
+            for n, one in group.items()
+        }
+        wanted = list(dict.fromkeys([*keys.values(), *kept.values()]))
+        there = await self._lookup.find_many(view, wanted, deadline=deadline)
+        versions: dict[int, _Version] = {}
+        absent: set[int] = set()
+        for number, one in group.items():
+            current, older = there.get(keys[number]), there.get(kept[number])
+            if current is None or older is None:
+                continue
+            if is_version(current.record) and public_id(current.record) == one.version:
+                if not is_version(older.record) and is_settled_base(current):
+                    versions[number] = _Version(current, current.record, True)
+            elif is_version(older.record):
+                if CLAIMED not in older.record.system and is_settled_base(older):
+                    versions[number] = _Version(older, older.record, False)
+            elif one.version != NULL:  # a kept null version has a place of its own
+                absent.add(number)
+        return versions, absent
+
+    def _protected(self, record: Record, *, bypass: bool) -> HoldfastError | None:
+        try:
+            at_birth(record).check_delete(int(self._clock.now() * 1e9), bypass=bypass)
+        except HoldfastError as error:
+            return error
+        return None
+
+    async def _said_later(
+        self, bucket: str, group: Group, versions: Mapping[int, _Version], deadline: float
+    ) -> set[int]:
+        """Those of which a document says how they are protected, or may say so."""
+        by_set: dict[int, tuple[SetView, dict[int, bytes]]] = {}
+        said = set(versions)
+        for number, one in versions.items():
+            name = document_name(bucket, group[number].key, one.record)
+            home = self._cluster.view(SYSTEM_BUCKET, name)
+            if home.previous_placement(SYSTEM_BUCKET, name) is None:
+                names = by_set.setdefault(home.index, (home, {}))[1]
+                names[number] = records.catalog_key(SYSTEM_BUCKET, name)
+        for home, names in by_set.values():
+            there = await self._lookup.find_many(home, list(names.values()), deadline=deadline)
+            said -= {n for n, key in names.items() if key in there and not _exists(there[key])}
+        return said
+
+    async def _older(
+        self, bucket: str, keys: Collection[str], deadline: float
+    ) -> dict[str, list[str] | None]:
+        """The places of the older versions of each key, the newest first; None where there was too much to look at."""
+        found: dict[str, list[str] | None] = {key: [] for key in keys}
+        if not keys:
+            return found
+        after, last = kept_name(bucket, min(keys), "").encode(), max(keys)
+        for _ in range(_PAGES):
+            entries, end = await self._lister.entries(
+                SYSTEM_BUCKET,
+                prefix=f"{VERSION_PREFIX}{bucket}/".encode(),
+                after=after,
+                limit=1000,
+                markers=True,
+                deadline=deadline,
+            )
+            for entry in entries:
+                _, key, place = split_kept(entry.key.decode())
+                if (places := found.get(key)) is not None:
+                    places.append(place)
+            if end is None or (reached := split_kept(end.decode())[1]) > last:
+                return found
+            after = end
+        return {key: places if key < reached else None for key, places in found.items()}
+
+
+def _stays(info: BucketInfo, there: Record | None) -> bool:
+    """Whether the current version is kept when another takes its place: a null one only while versioning is on."""
+    enabled = info.settings.get(VERSIONING) == ENABLED
+    return is_version(there) and (enabled or bool(there.version_id))
+
+
+def _again(
+    name: Name, version: Record, base: bytes, shards: Mapping[int, bytes], **changes: Any
+) -> Draft:
+    """A record for `name` over the data of a version; `shards`: its inline ones, if there are any."""
+
+    def make(epoch: bytes, base: bytes) -> Record:
+        return records.replace(version, epoch=epoch, base=base, **changes)
+
+    return Draft(name, make, base, shards or None)
+
+
+def _copy(bucket: str, key: str, found: Found, version: Record) -> Draft:
+    """A record of its own for the current version. QuorumLost where its shards are lost."""
+    floor = max(state.floor for state in found.answers.values())
+    # Nothing was ever written there, or the drives refuse it (as in node.quorum.epochs).
+    base = ep.make(ep.number(floor) + 1, bytes(ep.ATTEMPT_BYTES)) if floor != ep.ZERO else floor
+    name = SYSTEM_BUCKET, kept_name(bucket, key, place_of(version))
+    shards = Healer.inline_shards(found, range(found.view.n))
+    return _again(name, version, base, shards, bucket_generation=0)
+
+
+def _exists(found: Found) -> bool:
+    return found.record is not None and found.record.kind == Kind.OBJECT
+
+
+def _checked(one: Removal, there: Record | None, current: bool) -> HoldfastError | None:
+    try:
+        one.check(there, current)
+    except HoldfastError as error:
+        return error
+    return None

@@ -1,0 +1,103 @@
+"""What one process of a node has counted, for another to add to its own: a node has one page of metrics.
+
+What both would count of the same thing is left out: each process watches peers and drives, and the node's own tells.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from node.observe.families import Counters, Gauges, Histograms
+from node.observe.metrics import Metrics
+
+_WATCHED = frozenset(
+    {
+        "rustfs_disk_state_check_duration_seconds",
+        "rustfs_disk_state_check_timeouts",
+        "holdfast_drive_sync_duration_seconds",
+        "holdfast_peer_lost",
+        "holdfast_breaker_transitions",
+        "holdfast_heartbeat_rtt_seconds",
+        "holdfast_cascades",
+    }
+)
+_SUMMED = ("holdfast_requests_in_flight", "holdfast_admission_requests")  # the gauges that add up
+
+Cell = tuple[str, tuple[str, ...]]  # family and label values
+
+
+class Share(msgspec.Struct, array_like=True, frozen=True):
+    """`numbers`, `spreads` (counts, sum): since the last one; `levels`: of gauges, as they are."""
+
+    numbers: tuple[tuple[Cell, float], ...] = ()
+    spreads: tuple[tuple[Cell, list[int], float], ...] = ()
+    levels: tuple[tuple[Cell, float], ...] = ()
+
+
+class Giver:
+    """At the process that gives its share away."""
+
+    def __init__(self, metrics: Metrics) -> None:
+        families = [each for each in vars(metrics).values() if _name(each) not in _WATCHED]
+        self._counters = [each for each in families if isinstance(each, Counters)]
+        self._histograms = [each for each in families if isinstance(each, Histograms)]
+        self._gauges = [g for g in families if isinstance(g, Gauges) and g.name in _SUMMED]
+        self._numbers: dict[Cell, float] = {}
+        self._spreads: dict[Cell, tuple[list[int], float]] = {}
+
+    def take(self) -> Share:
+        numbers, spreads = [], []
+        for counter in self._counters:
+            for values, number in counter.cells():
+                cell = (counter.name, values)
+                before = self._numbers.get(cell, 0.0)
+                if number.value != before:
+                    numbers.append((cell, number.value - before))
+                    self._numbers[cell] = number.value
+        for histogram in self._histograms:
+            for values, spread in histogram.cells():
+                cell = (histogram.name, values)
+                counts, total = self._spreads.get(cell, ([0] * len(spread.counts), 0.0))
+                if spread.counts != counts:
+                    more = [now - then for now, then in zip(spread.counts, counts, strict=True)]
+                    spreads.append((cell, more, spread.sum - total))
+                    self._spreads[cell] = (list(spread.counts), spread.sum)
+        levels = [((g.name, values), n.value) for g in self._gauges for values, n in g.cells()]
+        return Share(tuple(numbers), tuple(spreads), tuple(levels))
+
+
+class Taker:
+    """At the process that has the page. One for each giver: `forget` when it has ended."""
+
+    def __init__(self, metrics: Metrics) -> None:
+        self._metrics = metrics
+        families = [each for each in vars(metrics).values() if _name(each)]
+        self._plain = {f.name: f for f in families if isinstance(f, Counters | Gauges)}
+        self._histograms = {f.name: f for f in families if isinstance(f, Histograms)}
+        self._levels: dict[Cell, float] = {}
+
+    def add(self, share: Share) -> None:
+        for (name, values), more in share.numbers:
+            self._plain[name].cell(*values).value += more
+            if name == self._metrics.requests.name:
+                operation, status = values
+                self._metrics.answered_elsewhere(operation, status, int(more))
+        for (name, values), counts, total in share.spreads:
+            spread = self._histograms[name].cell(*values)
+            spread.counts = [a + b for a, b in zip(spread.counts, counts, strict=True)]
+            spread.sum += total
+        for cell, level in share.levels:
+            self._level(cell, level)
+
+    def forget(self) -> None:
+        for cell in self._levels:
+            self._level(cell, 0.0)
+
+    def _level(self, cell: Cell, level: float) -> None:
+        name, values = cell
+        self._plain[name].cell(*values).value += level - self._levels.get(cell, 0.0)
+        self._levels[cell] = level
+
+
+def _name(each: object) -> str:
+    return each.name if isinstance(each, Counters | Gauges | Histograms) else ""

@@ -1,0 +1,61 @@
+"""What is remembered of how far drives had come: for each drive the highest number of its last openings.
+
+A drive numbers its writes, and a watermark is the number of the last one that it acknowledged. One that has
+forgotten goes on from a lower number, perhaps beyond the old one, so each opening of a drive is remembered by
+itself. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from node.limits import OPENINGS_REMEMBERED
+from node.protocol.verbs import Watermark
+
+
+class Watermarks:
+    """Watermarks of some drives."""
+
+    def __init__(self, marks: Iterable[Watermark] = ()) -> None:
+        self._numbers: dict[bytes, dict[int, int]] = {}
+        self.learn_all(marks)
+
+    def learn(self, mark: Watermark) -> bool:
+        """-> whether it was news."""
+        if not self.lacks(mark):
+            return False
+        numbers = self._numbers.setdefault(mark.drive, {})
+        if mark.opening not in numbers and len(numbers) == OPENINGS_REMEMBERED:
+            del numbers[min(numbers, key=lambda opening: (numbers[opening], opening))]
+        numbers[mark.opening] = mark.number
+        return True
+
+    def learn_all(self, marks: Iterable[Watermark]) -> int:
+        """-> how many were news."""
+        return sum(map(self.learn, marks))
+
+    def forget(self, drives: Iterable[bytes]) -> None:
+        for drive in drives:
+            self._numbers.pop(drive, None)
+
+    def __iter__(self) -> Iterator[Watermark]:
+        for drive, numbers in self._numbers.items():
+            for opening, number in numbers.items():
+                yield Watermark(drive, opening, number)
+
+    @property
+    def drives(self) -> Mapping[bytes, object]:
+        return self._numbers
+
+    def beyond(self, other: Watermarks) -> tuple[Watermark, ...]:
+        """Those that would be news to `other`."""
+        return tuple(mark for mark in self if other.lacks(mark))
+
+    def lacks(self, mark: Watermark) -> bool:
+        numbers = self._numbers.get(mark.drive, {})
+        if numbers.get(mark.opening, -1) >= mark.number:
+            return False
+        if mark.opening in numbers or len(numbers) < OPENINGS_REMEMBERED:
+            return True
+        lowest = min((number, opening) for opening, number in numbers.items())
+        return (mark.number, mark.opening) > lowest

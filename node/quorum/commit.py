@@ -1,0 +1,318 @@
+"""One commit on its way to the drives of a key, and the votes on it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
+from typing import Any
+
+from locks.messages import decode as decode_lock
+from locks.round import Round
+from node.errors import OutcomeUnknown
+from node.protocol import epoch as ep
+from node.protocol import record as records
+from node.protocol import verbs
+from node.protocol.record import Record
+from node.quorum import messages
+from node.quorum.fan_out import FanOut
+from node.quorum.latencies import Work
+from node.quorum.sets import Cluster, Members, SetView, voted
+
+
+class ShardsMissing(OutcomeUnknown):
+    """Too few drives could take a record since `slots` lack shard files that it names.
+
+    `nowhere`: every drive that was asked has answered and none took it, so nobody can ever complete it.
+    """
+
+    def __init__(self, message: str, epoch: bytes, slots: tuple[int, ...], nowhere: bool) -> None:
+        super().__init__(message)
+        self.epoch = epoch
+        self.slots = slots
+        self.nowhere = nowhere
+
+
+_CLOCKS_DIFFER_MS = 50  # of two machines, in the seconds that an attempt lives
+
+
+class Attempt:
+    """W drives said yes: accepted. More than n - W said no, or nobody took it: refused, dead for ever.
+
+    Else its fate is open.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        view: SetView,
+        key: bytes,
+        record: Record,
+        shards: Mapping[int, bytes] | None,
+        staged: Collection[int] | None,
+    ) -> None:
+        """`shards`, `staged`: as in Writer.write."""
+        self.view = view
+        self.key = key
+        self.record = record
+        self.quorum = max(record.k, view.n // 2 + 1)
+        self.yes: set[int] = set()
+        self.no: set[int] = set()
+        self.gone: set[int] = set()  # refused by the bucket's generation
+        # Refused by drives that were opened since it began: they may have had it.
+        self.perhaps: set[int] = set()
+        self.unstaged: set[int] = set()  # they lack shard files that the record names
+        self.full: set[int] = set()  # they have no room
+        self.highest = ep.ZERO  # the highest that a vote named
+        self.skipped: list[Members] = []  # refused the lock, so their drives were not asked
+        self._faults: dict[int, str] = {}
+        self._cluster = cluster
+        self.began = cluster.clock.monotonic()  # no drive can have had it before
+        self._encoded = records.encode(record)
+        self._usual_yes = verbs.encode(verbs.Committed(True, record.epoch))
+        # It stays that of the first message: votes of two views make no quorum together.
+        self._view_number = cluster.view_number_of(view)
+        self._shards = shards
+        self._alike = b""  # what every drive is asked, where there are no shards
+        self._staged = staged
+        self._round: Round | None = None
+        self._regardless_until: float | None = None  # the lock does not matter any more
+        self.asked = 0  # drives, each counted once
+        self._asked: dict[str, tuple[Members, tuple[int, ...]]] = {}
+        self._latest: dict[str, tuple[int, ...]] = {}  # the slots that a node was asked for last
+        self._silent: set[int] = set()  # their node answered without them
+        self._fan_out: FanOut[str, messages.Replies | bytes] = FanOut()
+
+    def slots_of(self, member: Members) -> tuple[int, ...]:
+        """Those of a member's slots that can take the commit."""
+        if self._staged is None:
+            return member.slots
+        return tuple(slot for slot in member.slots if slot in self._staged)
+
+    def send(self, members: Iterable[Members], *, deadline: float) -> None:
+        for member in members:
+            slots = self.slots_of(member)
+            if slots:
+                self._send(member, slots, b"", deadline)
+
+    def send_locking(
+        self, members: Iterable[Members], lock: bytes, round_: Round, *, deadline: float
+    ) -> None:
+        """The drives of a node are asked only where its lock server grants `lock`; `round_` hears of it."""
+        self._round = round_
+        for member in members:
+            self._send(member, self.slots_of(member), lock, deadline)
+
+    def send_skipped(self, *, deadline: float) -> None:
+        """Asks the drives that were left out because the lock was not granted there, also those of late answers."""
+        self._regardless_until = deadline
+        skipped, self.skipped = self.skipped, []
+        self.send(skipped, deadline=deadline)
+
+    def send_again(self, lock: bytes, *, deadline: float) -> None:
+        """To living drives whose vote was lost. They may have taken it: drives and lock servers say the same twice."""
+        for member, slots in self._unheard():
+            self._fan_out.errors.pop(member.node, None)
+            self._send(member, slots, lock, deadline)
+
+    def _unheard(self) -> list[tuple[Members, tuple[int, ...]]]:
+        """Whose answer was lost on the way; and drives that stayed behind their neighbours (node.quorum.member)."""
+        if not self._silent and not self._fan_out.errors:
+            return []
+        found = []
+        for member in self._cluster.living(self.view):
+            _, slots = self._asked.get(member.node, (member, ()))
+            if member.node not in self._fan_out.errors:
+                slots = tuple(slot for slot in slots if slot in self._silent)
+            if slots and member.node not in self._fan_out.pending:
+                found.append((member, slots))
+        return found
+
+    def _send(self, member: Members, slots: tuple[int, ...], lock: bytes, deadline: float) -> None:
+        drive_of, shards = self.view.drive_of, self._shards
+        drives = tuple([(drive_of[s], b"" if shards is None else shards[s]) for s in slots])
+        self._note_asked(member, slots)
+        ask = messages.CommitAt(self.key, self._encoded, drives, self._view_number, lock)
+        answer = self._cluster.commit(member, ask, deadline=deadline)
+        self._cluster.speeds.watch(Work.COMMIT, member.node, answer)
+        self._fan_out.add(member.node, answer)
+
+    def _note_asked(self, member: Members, slots: tuple[int, ...]) -> None:
+        if member.node not in self._asked:
+            self._asked[member.node] = member, slots
+            self.asked += len(slots)
+        self._latest[member.node] = slots
+
+    # ---- in one message with others (node.quorum.group_commit) ------------------------------------------
+    def commit_at(self, slot: int) -> bytes:
+        """What a drive is asked, encoded."""
+        if self._shards is not None:
+            shard = self._shards[slot]
+            return verbs.encode(verbs.Commit(self.key, self._encoded, shard, self._view_number))
+        if not self._alike:
+            self._alike = verbs.encode(
+                verbs.Commit(self.key, self._encoded, b"", self._view_number)
+            )
+        return self._alike
+
+    def sent_to(self, member: Members) -> None:
+        """`commit_at` of each of the member's slots is on its way."""
+        self._note_asked(member, member.slots)
+
+    def not_told(self, node: str, error: BaseException) -> None:
+        """The answer was lost: `send_again` asks once more."""
+        self._fan_out.errors[node] = error
+
+    # ---- votes ---------------------------------------------------------------------------------------
+    @property
+    def pending(self) -> bool:
+        return bool(self._fan_out.pending)
+
+    def waits_for_any(self, quiet: Callable[[str], bool]) -> bool:
+        """Whether a node that is not `quiet` has yet to answer."""
+        return not all(map(quiet, self._fan_out.pending))
+
+    @property
+    def accepted(self) -> bool:
+        return len(self.yes) >= self.quorum
+
+    def outlives_a_site(self) -> bool:
+        """Whether the object could be read without any one site, of those that parity can make up for."""
+        k, n = self.record.k, self.view.n
+        return all(
+            len(self.yes - site) >= k for site in self.view.slots_by_site if len(site) <= n - k
+        )
+
+    @property
+    def refused(self) -> bool:
+        known = len(self.no) + len(self.gone)
+        if known > self.view.n - self.quorum:
+            return True
+        # What no drive took from here, no reader ever saw, and nobody can have completed it.
+        nobody = known + len(self.perhaps) == self.asked
+        return nobody and not self.pending and not self.skipped
+
+    @property
+    def bucket_gone(self) -> bool:
+        return len(self.gone) > self.view.n - self.quorum
+
+    @property
+    def untouched(self) -> bool:
+        """Every lock server refused, so no drive has heard of it."""
+        return len(self.skipped) == sum(bool(slots) for _, slots in self._asked.values())
+
+    @property
+    def votes(self) -> int:
+        return len(self.yes) + len(self.no) + len(self.gone) + len(self.perhaps)
+
+    @property
+    def missed(self) -> tuple[int, ...]:
+        """Slots that did not say yes."""
+        if len(self.yes) == self.view.n:
+            return ()
+        return tuple(slot for slot in range(self.view.n) if slot not in self.yes)
+
+    @property
+    def is_decided(self) -> bool:
+        return self.accepted or self.refused
+
+    @property
+    def lacks_votes(self) -> bool:
+        """Its fate is open, and a vote that was lost may tell it."""
+        return bool(self._unheard()) and not self.is_decided
+
+    @property
+    def left_some_out(self) -> bool:
+        """Whether living drives were not asked, since they lack its data."""
+        return self._staged is not None and any(
+            self.slots_of(member) != member.slots for member in self._cluster.living(self.view)
+        )
+
+    def until(self, enough: Callable[[], bool], timeout_s: float) -> Coroutine[Any, Any, bool]:
+        """Waits until `enough()`, asked after each answer, or the time is up, or nothing is to come."""
+        return self._fan_out.until(self._judged(enough), timeout_s)
+
+    def all_but(
+        self, quiet: Callable[[str], bool], enough: Callable[[], bool]
+    ) -> Coroutine[Any, Any, None]:
+        """Waits until `enough()`, asked after each answer, or until only `quiet` nodes have yet to answer."""
+        return self._fan_out.all_but(quiet, self._judged(enough))
+
+    def _judged(self, enough: Callable[[], bool]) -> Callable[[], bool]:
+        def judged() -> bool:
+            self._take()
+            return enough()
+
+        return judged
+
+    def _take(self) -> None:
+        results = self._fan_out.results
+        while results:
+            node = next(iter(results))
+            answer = voted(results.pop(node))
+            member, slots = self._asked[node][0], self._latest[node]
+            if answer.lock and self._round is not None:
+                self._round.on_reply(node, decode_lock(answer.lock))  # type: ignore[arg-type]
+                if slots and not answer.replies:
+                    if self._regardless_until is None:
+                        self.skipped.append(member)
+                    else:
+                        self._send(member, slots, b"", self._regardless_until)
+            self.count(slots, answer.replies)
+        if self._round is not None:
+            for node in self._fan_out.errors:
+                self._round.on_error(node)
+
+    def count(self, slots: tuple[int, ...], replies: tuple[bytes, ...]) -> None:
+        """What the drives of one node said, in the order of `slots`."""
+        if slots and replies.count(self._usual_yes) == len(slots):
+            self.yes.update(slots)
+            self._silent.difference_update(slots)
+            self.highest = max(self.highest, self.record.epoch)
+            return
+        said: dict[bytes, list[int]] = {}  # drives of a node mostly say the same
+        for slot, data in zip(slots, replies, strict=False):
+            said.setdefault(data, []).append(slot)
+        for data, alike in said.items():
+            reply = verbs.decode_reply(data)
+            self._silent.difference_update(alike)
+            if isinstance(reply, verbs.Committed):
+                votes = self.yes if reply.accepted else self._refusals(reply)
+                votes.update(alike)
+                self.highest = max(self.highest, reply.highest)
+            elif isinstance(reply, verbs.Failed):
+                if reply.fault == verbs.DriveFault.NOT_FOUND:
+                    self.unstaged.update(alike)
+                elif reply.fault == verbs.DriveFault.NO_SPACE:
+                    self.full.update(alike)
+                elif reply.fault == verbs.DriveFault.IO:
+                    self._silent.update(alike)
+                self._faults |= dict.fromkeys(alike, f"{reply.fault} {reply.detail}")
+
+    def _refusals(self, vote: verbs.Committed) -> set[int]:
+        if vote.bucket_gone:
+            return self.gone
+        age_ms = (self._cluster.clock.monotonic() - self.began) * 1000
+        forgot = vote.recalls_ms and vote.recalls_ms <= age_ms + _CLOCKS_DIFFER_MS
+        return self.perhaps if forgot else self.no
+
+    def unknown(self) -> OutcomeUnknown:
+        """What there is to say when it is neither accepted nor refused."""
+        message = (
+            f"{len(self.yes)} of {self.quorum} drives confirmed the write; it may be visible or not "
+            f"({self.first_fault()})"
+        )
+        if len(self.yes) + len(self.unstaged) < self.quorum:
+            unknown = OutcomeUnknown(message)
+            unknown.drives_full = len(self.yes) + len(self.full) >= self.quorum
+            return unknown
+        answered = len(self.unstaged) + self.votes - len(self.yes)
+        slots = tuple(sorted(self.unstaged))
+        return ShardsMissing(message, self.record.epoch, slots, answered == self.asked)
+
+    def first_fault(self) -> str:
+        for fault in self._faults.values():
+            return fault
+        for node, error in self._fan_out.errors.items():
+            return f"{node}: {error}"
+        if self.perhaps:
+            return "others wrote since, and drives that were opened lately may have had it"
+        return "answers did not come in time"

@@ -1,0 +1,89 @@
+"""Waiting for enough of many answers, with bounds and without a task for each.
+
+One ordered place for all fan-outs of the object layer: results come in the order of their arrival,
+what is still pending when the wait ends is left running and its error is consumed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Hashable, Mapping
+from functools import partial
+from typing import Generic, TypeVar
+
+K = TypeVar("K", bound=Hashable)
+T = TypeVar("T")
+_LOOK_S = 0.05  # how often `all_but` looks who is silent
+
+
+def _never() -> bool:
+    return False
+
+
+class FanOut(Generic[K, T]):
+    """Answers by key. Futures may be added while others are waited for."""
+
+    def __init__(self) -> None:
+        self.results: dict[K, T] = {}
+        self.errors: dict[K, BaseException] = {}
+        self.pending: set[K] = set()
+        self._loop = asyncio.get_running_loop()
+        self._waiter: asyncio.Future[bool] | None = None
+        self._enough: Callable[[], bool] = _never
+
+    def add(self, key: K, future: asyncio.Future[T]) -> None:
+        """A further answer to wait for; its key is new, or the one of an answer that came before."""
+        assert key not in self.pending
+        self.pending.add(key)
+        if future.done():
+            self._on_done(key, future)
+        else:
+            future.add_done_callback(partial(self._on_done, key))
+
+    def add_all(self, futures: Mapping[K, asyncio.Future[T]]) -> None:
+        for key, future in futures.items():
+            self.add(key, future)
+
+    async def until(self, enough: Callable[[], bool], timeout_s: float) -> bool:
+        """Waits until `enough()` or until nothing is pending (-> `enough()`), or the time is up (-> False)."""
+        if enough():
+            return True
+        if not self.pending:
+            return enough()  # asking may have brought answers that were there at once
+        if timeout_s <= 0:
+            return False
+        assert self._waiter is None
+        waiter: asyncio.Future[bool] = self._loop.create_future()
+        self._waiter, self._enough = waiter, enough
+        timer = self._loop.call_later(timeout_s, self._wake, False)
+        try:
+            return await waiter
+        finally:
+            timer.cancel()
+            self._waiter, self._enough = None, _never  # what it asks may hold this fan-out
+
+    async def all_but(
+        self, silent: Callable[[K], bool], enough: Callable[[], bool] = _never
+    ) -> None:
+        """Waits until `enough()`, or for all answers but those of who is `silent` by now. Futures must be bounded."""
+        while not enough() and not all(map(silent, self.pending)):
+            await self.until(enough, _LOOK_S)
+
+    def _wake(self, outcome: bool) -> None:
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(outcome)
+
+    def _on_done(self, key: K, future: asyncio.Future[T]) -> None:
+        self.pending.discard(key)
+        if future.cancelled():
+            self.errors[key] = asyncio.CancelledError()
+        elif (error := future.exception()) is not None:
+            self.errors[key] = error
+        else:
+            self.results[key] = future.result()
+            self.errors.pop(key, None)
+        if self._waiter is not None:
+            if self._enough():
+                self._wake(True)
+            elif not self.pending:
+                self._wake(False)

@@ -1,0 +1,226 @@
+"""Writes of many keys of one set that travel together: a message to each node and step, not one for each key.
+
+Theory of operation. Each key keeps its own register at the drives, its own epoch and its own attempt, with the rules
+and the outcome of a single write (node.quorum.coordinator). Only the messages are shared, and what the drives of a node
+get in one message they sync as one.
+
+    lock      the locks of all keys at once: a server grants all of them or none, so nobody waits holding some
+    read      one question to each node (Lookup.find_many); what is not settled is left out
+    commit    each record on the base that was read: where somebody wrote meanwhile, the drives refuse it
+    decided   one word to each drive
+
+What is left out, or refused for good, is for a single write, which knows more ways. Votes that were lost are asked for
+again, key by key, as a single write does it; an outcome that stays open is reported as such, and nothing is tried anew.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+
+from node.errors import HoldfastError, QuorumLost
+from node.limits import DELETED_TOGETHER, FINISH_PATIENCE_S, SINGLES_AT_ONCE, STRAGGLER_BOUND_S
+from node.model.buckets import NO_SETTINGS
+from node.model.conditions import Overtaken
+from node.protocol import record as records
+from node.protocol import verbs
+from node.protocol.record import Kind, Record
+from node.quorum.commit import Attempt
+from node.quorum.coordinator import Make, Writer
+from node.quorum.fan_out import FanOut
+from node.quorum.key_locks import Locked
+from node.quorum.lookup import Lookup
+from node.quorum.sets import Cluster, SetView, replies
+
+Name = tuple[str, str]  # bucket and key
+
+
+@dataclass(frozen=True, slots=True)
+class Draft:
+    """A record that is to replace what was found of its key. `shards`: as in Writer.write."""
+
+    name: Name
+    make: Make
+    base: bytes
+    shards: Mapping[int, bytes] | None = None
+
+
+Outcome = Record | HoldfastError
+
+
+class Together:
+    """Commits many records."""
+
+    def __init__(self, cluster: Cluster, lookup: Lookup, writer: Writer) -> None:
+        self._cluster = cluster
+        self._lookup = lookup
+        self._clock = cluster.clock
+        self._writer = writer
+
+    async def commit(
+        self, view: SetView, drafts: Sequence[Draft], *, deadline: float
+    ) -> list[Outcome]:
+        """What became of each: its record; Overtaken, where it is dead for ever; or why nobody knows."""
+        if not drafts:
+            return []
+        attempts = [
+            self._writer.attempt(
+                view, records.catalog_key(*draft.name), draft.make, draft.base, draft.shards, None
+            )
+            for draft in drafts
+        ]
+        able = self._cluster.reachable_slots(view)
+        needed = max(attempt.quorum for attempt in attempts)
+        if able < needed:
+            return [QuorumLost(f"{able} drives can take the writes, {needed} are needed")] * len(
+                attempts
+            )
+        votes = _Votes(self._cluster, view, attempts, deadline)
+        await votes.until(lambda: all(attempt.is_decided for attempt in attempts), deadline)
+        await votes.stragglers()
+        left_open = [attempt for attempt in attempts if not attempt.is_decided]
+        accepted = [attempt for attempt in attempts if attempt.accepted]
+        if votes.pending:
+            self._cluster.spawn(self._decide_later(view, accepted, votes))
+        else:
+            self._decide(view, accepted)
+        late = dict(zip(left_open, await self._concluded(left_open, deadline), strict=True))
+        return [
+            late.get(attempt) or (attempt.record if attempt.accepted else Overtaken())
+            for attempt in attempts
+        ]
+
+    async def replace(
+        self, view: SetView, drafts: Mapping[int, Draft], *, deadline: float
+    ) -> dict[int, Outcome]:
+        """`commit` by number; those that are dead for ever are left out."""
+        outcomes = await self.commit(view, list(drafts.values()), deadline=deadline)
+        return {
+            number: outcome
+            for number, outcome in zip(drafts, outcomes, strict=True)
+            if not isinstance(outcome, Overtaken)
+        }
+
+    async def forget(
+        self, view: SetView, names: Sequence[Name], generation: int = 0, *, deadline: float
+    ) -> list[Name]:
+        """Tombstones for what nobody else writes, so without locks; -> what is left for single writes."""
+        left: list[Name] = []
+        make = tombstone(int(self._clock.now() * 1e9), generation)
+        for at in range(0, len(names), DELETED_TOGETHER):
+            keys = {name: records.catalog_key(*name) for name in names[at : at + DELETED_TOGETHER]}
+            there = await self._lookup.find_many(view, list(keys.values()), deadline=deadline)
+            left += [name for name, key in keys.items() if key not in there]
+            drafts = [
+                Draft(name, make, there[key].highest)
+                for name, key in keys.items()
+                if key in there and not _is_gone(there[key].record)
+            ]
+            outcomes = await self.commit(view, drafts, deadline=deadline)
+            left += [
+                draft.name
+                for draft, outcome in zip(drafts, outcomes, strict=True)
+                if not isinstance(outcome, Record)
+            ]
+        return left
+
+    async def _concluded(self, attempts: Sequence[Attempt], deadline: float) -> list[Outcome]:
+        """Of those whose fate the votes left open."""
+        limit = asyncio.Semaphore(SINGLES_AT_ONCE)
+
+        async def conclude(attempt: Attempt) -> Outcome:
+            async with limit:
+                try:
+                    acknowledged = await self._writer.conclude(attempt, Locked("", b""), deadline)
+                except HoldfastError as error:
+                    return error
+            return attempt.record if acknowledged else Overtaken()
+
+        return await asyncio.gather(*map(conclude, attempts))
+
+    async def _decide_later(
+        self, view: SetView, accepted: Sequence[Attempt], votes: _Votes
+    ) -> None:
+        """Late votes are waited for, since the word names who missed a write."""
+        await votes.until(lambda: False, self._clock.monotonic() + FINISH_PATIENCE_S)
+        self._decide(view, accepted)
+
+    def _decide(self, view: SetView, accepted: Sequence[Attempt]) -> None:
+        """What a power-off keeps from being said here is found by the settling job."""
+        if not accepted:
+            return
+        marks = []
+        for attempt in accepted:
+            record = attempt.record
+            marks.append(verbs.Mark(attempt.key, record.epoch, attempt.missed))
+            self._writer.epochs.wrote(
+                view.index, attempt.key, record.epoch, is_object=record.kind == Kind.OBJECT
+            )
+        deadline = self._clock.monotonic() + FINISH_PATIENCE_S
+        self._cluster.tell_slots(view, range(view.n), verbs.Decided.of(marks), deadline=deadline)
+
+
+def tombstone(now_ns: int, generation: int, system: Mapping[str, str] = NO_SETTINGS) -> Make:
+    """`system`: its annotations."""
+
+    def make(epoch: bytes, base: bytes) -> Record:
+        gone = records.tombstone(epoch, base, now_ns, generation)
+        return records.replace(gone, system=dict(system)) if system else gone
+
+    return make
+
+
+def _is_gone(record: Record | None) -> bool:
+    return record is None or record.kind == Kind.TOMBSTONE
+
+
+class _Votes:
+    """What the nodes answer to one message that has the commits of all `attempts`."""
+
+    def __init__(
+        self, cluster: Cluster, view: SetView, attempts: Sequence[Attempt], deadline: float
+    ) -> None:
+        self._cluster = cluster
+        self._view = view
+        self._attempts = attempts
+        self._fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
+        for member in cluster.reachable(view):
+            items = [(view.drive_of[s], a.commit_at(s)) for s in member.slots for a in attempts]
+            for attempt in attempts:
+                attempt.sent_to(member)
+            answer = cluster.verbs_at(member, tuple(items), deadline=deadline)
+            self._fan_out.add(member.node, answer)
+
+    @property
+    def pending(self) -> bool:
+        return bool(self._fan_out.pending)
+
+    async def until(self, enough: Callable[[], bool], deadline: float) -> None:
+        """Waits until `enough()`, asked after each answer, or nothing is to come, or the time is up."""
+
+        def judged() -> bool:
+            self._take()
+            return enough()
+
+        if not await self._fan_out.until(judged, deadline - self._cluster.clock.monotonic()):
+            for node, error in self._fan_out.errors.items():
+                for attempt in self._attempts:
+                    attempt.not_told(node, error)
+
+    async def stragglers(self) -> None:
+        """An acknowledgement waits a moment for those who are well: so fewer drives miss something."""
+        quiet, fan_out = self._cluster.is_quiet, self._fan_out
+        await self.until(
+            lambda: all(map(quiet, fan_out.pending)),
+            self._cluster.clock.monotonic() + STRAGGLER_BOUND_S,
+        )
+
+    def _take(self) -> None:
+        results, count = self._fan_out.results, len(self._attempts)
+        while results:
+            node = next(iter(results))
+            answers = replies(results.pop(node))
+            slots = self._view.by_node[node].slots
+            for number, attempt in enumerate(self._attempts):
+                attempt.count(slots, answers[number::count])

@@ -1,0 +1,280 @@
+"""The lock of a key: taken together with what its drives say of it, given back with the notification that ends a write.
+
+Messages carry both, so a write that finds the key free pays nothing for its lock. Where others hold it, the
+write waits in the queue (locks.driver), and its highest epochs are read behind the lock.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from locks.driver import HeldLock, LockService
+from locks.errors import LockError, LockTimeout
+from locks.messages import Acquire, LockMode, Owner, Release
+from locks.messages import decode as decode_lock
+from locks.messages import encode as encode_lock
+from locks.round import LossCause, Round, RoundState
+from node.errors import LockContended, QuorumLost
+from node.limits import FINISH_PATIENCE_S, LOCK_ATTEMPT_S, LOCK_LATE_S
+from node.protocol import epoch as ep
+from node.protocol import verbs
+from node.quorum import messages
+from node.quorum.epochs import KnownEpochs
+from node.quorum.fan_out import FanOut
+from node.quorum.lookup import Lookup
+from node.quorum.sets import SYSTEM_BUCKET, Cluster, Members, SetView, prepared
+
+
+class LockTimeouts(Protocol):
+    """What is counted about the locks of keys."""
+
+    def lock_timeout(self, operation: str) -> None:
+        """No quorum for a key's lock; `operation` is a class of lock_class."""
+        ...
+
+
+@dataclass(slots=True)
+class Locked:
+    """A key whose lock is held, and what is known of its highest epochs."""
+
+    resource: str
+    release: (
+        bytes  # encoded Release, b"" when `held` is released instead, or nothing is held any more
+    )
+    held: HeldLock | None = None
+    states: dict[int, verbs.State] = field(default_factory=dict)
+    highest: bytes = ep.ZERO
+
+    @property
+    def is_held(self) -> bool:
+        return bool(self.release) or self.held is not None
+
+
+class KeyLocks:
+    """The locks that this node takes for its writes."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        lookup: Lookup,
+        locks: LockService,
+        epochs: KnownEpochs,
+        incarnation: int,
+        observer: LockTimeouts,
+        first_owner: int = 0,
+    ) -> None:
+        """`first_owner`: where the numbers of this process's locks begin; another process of the node has others."""
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._lookup = lookup
+        self._locks = locks
+        self._epochs = epochs
+        self._incarnation = incarnation
+        self._observer = observer
+        self._owner_count = first_owner
+        self._lingering: dict[str, Locked] = {}  # acknowledged; the unlock waits for late votes
+
+    def requests(self, resource: str, deadline: float) -> tuple[bytes, bytes]:
+        """(acquire, release), encoded, of an owner of its own."""
+        if self._lingering and (before := self._lingering.get(resource)) is not None:
+            self.unlock(before)  # it travels ahead of what follows
+        self._owner_count += 1
+        owner = Owner(self._cluster.me, self._incarnation, self._owner_count)
+        resources = (resource,)
+        bound_s = min(LOCK_ATTEMPT_S, deadline - self._clock.monotonic())
+        acquire = Acquire(resources, LockMode.WRITE, owner, bound_s)
+        return encode_lock(acquire), encode_lock(Release(resources, owner))
+
+    # ---- lock and highest epochs --------------------------------------------------------------------------
+    async def take(
+        self, view: SetView, key: bytes, name: tuple[str, str], epochs: bool, deadline: float
+    ) -> Locked:
+        """`epochs`: read the highest ones as well; who judges a condition reads behind the lock."""
+        if not view.by_node.keys() <= set(self._cluster.lock_servers):
+            # A pool that comes or goes: its nodes grant no locks, so its highest epochs are read behind the lock.
+            return await self.take_in_line(view, key, name, epochs, deadline)
+        bound = min(LOCK_ATTEMPT_S, deadline - self._clock.monotonic())
+        resource = resource_of(name)
+        request, release = self.requests(resource, deadline)
+        round_ = Round(self._cluster.lock_servers, LockMode.WRITE)
+        fan_out: FanOut[str, messages.Prepared | bytes] = FanOut()
+        states: dict[int, verbs.State] = {}
+        members = self.members(view, round_)
+        wanted = view.read_quorum if epochs else 0
+        for member in members:
+            fan_out.add(
+                member.node,
+                self._cluster.prepare(
+                    member, key, request, epochs=epochs, deadline=self._clock.monotonic() + bound
+                ),
+            )
+
+        def enough() -> bool:
+            self._take_prepared(view, fan_out, round_, states)
+            return round_.state is RoundState.LOST or (
+                round_.state is RoundState.WON and len(states) >= wanted
+            )
+
+        try:
+            won = await fan_out.until(lambda: enough() or round_.contended, bound)
+            if won and round_.state is RoundState.PENDING:
+                # Others want it, too. Who is well says at once what it thinks of that; to wait for
+                # one that is dark would cost both of us the whole attempt.
+                won = await fan_out.until(enough, min(bound, LOCK_LATE_S))
+        except asyncio.CancelledError:
+            self.release(round_.close(), release, deadline)
+            raise
+        if won and round_.state is RoundState.WON:
+            return self._with_epochs(view, Locked(resource, release), states)
+        cause = round_.cause
+        lost_to_others = round_.state is RoundState.LOST and cause in (
+            LossCause.TAKEN,
+            LossCause.DEADLOCK,
+        )
+        self.release(round_.close(), release, deadline)
+        drives = sum(len(member.drives) for member in members)
+        reachable = len(members) >= round_.quorum and drives >= view.read_quorum
+        if not lost_to_others and not reachable:
+            self._observer.lock_timeout(lock_class(name))
+            raise QuorumLost(
+                f"no quorum for the lock and the drives of this key: "
+                f"{len(round_.granted)} lock servers and {len(states)} drives answered"
+            )
+        return await self.take_in_line(view, key, name, epochs, deadline, taken=lost_to_others)
+
+    async def wait_in_queue(
+        self, resource: str, cls: str, *, taken: bool = False, deadline: float
+    ) -> HeldLock:
+        """A lock that others may hold (`taken`: do), with the retries of the policy. QuorumLost, LockContended."""
+        return await self._wait_in_queue((resource,), cls, taken=taken, deadline=deadline)
+
+    async def _wait_in_queue(
+        self, resources: Collection[str], cls: str, *, taken: bool, deadline: float
+    ) -> HeldLock:
+        try:
+            return await self._locks.acquire(resources, LockMode.WRITE, deadline, cls, taken=taken)
+        except LockTimeout as error:
+            raise QuorumLost("no quorum of lock servers answered in time") from error
+        except LockError as error:
+            raise LockContended("the key is locked by other writers") from error
+
+    async def take_all(self, resources: Collection[str], deadline: float) -> HeldLock:
+        """Many locks at once: a server grants all of them or none. QuorumLost, LockContended."""
+        for resource in self._lingering.keys() & set(resources):
+            self.unlock(self._lingering[resource])
+        return await self._wait_in_queue(resources, "object", taken=False, deadline=deadline)
+
+    async def take_in_line(
+        self,
+        view: SetView,
+        key: bytes,
+        name: tuple[str, str],
+        epochs: bool,
+        deadline: float,
+        *,
+        taken: bool = False,
+    ) -> Locked:
+        """Somebody else holds the lock (`taken`), or the attempt timed out; the highest epochs are read behind the
+        lock.
+        """
+        held = await self.wait_in_queue(
+            resource_of(name), lock_class(name), taken=taken, deadline=deadline
+        )
+        locked = Locked(resource_of(name), b"", held)
+        try:
+            if epochs:
+                await self.read_epochs(view, key, locked, deadline)
+        except BaseException:
+            held.release()
+            raise
+        return locked
+
+    def members(self, view: SetView, round_: Round) -> list[Members]:
+        """Every reachable lock server, with its drives of the set; the dead ones are counted as failed."""
+        asked = set(round_.to_ask())
+        reachable = {self._cluster.me, *self._cluster.membership.alive()}
+        found = []
+        for node in self._cluster.lock_servers:
+            if node in reachable and node in asked:
+                found.append(view.by_node.get(node) or Members(node, (), ()))
+            else:
+                round_.on_error(node)
+        return found
+
+    def _take_prepared(
+        self,
+        view: SetView,
+        fan_out: FanOut[str, messages.Prepared | bytes],
+        round_: Round,
+        states: dict[int, verbs.State],
+    ) -> None:
+        while fan_out.results:
+            node = next(iter(fan_out.results))
+            answer = prepared(fan_out.results.pop(node))
+            if answer.lock:
+                round_.on_reply(node, decode_lock(answer.lock))  # type: ignore[arg-type]
+            member = view.by_node.get(node)
+            if member is not None:
+                _take_states(states, member, answer.states)
+        for node in fan_out.errors:
+            round_.on_error(node)
+
+    def release(self, servers: tuple[str, ...], release: bytes, deadline: float) -> None:
+        members = [Members(node, (), ()) for node in servers]
+        self._cluster.finish(members, messages.Finish(release=release), deadline=deadline)
+
+    async def read_epochs(self, view: SetView, key: bytes, locked: Locked, deadline: float) -> None:
+        states = await self._lookup.states(view, key, deadline=deadline)
+        self._with_epochs(view, locked, states)
+
+    def _with_epochs(self, view: SetView, locked: Locked, states: dict[int, verbs.State]) -> Locked:
+        locked.states = states
+        for state in states.values():
+            locked.highest = max(locked.highest, state.highest)
+            self._epochs.floor(view.index, state.floor)
+        return locked
+
+    def unlock(self, locked: Locked) -> None:
+        """The lock alone goes; `_finish` has more to say later."""
+        if locked.release:
+            deadline = self._clock.monotonic() + FINISH_PATIENCE_S
+            self.release(self._cluster.not_dead(), locked.release, deadline)
+        self.let_go(locked)
+
+    def linger(self, locked: Locked) -> None:
+        """Its write is acknowledged, and its unlock waits a moment; this node's next write of the key does not."""
+        self._lingering[locked.resource] = locked
+
+    def let_go(self, locked: Locked) -> None:
+        locked.release = b""
+        if locked.held is not None:
+            locked.held.release()
+            locked.held = None
+        if self._lingering.get(locked.resource) is locked:
+            del self._lingering[locked.resource]
+
+
+def resource_of(name: tuple[str, str]) -> str:
+    return f"object:{name[0]}/{name[1]}"
+
+
+def lock_class(name: tuple[str, str]) -> str:
+    """The class that metrics count a key's lock under: object, bucket, iam or config; never the key itself."""
+    bucket, key = name
+    if bucket != SYSTEM_BUCKET or key.startswith(("multipart/", "part/")):
+        return "object"
+    if key.startswith("config/iam/"):
+        return "iam"
+    return "bucket" if key.startswith("buckets/") else "config"
+
+
+def _take_states(
+    states: dict[int, verbs.State], member: Members, answers: tuple[bytes, ...]
+) -> None:
+    for slot, data in zip(member.slots, answers, strict=False):
+        reply = verbs.decode_reply(data)
+        if isinstance(reply, verbs.State):
+            states[slot] = reply

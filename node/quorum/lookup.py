@@ -1,0 +1,530 @@
+"""Finding the version of a key: quorum reads, judging, and settling what nobody has decided yet.
+
+Theory of operation. Ask this node's drives and enough others for R answers; ask more nodes when an
+answer is late (hedge) or when the judgement needs them. node.protocol.judge says what the answers mean.
+An UNKNOWN version is settled here, whoever met it: completed forward under its own epoch and base when
+k shards of it were seen, otherwise fenced at R drives or more and judged again, otherwise refused
+with 503. Fencing is tried only when the plain answers leave the version short of its quorum, since
+a vain fence costs availability. The older version is never served meanwhile.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from node.errors import DeadlineExceeded, PlacementChanged, QuorumLost, Undecided
+from node.protocol import epoch as ep
+from node.protocol import record as records
+from node.protocol import verbs
+from node.protocol.judge import Answer, Held, Outcome, Verdict, judge
+from node.protocol.record import Kind, Record
+from node.quorum.batches import Without, ask_slots
+from node.quorum.fan_out import FanOut
+from node.quorum.latencies import Work
+from node.quorum.sets import Cluster, Members, SetView, replies
+
+_SETTLE_ROUNDS = 6
+_ROUNDS_BEFORE_WAITING = 2  # judgements without the late ones before these are waited for again
+_TIMES_AGAIN = 3  # that silent drives are asked by themselves, where the others do not suffice,
+_AGAIN_S = 1.0  # and how long they may take each time
+
+
+@dataclass(slots=True)
+class Found:
+    """What a lookup found. `record` None: absent. Tombstones are given as they are."""
+
+    view: SetView
+    key: bytes
+    record: Record | None
+    encoded: bytes
+    answers: dict[int, verbs.State]
+    holders: frozenset[int] = frozenset()
+    decided: bool = False
+    dead: tuple[bytes, ...] = ()
+
+    @property
+    def highest(self) -> bytes:
+        """The highest top of all answers: the base of a write on what was found."""
+        return max([state.highest for state in self.answers.values()], default=ep.ZERO)
+
+    def shard(self, slot: int) -> bytes:
+        """The framed inline shard that a holder sent (b"" when it was not asked for)."""
+        assert self.record is not None
+        for entry in self.answers[slot].entries:
+            if entry.epoch == self.record.epoch:
+                return entry.shard
+        return b""
+
+
+class Rebuilder(Protocol):
+    """Brings a version's shards to drives that lack them (node.repair.heal)."""
+
+    async def forward(self, found: Found, slots: frozenset[int], *, deadline: float) -> None:
+        """Stage or rebuild the shards of an undecided version at `slots` and send its own commit."""
+        ...
+
+
+@dataclass(slots=True)
+class _Asked:
+    """The answers of one lookup so far."""
+
+    view: SetView
+    key: bytes
+    states: dict[int, verbs.State] = field(default_factory=dict)
+    quorums: dict[bytes, int] = field(default_factory=dict)
+    encoded: dict[bytes, bytes] = field(default_factory=dict)
+    decoded: dict[bytes, Record] = field(default_factory=dict)
+    cleared: dict[int, bytes] = field(default_factory=dict)  # rule 0, see `judge`
+
+    def take(self, member: Members, answer: tuple[bytes, ...]) -> None:
+        for slot, data in zip(member.slots, answer, strict=False):
+            reply = verbs.decode_reply(data)
+            if isinstance(reply, verbs.State):
+                self.take_state(slot, reply)
+
+    def take_state(self, slot: int, state: verbs.State) -> None:
+        self.states[slot] = state
+        self.cleared.pop(slot, None)
+        for entry in state.entries:
+            if entry.epoch not in self.quorums:
+                record = self.decoded[entry.epoch] = records.decode(entry.record)
+                self.quorums[entry.epoch] = max(record.k, self.view.n // 2 + 1)
+                self.encoded[entry.epoch] = entry.record
+
+    def clear(self, epoch: bytes) -> list[int]:
+        """Rule 0: -> the slots to ask again; what the others said of their floors is answered up to `epoch`."""
+        again = [
+            slot
+            for slot, state in self.states.items()
+            if any(entry.epoch <= epoch for entry in state.entries)
+        ]
+        for slot in self.states.keys() - set(again):
+            self.cleared[slot] = max(self.cleared.get(slot, b""), epoch)
+        for slot in again:
+            del self.states[slot]
+        return again
+
+    def judge(self) -> Verdict:
+        quorums = self.quorums
+        if len(quorums) == 1:
+            # Nearly always all hold one decided version, and no rule has anything to weigh.
+            flags = [entry.decided for state in self.states.values() for entry in state.entries]
+            if len(flags) == len(self.states) and any(flags):
+                (epoch,), unanswered = quorums, self.view.n - len(flags)
+                holders = frozenset(self.states)
+                return Verdict(Outcome.VERSION, epoch, holders, 0, unanswered, decided=True)
+        answers = {
+            slot: Answer(
+                state.highest,
+                state.floor,
+                tuple([Held(e.epoch, e.base, e.decided, quorums[e.epoch]) for e in state.entries]),
+            )
+            for slot, state in self.states.items()
+        }
+        return judge(answers, n=self.view.n, cleared=self.cleared)
+
+
+class Lookup:
+    """Finds versions."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self.rebuilder: Rebuilder | None = None  # set by compose: heal needs lookup as well
+        self.hedged: Callable[[str], None] = lambda cls: None  # counts them; set by compose
+
+    async def find(
+        self,
+        view: SetView,
+        key: bytes,
+        *,
+        inline: bool = False,
+        everywhere: bool = False,
+        fence: bytes = b"",
+        settle: bool = True,
+        deadline: float,
+    ) -> Found:
+        """The settled version of a key; QuorumLost or Undecided (503) when it cannot be known now.
+
+        `inline`: collect k inline shards with it. `everywhere`: wait for all reachable members.
+        `fence`: raise every answering drive's top to this epoch first (a conditional writer's fence).
+        """
+        asked = _Asked(view, key)
+        fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
+        queue = self._cluster.reachable(view)
+        if sum(len(m.slots) for m in queue) < view.read_quorum:
+            raise QuorumLost("too few drives are reachable to read")
+        question = verbs.Fence(key, fence) if fence else verbs.Read(key, inline)
+        verb = verbs.encode(question)
+        wanted = view.n if everywhere else view.read_quorum
+        settled_rounds = late_rounds = asked_again = 0
+        forwarded: set[bytes] = set()
+        while True:
+            patient = late_rounds >= _ROUNDS_BEFORE_WAITING
+            await self._ask(asked, fan_out, queue, verb, wanted, deadline, patient=patient)
+            if len(asked.states) < view.read_quorum:
+                if asked_again < _TIMES_AGAIN and await self._ask_silent(asked, question, deadline):
+                    asked_again += 1
+                    continue
+                self._check_quorum(asked)
+            verdict = asked.judge()
+            if verdict.outcome is Outcome.VERSION:
+                found = self._found(asked, verdict)
+                if inline and not self._readable(found):
+                    if self._more(queue, fan_out) and self._clock.monotonic() < deadline:
+                        wanted = view.n
+                        # Their shards are needed: the quiet are waited for, or this would go round for ever.
+                        late_rounds = max(late_rounds, _ROUNDS_BEFORE_WAITING)
+                        continue
+                    if not any(found.shard(slot) for slot in found.holders):
+                        # They answered a fence, which brings no shards along.
+                        await self._ask_slots(
+                            asked, sorted(found.holders), verbs.Read(key, True), deadline
+                        )
+                    elif asked_again < _TIMES_AGAIN and await self._ask_silent(
+                        asked, question, deadline
+                    ):
+                        asked_again += 1
+                        continue
+                self._cluster.check_placement(found.highest, view)
+                return found
+            if verdict.outcome is Outcome.ABSENT:
+                found = Found(view, key, None, b"", asked.states, dead=verdict.dead)
+                self._cluster.check_placement(found.highest, view)
+                return found
+            if verdict.outcome is Outcome.STALE:
+                again = asked.clear(verdict.epoch)
+                await self._ask_slots(asked, again, verbs.Read(key, True), deadline)
+                continue
+            if self._clock.monotonic() >= deadline:
+                raise DeadlineExceeded("the newest write of this key could not be settled in time")
+            if queue:
+                wanted = view.n
+                continue
+            if fan_out.pending:
+                # The late ones may be dark, and then nothing comes from them until their death is known.
+                late_rounds += 1
+                await self._try_without_the_late(
+                    asked, verdict, forwarded, settle and late_rounds > 1, deadline
+                )
+                wanted = view.read_quorum if late_rounds <= _ROUNDS_BEFORE_WAITING else view.n
+                continue
+            settled_rounds += 1
+            if not settle or settled_rounds > _SETTLE_ROUNDS:
+                raise Undecided("the newest write of this key is not decided")
+            await self._settle(asked, verdict, forwarded, deadline)
+
+    async def find_plain(
+        self, view: SetView, keys: Sequence[bytes], *, deadline: float
+    ) -> dict[bytes, Found]:
+        """The versions of many keys, without their data, for one question to each living drive.
+
+        Those whose answers leave anything open (too few, undecided, moving) are left out, and are for `find`.
+        """
+        asked = {key: _Asked(view, key) for key in keys}
+        await self._ask_many(view, asked, self._cluster.living(view), deadline)
+        return self._settled(asked.values())
+
+    async def find_many(
+        self, view: SetView, keys: Sequence[bytes], *, inline: bool = False, deadline: float
+    ) -> dict[bytes, Found]:
+        """The same for a client who waits: R drives are asked, and the others where that leaves anything open.
+
+        `inline`: all drives, each with the shard that it has. So whoever wants them all need not compute any.
+        """
+        asked = {key: _Asked(view, key) for key in keys}
+        members, first, promised = self._cluster.reachable(view), 0, 0
+        needed = view.n if inline else view.read_quorum
+        while first < len(members) and promised < needed:
+            promised += len(members[first].slots)
+            first += 1
+        found: dict[bytes, Found] = {}
+        for some in (members[:first], members[first:]):
+            left = {key: one for key, one in asked.items() if key not in found}
+            if left and some:
+                await self._ask_many(
+                    view, left, some, deadline, inline=inline, without=self._cluster.is_quiet
+                )
+                found |= self._settled(left.values())
+        return found
+
+    async def _ask_many(
+        self,
+        view: SetView,
+        asked: Mapping[bytes, _Asked],
+        members: Sequence[Members],
+        deadline: float,
+        *,
+        inline: bool = False,
+        without: Without = None,
+    ) -> None:
+        questions = [verbs.Read(key, inline) for key in asked]
+        slots = [slot for member in members for slot in member.slots]
+        wanted = dict.fromkeys(slots, questions)
+        told = await ask_slots(self._cluster, view, wanted, deadline=deadline, without=without)
+        for slot, answers in told.items():
+            for one, state in zip(asked.values(), answers, strict=True):
+                if isinstance(state, verbs.State):
+                    one.take_state(slot, state)
+
+    def _settled(self, every: Iterable[_Asked]) -> dict[bytes, Found]:
+        """Of those whose answers leave nothing open."""
+        found: dict[bytes, Found] = {}
+        for asked in every:
+            view, key = asked.view, asked.key
+            if len(asked.states) < view.read_quorum:
+                continue
+            verdict = asked.judge()
+            if verdict.outcome is Outcome.VERSION:
+                one = self._found(asked, verdict)
+            elif verdict.outcome is Outcome.ABSENT:
+                one = Found(view, key, None, b"", asked.states, dead=verdict.dead)
+            else:
+                continue
+            with contextlib.suppress(PlacementChanged):
+                self._cluster.check_placement(one.highest, view)
+                found[key] = one
+        return found
+
+    async def states(self, view: SetView, key: bytes, *, deadline: float) -> dict[int, verbs.State]:
+        """What R drives or more say of a key, for who needs no verdict on it. QuorumLost."""
+        asked = _Asked(view, key)
+        fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
+        question, wanted = verbs.Read(key), view.read_quorum
+        queue = self._cluster.reachable(view)
+        await self._ask(
+            asked, fan_out, queue, verbs.encode(question), wanted, deadline, patient=False
+        )
+        for _ in range(_TIMES_AGAIN):
+            if len(asked.states) >= wanted or not await self._ask_silent(asked, question, deadline):
+                break
+        self._check_quorum(asked)
+        return asked.states
+
+    async def locate(
+        self,
+        view: SetView,
+        key: bytes,
+        former: SetView | None,
+        *,
+        inline: bool = False,
+        deadline: float,
+    ) -> Found:
+        """The version of a key wherever it lies: at home, or in the previous placement that it may not have left
+        yet.
+        """
+        found = await self.find(view, key, inline=inline, deadline=deadline)
+        if found.record is not None or former is None:
+            return found
+        left = await self.find(former, key, inline=inline, deadline=deadline)
+        if left.record is not None and left.record.kind != Kind.TOMBSTONE:
+            return left
+        # In neither: it may have come home between the two.
+        return await self.find(view, key, inline=inline, deadline=deadline)
+
+    async def freeze(
+        self, former: SetView, key: bytes, *, inline: bool = False, deadline: float
+    ) -> Found:
+        """What a key's previous placement holds, once no write that began before the change can succeed there any more.
+
+        Whoever reads there by the old placement meets the fence, and learns of the new one. QuorumLost.
+        """
+        horizon = ep.horizon(former.revision)
+        found = await self.find(
+            former, key, inline=inline, everywhere=True, fence=horizon, deadline=deadline
+        )
+        frozen = sum(state.highest >= horizon for state in found.answers.values())
+        if frozen <= former.n - former.read_quorum:
+            raise QuorumLost(f"{frozen} of {former.n} drives closed the key's former home")
+        return found
+
+    @staticmethod
+    def _more(queue: list[Members], fan_out: FanOut[str, tuple[bytes, ...] | bytes]) -> bool:
+        return bool(queue or fan_out.pending)
+
+    async def _ask(
+        self,
+        asked: _Asked,
+        fan_out: FanOut[str, tuple[bytes, ...] | bytes],
+        queue: list[Members],
+        verb: bytes,
+        wanted: int,
+        deadline: float,
+        *,
+        patient: bool,
+    ) -> None:
+        """Until `wanted` drives answered or nobody is left; a late answer makes it ask the others.
+
+        `patient`: beyond the quorum, wait for nodes that are quiet or slow as for all others.
+        """
+        view = asked.view
+
+        def promised() -> int:
+            waiting = sum([len(m.slots) for m in view.members if m.node in fan_out.pending])
+            return len(asked.states) + waiting
+
+        def enough() -> bool:
+            while fan_out.results:
+                node = next(iter(fan_out.results))
+                asked.take(view.by_node[node], replies(fan_out.results.pop(node)))
+            return len(asked.states) >= wanted
+
+        def only_quiet_left() -> bool:
+            if patient or len(asked.states) < view.read_quorum:
+                return False
+            return all(map(self._cluster.is_quiet, fan_out.pending))
+
+        while not enough():
+            while queue and promised() < wanted:
+                self._send(fan_out, view, queue.pop(0), verb, deadline)
+            if not fan_out.pending:
+                return
+            left = deadline - self._clock.monotonic()
+            late_s = self._cluster.speeds.bound_s(Work.READ, fan_out.pending)
+            bound = min(left, late_s) if queue else left
+            # The quorum is enough to judge; the rest of `wanted` gets the adaptive bound only.
+            if len(asked.states) >= view.read_quorum:
+                bound = min(left, late_s)
+            if await fan_out.until(lambda: enough() or only_quiet_left(), bound):
+                return
+            if queue and fan_out.pending:
+                self.hedged("lookup")
+                self._send(fan_out, view, queue.pop(0), verb, deadline)
+            elif left <= bound or len(asked.states) >= view.read_quorum:
+                return
+
+    @staticmethod
+    def _check_quorum(asked: _Asked) -> None:
+        view = asked.view
+        if len(asked.states) < view.read_quorum:
+            raise QuorumLost(
+                f"{len(asked.states)} of {view.n} drives answered, "
+                f"{view.read_quorum} are needed to read"
+            )
+
+    async def _ask_silent(self, asked: _Asked, verb: verbs.Verb, deadline: float) -> bool:
+        """Once more those that did not answer. -> whether there were any.
+
+        A busy drive that stays behind its neighbours counts as silent there (node.quorum.member). Asked by
+        itself it has nobody to stay behind.
+        """
+        silent = [
+            slot
+            for member in self._cluster.reachable(asked.view)
+            for slot in member.slots
+            if slot not in asked.states
+        ]
+        if silent:
+            again_by = min(deadline, self._clock.monotonic() + _AGAIN_S)
+            await self._ask_slots(asked, silent, verb, again_by, patient=True)
+        return bool(silent)
+
+    def _send(
+        self,
+        fan_out: FanOut[str, tuple[bytes, ...] | bytes],
+        view: SetView,
+        member: Members,
+        verb: bytes,
+        deadline: float,
+    ) -> None:
+        items = tuple([(drive, verb) for drive in member.drives])
+        answer = self._cluster.verbs_at(member, items, deadline=deadline)
+        self._cluster.speeds.watch(Work.READ, member.node, answer)
+        fan_out.add(member.node, answer)
+
+    def _found(self, asked: _Asked, verdict: Verdict) -> Found:
+        return Found(
+            asked.view,
+            asked.key,
+            asked.decoded[verdict.epoch],
+            asked.encoded[verdict.epoch],
+            asked.states,
+            verdict.holders,
+            verdict.decided,
+            verdict.dead,
+        )
+
+    @staticmethod
+    def _readable(found: Found) -> bool:
+        record = found.record
+        if record is None or record.kind != Kind.OBJECT or not record.inline or not record.size:
+            return True
+        return len([slot for slot in found.holders if found.shard(slot)]) >= record.k
+
+    async def _ask_slots(
+        self,
+        asked: _Asked,
+        slots: list[int],
+        verb: verbs.Verb,
+        deadline: float,
+        *,
+        patient: bool = False,
+    ) -> None:
+        """Nobody can answer in their place, so the slow are waited for. `patient`: the silent as well."""
+        wanted = dict.fromkeys(slots, (verb,))
+        without = None if patient else self._cluster.is_silent
+        told = await ask_slots(
+            self._cluster, asked.view, wanted, deadline=deadline, without=without
+        )
+        for slot, (reply,) in told.items():
+            if isinstance(reply, verbs.State):
+                asked.take_state(slot, reply)
+
+    async def _try_without_the_late(
+        self,
+        asked: _Asked,
+        verdict: Verdict,
+        forwarded: set[bytes],
+        settle: bool,
+        deadline: float,
+    ) -> None:
+        """Who answered is asked once more, since a writer may have been half-way; then a step of settling."""
+        if settle:
+            with contextlib.suppress(Undecided):  # the late ones may still make the difference
+                await self._settle(asked, verdict, forwarded, deadline)
+                return
+        await self._ask_slots(asked, sorted(asked.states), verbs.Read(asked.key, True), deadline)
+
+    async def _settle(
+        self, asked: _Asked, verdict: Verdict, forwarded: set[bytes], deadline: float
+    ) -> None:
+        """One step towards a decision on `verdict.epoch`; the caller judges again. Undecided if none is possible.
+
+        `forwarded`: epochs that were sent on already. Drives that refused one for another reason than its
+        base (a bucket that is gone, no space) would refuse it again; then only a fence settles it.
+        """
+        record = asked.decoded[verdict.epoch]
+        quorum = asked.quorums[verdict.epoch]
+        needed = record.k if record.kind == Kind.OBJECT and record.size else 1
+        held = len(verdict.holders)
+        if (
+            held >= needed
+            and held + verdict.acceptors >= quorum
+            and self.rebuilder is not None
+            and verdict.epoch not in forwarded
+        ):
+            forwarded.add(verdict.epoch)
+            if record.inline and record.size and not self._readable(self._found(asked, verdict)):
+                holders = sorted(verdict.holders)
+                await self._ask_slots(asked, holders, verbs.Read(asked.key, True), deadline)
+            acceptors = frozenset(
+                slot
+                for slot, state in asked.states.items()
+                if slot not in verdict.holders and state.highest <= record.base
+            )
+            found = self._found(asked, verdict)
+            with contextlib.suppress(QuorumLost):  # too few of its shards are whole: fence it next
+                await self.rebuilder.forward(found, acceptors, deadline=deadline)
+            await self._ask_slots(
+                asked, sorted(asked.states), verbs.Read(asked.key, True), deadline
+            )
+            return
+        if held + verdict.unanswered < quorum and len(asked.states) >= asked.view.read_quorum:
+            slots = sorted(asked.states)
+            asked.states.clear()
+            await self._ask_slots(asked, slots, verbs.Fence(asked.key, verdict.epoch), deadline)
+            return
+        raise Undecided("the newest write of this key is not decided")

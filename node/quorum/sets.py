@@ -1,0 +1,390 @@
+"""An erasure set as a coordinator sees it, and the messages to its members.
+
+A slot is a position in the set; slots of one node follow each other. Every request to a node names
+the drives it means by id, so a replaced drive never answers for the one that was there before.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import weakref
+from collections.abc import Callable, Collection, Coroutine, Iterable
+from dataclasses import dataclass
+from functools import cache
+from typing import Any, TypeVar
+
+import msgspec
+
+from erasure.geometry import Geometry
+from erasure.placement import rotation, shard_of_slot
+from node.cluster.membership import Membership
+from node.cluster.pools import LEVEL
+from node.cluster.topology import ErasureSet, Topology
+from node.config.levels import OLDEST
+from node.errors import PlacementChanged
+from node.protocol import epoch as ep
+from node.protocol import record as records
+from node.protocol import verbs
+from node.quorum import messages
+from node.quorum.latencies import Speeds
+from node.quorum.member import Member
+from node.rpc.client import Peers
+from node.rpc.methods import Method
+from node.runtime.ports import Clock
+
+SYSTEM_BUCKET = records.SYSTEM_BUCKET
+DRIVES_ONLINE = "drives_online"  # in heartbeats: a mask of the node's drives, by index
+DRIVES_FILLING = (
+    "drives_filling"  # in heartbeats: likewise, those that were replaced and are being filled
+)
+DRIVES_AVOIDED = (
+    "drives_avoided"  # in heartbeats: likewise, those that do badly or are out: reads prefer others
+)
+VIEW = "view"  # in heartbeats: how often drives of the cluster were replaced, as the node knows
+CLIENTS = "clients"  # in heartbeats: client requests of the node in the last half second
+T = TypeVar("T")
+_NEWEST = 1 << 62
+
+
+@dataclass(frozen=True, slots=True)
+class Members:
+    """One node of a set: its slots and their drives, in order."""
+
+    node: str
+    slots: tuple[int, ...]
+    drives: tuple[bytes, ...]
+    set_index: int = 0
+
+
+class SetView:
+    """One erasure set, indexed the ways a coordinator needs it.
+
+    A request keeps the view that it began with, and by it the placement of that moment: `revision`, and the homes
+    that keys may still lie in. Cluster.oldest_revision tells by it what is under way.
+    """
+
+    def __init__(self, erasure_set: ErasureSet, topology: Topology) -> None:
+        self._topology = topology
+        self.revision = topology.revision
+        self.index = erasure_set.index
+        self.number = erasure_set.view
+        self.geometry: Geometry = erasure_set.geometry
+        self.system_geometry: Geometry = erasure_set.system_geometry
+        self.slots = erasure_set.slots
+        self.n = len(erasure_set.slots)
+        self.drive_of = tuple(slot.drive_id for slot in erasure_set.slots)
+        self.node_of = tuple(slot.node for slot in erasure_set.slots)
+        names = list(dict.fromkeys(self.node_of))
+        self.members = tuple(
+            Members(
+                name,
+                tuple(i for i, node in enumerate(self.node_of) if node == name),
+                tuple(slot.drive_id for slot in erasure_set.slots if slot.node == name),
+                erasure_set.index,
+            )
+            for name in names
+        )
+        self.by_node = {member.node: member for member in self.members}
+        self.drives_per_node = len(self.members[0].slots)
+        # By a record's rotation: the shard at each slot.
+        self.shards = _shards_by_rotation(self.drives_per_node, self.n)
+        self.read_quorum = self.n - self.n // 2
+        sites = [topology.sites.get(node, "") for node in self.node_of]
+        self.slots_by_site = tuple(
+            frozenset(slot for slot in range(self.n) if sites[slot] == site)
+            for site in dict.fromkeys(sites)
+        )
+
+    def previous_placement(self, bucket: str, key: str) -> SetView | None:
+        """The other set in which a key that belongs here may still lie."""
+        if self._topology.former_weights is None:
+            return None
+        found = self._topology.previous_placement(bucket, key)
+        return None if found is None else SetView(found, self._topology)
+
+    def geometry_for(self, bucket: str) -> Geometry:
+        return self.system_geometry if bucket == SYSTEM_BUCKET else self.geometry
+
+    def shard_at(self, slot: int, turned: int) -> int:
+        """The shard that a record with rotation `turned` has at `slot`."""
+        return self.shards[turned % self.n][slot]
+
+
+class Cluster:
+    """The sets of the cluster and how to reach their members."""
+
+    def __init__(
+        self,
+        topology: Topology,
+        member: Member,
+        peers: Peers,
+        membership: Membership,
+        clock: Clock,
+    ) -> None:
+        self.me = topology.me
+        self.cluster_id = topology.cluster_id
+        self._earlier: list[weakref.ref[SetView]] = []
+        self.update(topology)
+        self.member = member
+        self.peers = peers
+        self.membership = membership
+        self.clock = clock
+        self.speeds = Speeds(clock, lambda node: self.topology.sites.get(node, ""))
+        self.own_drives: Callable[[], int] = lambda: 0  # mask of this node's drives that serve
+        self.own_filling: Callable[[], int] = lambda: 0  # of those that are being filled
+        self.own_avoided: Callable[[], int] = lambda: 0  # of those that reads prefer others to
+        # Doing badly, though alive: others are preferred to it for reads, and not waited for in writes.
+        self.avoided_for_reads: Callable[[str], bool] = lambda _node: False
+        self.avoided_for_writes: Callable[[str], bool] = lambda _node: False
+        # What other processes of this node go by, which serve its clients: their oldest view and placement.
+        self.workers_go_by: Callable[[], tuple[int, int]] = lambda: (_NEWEST, _NEWEST)
+        self._tasks: set[asyncio.Future[Any]] = set()
+
+    def update(self, topology: Topology) -> None:
+        """Drives were replaced, or pools changed: requests that begin from now on mean the new ones."""
+        self._earlier = [seen for seen in self._earlier if seen() is not None]
+        self._earlier += [weakref.ref(view) for view in getattr(self, "views", ())]
+        self.nodes = topology.nodes
+        self.lock_servers = topology.lock_servers
+        self.topology = topology
+        # Nothing belongs to a pool that waits for its share, or was drained: its nodes may be dark.
+        self.views = tuple(SetView(s, topology) for s in topology.sets if topology.holds(s.pool))
+        self._by_index = {view.index: view for view in self.views}
+
+    def view(self, bucket: str, key: str) -> SetView:
+        """The set that a key belongs to."""
+        if len(self.views) == 1:
+            return self.views[0]
+        return self._by_index[self.topology.home(bucket, key).index]
+
+    @property
+    def moving(self) -> bool:
+        """Whether keys may lie in a previous placement."""
+        return self.topology.former_weights is not None
+
+    def oldest_revision(self) -> int:
+        """Of the placements that requests of this node still go by."""
+        alive = (seen() for seen in self._earlier)
+        own = min(
+            (view.revision for view in alive if view is not None), default=self.topology.revision
+        )
+        return min(own, self.workers_go_by()[1])
+
+    def view_number_of(self, view: SetView) -> int:
+        """How often drives of a set were replaced, as this node knows by now."""
+        return self.current(view).number
+
+    def check_placement(self, highest: bytes, view: SetView) -> None:
+        """PlacementChanged where a drive has heard of a newer placement than `view` goes by."""
+        if ep.revision(highest) > view.revision:  # heartbeats tell this node within a moment
+            raise PlacementChanged("objects are moving to other drives; try again")
+
+    def is_in_charge(self) -> bool:
+        """Whether this node does what one does for all: the first of those alive. Two may think so for a moment."""
+        alive = {self.me, *self.membership.alive()}
+        return next(node for node in self.nodes if node in alive) == self.me
+
+    def rotation(self, view: SetView, bucket: str, key: str) -> int:
+        return rotation(self.cluster_id, bucket, key, len(view.members))
+
+    def view_of_drive(self, drive_id: bytes) -> SetView | None:
+        for view in self.views:
+            if drive_id in view.drive_of:
+                return view
+        return None
+
+    def supports(self, level: int) -> bool:
+        """Whether this node and all that it ever heard of are of a feature level (node.config.levels)."""
+        if level <= OLDEST:
+            return True
+        told = [state.versions for state in self.membership.states() if state.versions]
+        mine = self.membership.published(LEVEL)
+        return min([mine, *(versions.get(LEVEL, OLDEST) for versions in told)]) >= level
+
+    def living(self, view: SetView) -> list[Members]:
+        """Members not known dead, in the set's order."""
+        alive = {self.me, *self.membership.alive()}
+        return [member for member in view.members if member.node in alive]
+
+    def reachable(self, view: SetView) -> list[Members]:
+        """The living ones in the order to ask them: this node, its site, the others; quiet and slow ones last."""
+        found, is_far = self.living(view), self.topology.is_far
+        found.sort(key=lambda m: (self.is_asked_last(m.node), m.node != self.me, is_far(m.node)))
+        return found
+
+    def all_talk(self, view: SetView) -> bool:
+        """Whether no member is dead, or silent so that it may be."""
+        all_live = len(self.living(view)) == len(view.members)
+        return all_live and not any(map(self.is_silent, view.by_node))
+
+    def not_dead(self) -> tuple[str, ...]:
+        """Every node that may hear what is said one way."""
+        return tuple(n for n in self.nodes if n == self.me or not self.membership.is_dead(n))
+
+    def is_quiet(self, node: str) -> bool:
+        """Whether nobody waits for a node: it has kept silent for a while, or is known to be slow."""
+        if self.speeds.is_slow(node):
+            return True
+        return self.is_silent(node) or (node != self.me and self.avoided_for_writes(node))
+
+    def is_silent(self, node: str) -> bool:
+        """Whether nothing was heard of a node for a while: it may be dark."""
+        return node != self.me and self.membership.is_quiet(node)
+
+    def is_asked_last(self, node: str) -> bool:
+        """Whether reads prefer the others."""
+        return self.is_quiet(node) or (node != self.me and self.avoided_for_reads(node))
+
+    def asked_last(self, view: SetView) -> frozenset[int]:
+        """Slots that reads leave alone while others suffice, by how the drive does or how its node does."""
+        found = self._masked(view, DRIVES_AVOIDED, self.own_avoided)
+        return found.union(*(m.slots for m in view.members if self.is_asked_last(m.node)))
+
+    def reachable_slots(self, view: SetView) -> int:
+        return sum([len(member.slots) for member in self.living(view)])
+
+    def can_be_brought(self, view: SetView, held: int, k: int, needed: int) -> bool:
+        """Whether data that `held` drives have can get to as many as are needed, out of k shards of it."""
+        return held >= k and len(self.online(view)) >= needed
+
+    def can_lock(self) -> bool:
+        """Whether a majority of the lock servers is not known dead."""
+        reachable = {self.me, *self.membership.alive()}.intersection(self.lock_servers)
+        return len(reachable) > len(self.lock_servers) // 2
+
+    def online(self, view: SetView) -> frozenset[int]:
+        """Slots whose drive serves, as its node's heartbeats say."""
+        return self._masked(view, DRIVES_ONLINE, self.own_drives)
+
+    def filling(self, view: SetView) -> frozenset[int]:
+        """Slots whose drive was replaced and is being filled, as its node's heartbeats say."""
+        return self._masked(view, DRIVES_FILLING, self.own_filling)
+
+    def current(self, view: SetView) -> SetView:
+        """The same set as it is now; the one given where its pool was removed meanwhile."""
+        return self._by_index.get(view.index, view)
+
+    @property
+    def view_number(self) -> int:
+        """How often drives were replaced, as this process knows it."""
+        return sum(view.number for view in self.views)
+
+    @property
+    def view_told(self) -> int:
+        """The same as every process of this node knows it."""
+        return min(self.view_number, self.workers_go_by()[0])
+
+    def views_agree(self) -> bool:
+        """Whether every living node has heard of every replacement that this one knows."""
+        if self.view_told < self.view_number:
+            return False
+        alive = set(self.membership.alive())
+        states = [self.membership.state(node) for node in self.nodes if node in alive]
+        return all(state.versions.get(VIEW, 0) >= self.view_number for state in states)
+
+    def _masked(self, view: SetView, name: str, own: Callable[[], int]) -> frozenset[int]:
+        found: set[int] = set()
+        for member in self.living(view):
+            if member.node == self.me:
+                mask = own()
+            else:
+                mask = self.membership.said(member.node, name)
+            for slot in member.slots:
+                if mask >> view.slots[slot].drive & 1:
+                    found.add(slot)
+        return frozenset(found)
+
+    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
+        """Runs on; its error is consumed by whoever gathers it."""
+        task = asyncio.ensure_future(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._finished)
+        return task
+
+    def _finished(self, task: asyncio.Future[Any]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled():
+            task.exception()
+
+    # ---- requests to one member, as futures -----------------------------------------------------
+    def prepare(
+        self, member: Members, key: bytes, lock: bytes, *, epochs: bool = True, deadline: float
+    ) -> asyncio.Future[messages.Prepared | bytes]:
+        """`epochs`: read the highest ones, too. A result of type bytes is an encoded Prepared (see `prepared`)."""
+        ask = messages.Prepare(lock, key, member.drives if epochs else ())
+        if member.node == self.me:
+            return self.member.prepare(ask, _same, deadline=deadline)
+        return self.peers.call(  # type: ignore[return-value]
+            member.node, Method.PREPARE, messages.encode(ask), deadline=deadline
+        )
+
+    def commit(
+        self, member: Members, ask: messages.CommitAt, *, deadline: float
+    ) -> asyncio.Future[messages.Replies | bytes]:
+        """A result of type bytes is an encoded Replies."""
+        if member.node == self.me:
+            return self.member.commit(ask, _same, deadline=deadline)
+        return self.peers.call(  # type: ignore[return-value]
+            member.node, Method.COMMIT, messages.encode(ask), deadline=deadline
+        )
+
+    def verbs_at(
+        self, member: Members, items: tuple[tuple[bytes, bytes], ...], *, deadline: float
+    ) -> asyncio.Future[tuple[bytes, ...] | bytes]:
+        if member.node == self.me:
+            return self.member.verbs(items, _same, deadline=deadline)
+        return self.peers.call(  # type: ignore[return-value]
+            member.node,
+            Method.VERBS,
+            messages.encode(messages.VerbsAt(items)),
+            deadline=deadline,
+        )
+
+    def finish(self, members: Iterable[Members], word: messages.Finish, *, deadline: float) -> None:
+        """One way to each, with its own drives: the epoch is decided, the lock may go."""
+        for member in members:
+            ask = msgspec.structs.replace(word, drives=member.drives)
+            if member.node == self.me:
+                self.member.finish(ask, deadline=deadline)
+            else:
+                self.peers.tell(member.node, Method.FINISH, messages.encode(ask))
+
+    def tell_slots(
+        self, view: SetView, slots: Collection[int], *told: verbs.Verb, deadline: float
+    ) -> None:
+        """Verbs whose answers nobody needs: what they would have changed is found again by the jobs."""
+        encoded = [verbs.encode(verb) for verb in told]
+        for member in self.reachable(view):
+            drives = [view.drive_of[slot] for slot in member.slots if slot in slots]
+            items = tuple((drive, verb) for drive in drives for verb in encoded)
+            if items:
+                self.verbs_at(member, items, deadline=deadline).add_done_callback(_consume)
+
+
+@cache
+def _shards_by_rotation(drives_per_node: int, n: int) -> tuple[tuple[int, ...], ...]:
+    return tuple(
+        tuple(shard_of_slot(slot, turned, drives_per_node, n) for slot in range(n))
+        for turned in range(n)
+    )
+
+
+def prepared(answer: messages.Prepared | bytes) -> messages.Prepared:
+    return messages.decode_prepared(answer) if isinstance(answer, bytes) else answer
+
+
+def voted(answer: messages.Replies | bytes) -> messages.Replies:
+    return messages.decode_replies(answer) if isinstance(answer, bytes) else answer
+
+
+def replies(answer: tuple[bytes, ...] | bytes) -> tuple[bytes, ...]:
+    return messages.decode_replies(answer).replies if isinstance(answer, bytes) else answer
+
+
+def _same(answer: T) -> T:
+    return answer
+
+
+def _consume(future: asyncio.Future[Any]) -> None:
+    if not future.cancelled():
+        future.exception()

@@ -1,0 +1,508 @@
+"""Repair of one key: bring its settled version, shard and all, to the slots that miss it.
+
+Also forwards an undecided version for node.quorum.lookup: its own commit, same epoch and base, to drives
+that can still accept it, after its shards were brought there where the writer had not staged them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from erasure.stripe import StripeLayout
+from node.buckets.pace import Pace
+from node.buckets.pause import PauseSwitch
+from node.errors import HoldfastError, QuorumLost
+from node.limits import (
+    BUFFER_WAIT_S,
+    HEAL_TOGETHER,
+    HEAL_TOGETHER_BESIDE,
+    HEAL_TOGETHER_BYTES,
+    HEAL_TOGETHER_S,
+    REPAIR_DEADLINE_S,
+    SYNC_BUDGET_S,
+    TRANSFER_LIMIT_S,
+)
+from node.protocol import epoch as ep
+from node.protocol import verbs
+from node.protocol.record import Kind, Part, Record
+from node.protocol.register import Repaired
+from node.quorum.batches import Without, ask_slots
+from node.quorum.lookup import Found, Lookup
+from node.quorum.sets import Cluster, SetView
+from node.runtime.arena import Arena, Share
+from node.shards import stripes
+from node.shards.decode import StripeReader
+from node.shards.staging import Row, ShardWriters, Stripe
+from node.shards.streams import ShardSources
+from node.store.drive_gate import DriveGate
+
+
+@dataclass(frozen=True, slots=True)
+class Lack:
+    """A key, and the slots of its set that lack its version."""
+
+    view: SetView
+    key: bytes
+    missed: frozenset[int]
+
+
+@dataclass(frozen=True, slots=True)
+class Healed:
+    """Slots that have the version now, and those that still lack it."""
+
+    whole: frozenset[int]
+    lacking: frozenset[int]
+    below_floor: frozenset[int] = frozenset()
+    unreachable: frozenset[int] = frozenset()  # of `lacking`: their nodes are dead
+
+
+class Healer:
+    """Rebuilds shards."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        lookup: Lookup,
+        sources: ShardSources,
+        gate: DriveGate,
+        arena: Arena,
+    ) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._lookup = lookup
+        self._sources = sources
+        self._gate = gate
+        self._arena = arena
+
+    # ---- what the lookup needs ------------------------------------------------------------------
+    async def forward(self, found: Found, slots: frozenset[int], *, deadline: float) -> None:
+        """Sends an undecided version's own commit to `slots`; drives judge it as ever."""
+        record = found.record
+        assert record is not None
+        shards = self.inline_shards(found, slots)
+        number = self._cluster.view_number_of(found.view)
+        commits = {
+            slot: verbs.Commit(found.key, found.encoded, shards.get(slot, b""), number)
+            for slot in slots
+        }
+        answers = await self.ask(found.view, commits, deadline, without=self._cluster.is_silent)
+        unstaged = {
+            slot
+            for slot, reply in answers.items()
+            if isinstance(reply, verbs.Failed) and reply.fault == verbs.DriveFault.NOT_FOUND
+        }
+        if unstaged and record.parts and not record.inline:
+            staged = await self._bring(found, unstaged, set(found.holders))
+            again = {slot: commits[slot] for slot in staged}
+            await self.ask(found.view, again, deadline, without=self._cluster.is_silent)
+
+    # ---- repair ---------------------------------------------------------------------------------
+    async def repair(
+        self,
+        view: SetView,
+        key: bytes,
+        missed: Collection[int],
+        *,
+        adopted: Collection[int] | None = None,
+        bare: bool = False,
+        deadline: float,
+    ) -> Healed:
+        """Brings the settled version of `key` to the slots of `missed` that lack it or its data.
+
+        A version that nobody holds any more needs nothing. `adopted`: the drives at `missed` have lost their
+        registers, so they get the promises of these slots, too, W of which must have answered (the rules
+        for a replaced drive, node.repair.rebuild). `bare`: where every drive answers that may have its data, and too
+        few of them do, the record comes alone. QuorumLost, Undecided when it cannot be done now.
+        """
+        found = await self._lookup.find(view, key, inline=True, everywhere=True, deadline=deadline)
+        self._decide(found)
+        try:
+            plan = self._plan(found, missed, adopted)
+            if _has_files(found.record):
+                staged = await self._bring(found, plan.keys(), set(found.holders) - plan.keys())
+                plan = {slot: plan[slot] for slot in staged}
+        except QuorumLost:
+            if not bare or not self._sound(view) - set(missed) <= found.answers.keys():
+                raise
+            plan = self._plan(found, missed, adopted, bare=True)
+        return self._healed(found, missed, plan, await self.ask(view, plan, deadline))
+
+    async def repair_all(
+        self,
+        lacks: Sequence[Lack],
+        pace: Pace,
+        pause: PauseSwitch,
+        *,
+        adopted: Collection[int] | None = None,
+        bare: bool = False,
+        at_once: int,
+        until: float,
+    ) -> dict[bytes, Healed | HoldfastError]:
+        """`repair` of each, or why not.
+
+        Those whose turn had not come at `until` (monotonic), or when repair was paused, are left out.
+
+        What is small and settled goes together, for one message to each node and step; the rest one by one.
+        """
+        done: dict[bytes, Healed | HoldfastError] = {}
+
+        async def together(piece: Sequence[Lack]) -> None:
+            view, missed = piece[0].view, piece[0].missed
+            done.update(await self._together(view, [lack.key for lack in piece], missed, adopted))
+
+        async def alone(lack: Lack) -> None:
+            deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
+            try:
+                done[lack.key] = await self.repair(
+                    lack.view,
+                    lack.key,
+                    lack.missed,
+                    adopted=adopted,
+                    bare=bare,
+                    deadline=deadline,
+                )
+            except HoldfastError as error:
+                done[lack.key] = error
+
+        alike: dict[tuple[int, frozenset[int]], list[Lack]] = {}
+        for lack in lacks:
+            alike.setdefault((lack.view.index, lack.missed), []).append(lack)
+        most = HEAL_TOGETHER_BESIDE if pace.busy() else HEAL_TOGETHER
+        size = min(most, -(-len(lacks) // at_once))
+        pieces = [
+            some[at : at + size] for some in alike.values() for at in range(0, len(some), size)
+        ]
+        await pace.each(pieces, together, at_once=at_once, until=until, pause=pause)
+        rest = [lack for lack in lacks if lack.key not in done]
+        await pace.each(rest, alone, at_once=at_once, until=until, pause=pause)
+        return done
+
+    async def _together(
+        self,
+        view: SetView,
+        keys: Sequence[bytes],
+        missed: Collection[int],
+        adopted: Collection[int] | None,
+    ) -> dict[bytes, Healed]:
+        """Of those of `keys` that can be repaired like this."""
+        soon = self._clock.monotonic() + HEAL_TOGETHER_S
+        plans: list[tuple[Found, dict[int, verbs.Verb]]] = []
+        plain = await self._lookup.find_plain(view, keys, deadline=soon)
+        for found in await self._with_shards(view, plain, missed, soon):
+            with contextlib.suppress(HoldfastError):  # by itself it has more ways to succeed
+                plans.append((found, self._plan(found, missed, adopted)))
+        wanted: dict[int, list[verbs.Verb]] = {}
+        for _, plan in plans:
+            for slot, verb in plan.items():
+                wanted.setdefault(slot, []).append(verb)
+        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
+        told = await ask_slots(self._cluster, view, wanted, deadline=deadline)
+        answers = {slot: iter(replies) for slot, replies in told.items()}
+        done: dict[bytes, Healed] = {}
+        for found, plan in plans:
+            mine = {slot: next(answers[slot]) for slot in plan if slot in answers}
+            healed = done[found.key] = self._healed(found, missed, plan, mine)
+            if not _is_tidy(found, healed):
+                self._decide(found)
+        return done
+
+    async def _with_shards(
+        self,
+        view: SetView,
+        plain: Mapping[bytes, Found],
+        missed: Collection[int],
+        deadline: float,
+    ) -> list[Found]:
+        """Those that need no data, and up to HEAL_TOGETHER_BYTES of small objects with k shards of others."""
+        ready: list[Found] = []
+        fetched: list[tuple[Found, list[int]]] = []
+        room = HEAL_TOGETHER_BYTES
+        near = [s for m in self._cluster.reachable(view) for s in m.slots if s not in missed]
+        for found in plain.values():
+            record = found.record
+            if record is None or record.kind != Kind.OBJECT or not record.size:
+                ready.append(found)
+            elif record.inline and record.size <= room:
+                room -= record.size
+                fetched.append((found, [s for s in near if s in found.holders][: record.k]))
+        wanted: dict[int, list[verbs.Verb]] = {}
+        for found, slots in fetched:
+            for slot in slots:
+                wanted.setdefault(slot, []).append(verbs.Read(found.key, True))
+        told = await ask_slots(self._cluster, view, wanted, deadline=deadline) if wanted else {}
+        answers = {slot: iter(replies) for slot, replies in told.items()}
+        for found, slots in fetched:
+            for slot in slots:
+                state = next(answers.get(slot, iter(())), None)
+                if isinstance(state, verbs.State) and state.highest == found.answers[slot].highest:
+                    found.answers[slot] = state  # else it was written again meanwhile
+            ready.append(found)
+        return ready
+
+    def _plan(
+        self,
+        found: Found,
+        missed: Collection[int],
+        adopted: Collection[int] | None,
+        *,
+        bare: bool = False,
+    ) -> dict[int, verbs.Verb]:
+        """What each slot is to be told. Shard files of the version must be there before. QuorumLost."""
+        record = found.record
+        highest = _promised(found, set(missed), adopted, self._sound(found.view) - set(missed))
+        if record is None:
+            promise = verbs.Promise(found.key, highest)
+            return (
+                dict.fromkeys(missed, promise) if adopted is not None and highest > ep.ZERO else {}
+            )
+        # A replaced drive does not answer for what it lacks, so its answer is no condition.
+        there = {slot for m in self._cluster.living(found.view) for slot in m.slots}
+        wanted = there.intersection(missed)
+        shards = {} if bare else self.inline_shards(found, wanted)
+        refill = adopted is not None
+        return {
+            slot: verbs.Repair(
+                found.key, found.encoded, shards.get(slot, b""), highest, refill, bare
+            )
+            for slot in wanted
+        }
+
+    def _sound(self, view: SetView) -> frozenset[int]:
+        """Every drive of the set that is not being filled; those that are away, too."""
+        return frozenset(range(view.n)) - self._cluster.filling(view)
+
+    def _healed(
+        self,
+        found: Found,
+        missed: Collection[int],
+        plan: Mapping[int, verbs.Verb],
+        answers: Mapping[int, verbs.Reply],
+    ) -> Healed:
+        """What came of a plan."""
+        everyone = frozenset(missed)
+        if found.record is None:
+            kept = frozenset(s for s, reply in answers.items() if isinstance(reply, verbs.Done))
+            return Healed(kept, everyone - kept) if plan else Healed(everyone, frozenset())
+        whole: set[int] = set()
+        below: set[int] = set()
+        for slot, reply in answers.items():
+            if isinstance(reply, verbs.RepairDone):
+                refused = reply.verdict == Repaired.BELOW_FLOOR and not self._gone(found, slot)
+                (below if refused else whole).add(slot)
+        lacking = everyone - whole - below
+        living = {slot for m in self._cluster.living(found.view) for slot in m.slots}
+        return Healed(frozenset(whole), lacking, frozenset(below), lacking - living)
+
+    @staticmethod
+    def _gone(found: Found, slot: int) -> bool:
+        """A tombstone at or below the floor of a drive that holds nothing is as good as collected there."""
+        assert found.record is not None
+        state = found.answers.get(slot)
+        return (
+            found.record.kind == Kind.TOMBSTONE
+            and state is not None
+            and not state.entries
+            and state.floor >= found.record.epoch
+        )
+
+    def _decide(self, found: Found) -> None:
+        """Tells the holders what was judged: older versions may go, dead ones must."""
+        record = found.record
+        if record is not None:
+            missing = tuple(slot for slot in range(found.view.n) if slot not in found.holders)
+            flag = verbs.Decided(found.key, record.epoch, missing)
+            self._cluster.tell_slots(
+                found.view,
+                found.holders,
+                flag,
+                deadline=self._clock.monotonic() + BUFFER_WAIT_S,
+            )
+        for dead in found.dead:
+            holders = [
+                slot
+                for slot, state in found.answers.items()
+                if any(entry.epoch == dead for entry in state.entries)
+            ]
+            self._cluster.tell_slots(
+                found.view,
+                holders,
+                verbs.Discard(found.key, dead),
+                deadline=self._clock.monotonic() + BUFFER_WAIT_S,
+            )
+
+    async def look(self, view: SetView, key: bytes, *, deadline: float) -> Found:
+        """The settled version as all reachable members have it, with its inline shards."""
+        return await self._lookup.find(view, key, inline=True, everywhere=True, deadline=deadline)
+
+    async def settle(self, view: SetView, key: bytes, *, deadline: float) -> Found:
+        """Looks the key up everywhere, settling what is undecided, and spreads the verdict."""
+        found = await self._lookup.find(view, key, everywhere=True, deadline=deadline)
+        self._decide(found)
+        return found
+
+    @staticmethod
+    def inline_shards(found: Found, slots: Iterable[int]) -> dict[int, bytes]:
+        """The framed shards that belong at `slots`; {} where the version has no inline data. QuorumLost."""
+        record = found.record
+        assert record is not None
+        if record.kind != Kind.OBJECT or not record.inline or not record.size:
+            return {}
+        view, part = found.view, record.parts[0]
+        good = {
+            view.shard_at(slot, record.rotation): shard
+            for slot in found.holders
+            if (shard := found.shard(slot))
+        }
+        whole = stripes.verified(good, part.data_id, 0)
+        wanted = {slot: view.shard_at(slot, record.rotation) for slot in slots}
+        if whole.keys() >= set(wanted.values()):
+            return {slot: good[shard] for slot, shard in wanted.items()}
+        try:
+            data = stripes.joined(whole, record.size, record.k, record.n)
+        except stripes.NotEnoughShards as error:
+            raise QuorumLost(f"too few shards are whole: {error}") from error
+        frames = stripes.inline_frames(data, part.data_id, record.k, record.n)
+        return {slot: frames[shard] for slot, shard in wanted.items()}
+
+    # ---- shard files ----------------------------------------------------------------------------
+    async def _bring(self, found: Found, slots: Iterable[int], holders: set[int]) -> set[int]:
+        """Rebuilds every part's shard files at `slots`; -> the slots that have them all now."""
+        record, whole = found.record, set(slots)
+        assert record is not None
+        for part in record.parts:
+            if part.size and whole:
+                whole &= await self._bring_part(found.view, record, part, whole, holders)
+        return whole
+
+    async def _bring_part(
+        self, view: SetView, record: Record, part: Part, slots: set[int], holders: set[int]
+    ) -> set[int]:
+        layout = StripeLayout(part.size, record.k, part.stripe_bytes)
+        check = verbs.ShardCheck(part.data_id, layout.shard_file_bytes, deep=True)
+        deadline = self._clock.monotonic() + SYNC_BUDGET_S
+        checked = await self.ask(view, dict.fromkeys(slots, check), deadline)
+        present = {slot for slot, reply in checked.items() if isinstance(reply, verbs.Count)}
+        lacking = sorted(slots - present, key=lambda slot: view.shard_at(slot, record.rotation))
+        if not lacking:
+            return present
+        rows = [
+            Row(row, view.shard_at(slot, record.rotation), slot) for row, slot in enumerate(lacking)
+        ]
+        staged = await self._stage(view, record, part, layout, rows, holders | present)
+        return present | staged
+
+    async def _stage(
+        self,
+        view: SetView,
+        record: Record,
+        part: Part,
+        layout: StripeLayout,
+        rows: list[Row],
+        holders: set[int],
+    ) -> set[int]:
+        writers = ShardWriters(
+            self._cluster,
+            self._gate,
+            view,
+            layout,
+            part.data_id,
+            rows,
+            needed=1,
+            deadline=self._clock.monotonic() + TRANSFER_LIMIT_S,
+        )
+        reader = StripeReader(
+            self._sources,
+            view,
+            record,
+            part,
+            holders,
+            0,
+            layout.stripes,
+            lambda slot, reason: None,
+            exclude=[row.slot for row in rows],
+        )
+        writers.start()
+        shards = [row.shard for row in rows]
+        try:
+            for stripe in range(layout.stripes):
+                size = layout.frame_bytes(stripe)
+                slab = await self._arena.alloc(
+                    size * len(rows),
+                    deadline=self._clock.monotonic() + BUFFER_WAIT_S,
+                    share=Share.CLIENT,
+                )
+                try:
+                    payloads, held = await reader.next(shards)
+                    try:
+                        for row in rows:
+                            begin = row.row * size
+                            frame = slab.view[begin : begin + size]
+                            stripes.fill(
+                                frame, payloads[row.shard], part.data_id, row.shard, stripe
+                            )
+                    finally:
+                        for frames in held:
+                            frames.release()
+                except BaseException:
+                    slab.release()
+                    raise
+                await writers.write(Stripe(stripe, slab, size))
+            return set(await writers.sync(self._clock.monotonic() + SYNC_BUDGET_S))
+        finally:
+            reader.close()
+            writers.close()
+
+    # ---- asking slots ---------------------------------------------------------------------------
+    async def ask(
+        self,
+        view: SetView,
+        wanted: Mapping[int, verbs.Verb],
+        deadline: float,
+        *,
+        without: Without = None,
+    ) -> dict[int, verbs.Reply]:
+        """Each slot its verb; the answers that came. `without`: see ask_slots."""
+        one_each = {slot: (verb,) for slot, verb in wanted.items()}
+        told = await ask_slots(self._cluster, view, one_each, deadline=deadline, without=without)
+        return {slot: reply for slot, (reply,) in told.items()}
+
+
+def _has_files(record: Record | None) -> bool:
+    """Whether a version's shards are files, which have to be staged before its record."""
+    if record is None or record.kind != Kind.OBJECT:
+        return False
+    return not record.inline and bool(record.parts)
+
+
+def _is_tidy(found: Found, healed: Healed) -> bool:
+    """Whether its drives need not be told anything: each has this version alone, as a decided one."""
+    if found.record is None or found.dead:
+        return not found.dead
+    entries = [found.answers[slot].entries for slot in found.holders]
+    there = found.holders | healed.whole
+    return len(there) == found.view.n and all(len(e) == 1 and e[0].decided for e in entries)
+
+
+def _promised(
+    found: Found, missed: set[int], adopted: Collection[int] | None, sound: frozenset[int]
+) -> bytes:
+    """The highest top of the others, for a drive that has lost its own. So few answers: b"", or QuorumLost.
+
+    `sound`: every drive of the set that has not lost its registers. Where they are fewer than W, all of them will do:
+    the others refuse every commit that was sent before they were replaced.
+    """
+    view = found.view
+    others = set(range(view.n) if adopted is None else adopted) - missed
+    epochs = {slot: state.highest for slot, state in found.answers.items() if slot in others}
+    if len(epochs) >= promises_needed(view) or (adopted is not None and sound <= epochs.keys()):
+        return max(epochs.values())
+    if adopted is not None:
+        raise QuorumLost("too few drives answer to rebuild the promises of a replaced one")
+    return b""
+
+
+def promises_needed(view: SetView) -> int:
+    """How many others must answer for what a lost drive may have promised: W, or all there are."""
+    return min(max(view.geometry.write_quorum, view.system_geometry.write_quorum), view.n - 1)

@@ -1,0 +1,289 @@
+"""The repair queue at work: bring what was missed, until the queue is empty.
+
+Theory of operation. The queue lies on the drives: a commit leaves an "undecided" row with it, which the
+word "decided" removes or turns into an entry that names the slots that missed the write (what stays
+undecided is node.repair.resolve's). So whatever dies, the work is found again; node.repair.pending says
+whose turn it is. Of what is due, the objects with the smallest margin come first. An entry goes when its
+slots have the version, never because an error was absent; and that all is done is for a census to say
+(node.repair.proof).
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+from node import limits
+from node.buckets.documents import DocumentConflict
+from node.buckets.pace import Pace
+from node.buckets.pause import PauseSwitch
+from node.buckets.registry import Buckets, write_renewed
+from node.errors import HoldfastError
+from node.limits import (
+    HEAL_TOGETHER,
+    REPAIR_AGAIN_MOST_S,
+    REPAIR_AGAIN_S,
+    REPAIR_AT_ONCE,
+    REPAIR_DEADLINE_S,
+    REPAIR_TURN_S,
+    SETBACKS_KEPT,
+)
+from node.model.conditions import Condition
+from node.protocol import record as records
+from node.protocol import verbs
+from node.protocol.record import Kind, Record
+from node.quorum.coordinator import Writer
+from node.quorum.sets import Cluster, SetView
+from node.repair.heal import Healed, Healer, Lack
+from node.repair.pending import Page, Pending
+from node.runtime.ports import Clock
+from node.store.drive_gate import DriveGate
+
+# So many of the most urgent entries are worked on before the next ones.
+_TOGETHER = REPAIR_AT_ONCE * HEAL_TOGETHER
+
+
+class RepairObserver(Protocol):
+    def repair_queue(self, depth: int, oldest_s: float) -> None: ...
+
+    def repaired(self, n: int) -> None: ...
+
+    def recommitted(self) -> None: ...
+
+    def census_failures(self, n: int) -> None:
+        """Repairs of drives in reach after which shards were still missing."""
+        ...
+
+
+class Log(Protocol):
+    def warning(self, event: str, **fields: object) -> object: ...
+
+
+@dataclass(slots=True, kw_only=True)
+class RepairStatus:
+    """What the console and the metrics show. Depths are of this node's drives (the deepest of them)."""
+
+    queue: int = 0
+    oldest_s: float = 0.0
+    repaired: int = 0
+    failed: int = 0
+    working: bool = False
+    last_error: str = ""
+
+
+class _Setbacks:
+    """Objects that could not be repaired. Each waits for as long as it has been failing, behind all others.
+
+    Or those of which too many shards are lost would keep a node from those that it can save.
+    """
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._failing: dict[bytes, tuple[float, float]] = {}  # since when, and when last
+
+    def note(self, key: bytes) -> None:
+        now = self._clock.monotonic()
+        since, _ = self._failing.pop(key, (now, now))
+        self._failing[key] = (since, now)
+        if len(self._failing) > SETBACKS_KEPT:
+            del self._failing[next(iter(self._failing))]
+
+    def forget(self, key: bytes) -> None:
+        self._failing.pop(key, None)
+
+    def waits(self, key: bytes) -> bool:
+        if key not in self._failing:
+            return False
+        since, last = self._failing[key]
+        wait_s = min(max(last - since, REPAIR_AGAIN_S), REPAIR_AGAIN_MOST_S)
+        return self._clock.monotonic() < last + wait_s
+
+
+@dataclass(frozen=True, slots=True)
+class _Work:
+    """`waits`: it failed lately. `margin`: shards that the object may still lose."""
+
+    waits: bool
+    margin: int
+    since_s: float
+    view: SetView
+    entry: verbs.PendingEntry
+
+
+class Repairs:
+    """One node's share of the repair work."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        gate: DriveGate,
+        healer: Healer,
+        writer: Writer,
+        buckets: Buckets,
+        observer: RepairObserver,
+        log: Log,
+        pause: PauseSwitch,
+        pace: Pace,
+    ) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._pending = Pending(cluster, gate, writes=False)
+        self._healer = healer
+        self._writer = writer
+        self._buckets = buckets
+        self._observer = observer
+        self._log = log
+        self._pace = pace
+        self.pause = pause
+        self.status = RepairStatus()
+        self._setbacks = _Setbacks(self._clock)
+
+    async def round(self, until: float | None = None) -> bool:
+        """Works through the queues of this node's drives, up to `until`; -> whether anything was done."""
+        if until is None:
+            until = self._clock.monotonic() + REPAIR_TURN_S
+        self.status.working = True
+        try:
+            work = await self._collect()
+            done = False
+            for begin in range(0, len(work), _TOGETHER):
+                if self.pause.paused:
+                    break
+                done |= await self._heal(work[begin : begin + _TOGETHER], until)
+        finally:
+            self.status.working = False
+        return done
+
+    async def _collect(self) -> list[_Work]:
+        """What is due of this node's queues, the smallest margin first; REPAIR_BATCH of it at the most."""
+        depth, oldest_s = 0, 0.0
+        found: dict[bytes, _Work] = {}
+        for first in await self._pending.first():
+            page: Page | None = first
+            online = self._cluster.online(first.view)
+            while page is not None:
+                depth = max(depth, page.depth)
+                oldest_s = max([oldest_s, *map(self._pending.age_s, page.entries)])
+                for entry in page.entries:
+                    if entry.key not in found and self._pending.is_due(page, entry):
+                        margin = _margin(page.view, entry, online)
+                        waits = self._setbacks.waits(entry.key)
+                        found[entry.key] = _Work(waits, margin, entry.since_s, page.view, entry)
+                if self.pause.paused:
+                    break  # a page says how deep the queue is; to read all of it each time would cost clients
+                if len(found) > 2 * limits.REPAIR_BATCH:
+                    found = _most_urgent(found)
+                page = await self._pending.after(page)
+        self.status.queue, self.status.oldest_s = depth, oldest_s if depth else 0.0
+        self._observer.repair_queue(depth, self.status.oldest_s)
+        return list(_most_urgent(found).values())
+
+    async def _heal(self, work: Sequence[_Work], until: float) -> bool:
+        """-> whether anything was done."""
+        lacks = []
+        for one in work:
+            missed = frozenset(one.entry.missed) - self._cluster.filling(one.view)
+            if missed:
+                lacks.append(Lack(one.view, one.entry.key, missed))
+        healed = await self._healer.repair_all(
+            lacks, self._pace, self.pause, at_once=REPAIR_AT_ONCE, until=until
+        )
+        mended: dict[int, list[verbs.Verb]] = {}
+        done = False
+        for one in work:
+            if one.entry.key in healed:
+                done |= await self._note(one, healed[one.entry.key], mended)
+        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
+        for view in self._cluster.views:
+            if forget := mended.get(view.index):
+                self._cluster.tell_slots(view, range(view.n), *forget, deadline=deadline)
+        return done
+
+    async def _note(
+        self, work: _Work, outcome: Healed | HoldfastError, mended: dict[int, list[verbs.Verb]]
+    ) -> bool:
+        """Counts what came of one entry, and adds what its drives may forget; -> whether anything was done."""
+        key = work.entry.key
+        try:
+            if isinstance(outcome, HoldfastError):
+                raise outcome
+            if outcome.below_floor:
+                await self._recommit(work.view, key)
+        except DocumentConflict:
+            return True  # a newer version: whoever missed that is in its own entry
+        except HoldfastError as error:
+            # One failing object never stops the others; its entry stays for a later round.
+            self._setbacks.note(key)
+            self.status.failed += 1
+            self.status.last_error = f"{type(error).__name__}: {error}"
+            return False
+        slots = tuple(sorted(outcome.whole | outcome.below_floor))
+        if slots or not outcome.lacking:
+            # Only these: another drive's entry may name slots that nobody has looked at yet.
+            forget = verbs.Repaired(key, work.entry.epoch, slots)
+            mended.setdefault(work.view.index, []).append(forget)
+        if outcome.lacking:
+            self._setbacks.note(key)
+            if not outcome.lacking <= outcome.unreachable:
+                self._observer.census_failures(1)
+            return False
+        self._setbacks.forget(key)
+        self.status.repaired += 1
+        self._observer.repaired(len(outcome.whole))
+        return True
+
+    async def _recommit(self, view: SetView, key: bytes) -> None:
+        """A version at or below a drive's floor: the same data again as a new version of its own.
+
+        Under the bucket's generation of today: a DeleteBucket that came to nothing has closed the older ones.
+        """
+        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
+        found = await self._healer.look(view, key, deadline=deadline)
+        record = found.record
+        if record is None:
+            return
+        shards = self._healer.inline_shards(found, range(view.n))
+        bucket, name = records.split_catalog_key(key)
+        await write_renewed(
+            self._writer,
+            self._buckets,
+            view,
+            await self._buckets.get(bucket, fresh=True, deadline=deadline),
+            name,
+            lambda epoch, base: records.replace(record, epoch=epoch, base=base),
+            shards={slot: shards.get(slot, b"") for slot in range(view.n)},
+            condition=_unchanged(record),
+            deadline=deadline,
+        )
+        self._observer.recommitted()
+
+
+def _unchanged(record: Record) -> Condition:
+    """What is there is still this version, or nothing where it is a tombstone."""
+
+    def condition(there: Record | None) -> None:
+        same = there is None if record.kind == Kind.TOMBSTONE else there is not None
+        if not same or (there is not None and there.epoch != record.epoch):
+            raise DocumentConflict("the key was written again while it was repaired")
+
+    return condition
+
+
+def _margin(view: SetView, entry: verbs.PendingEntry, online: frozenset[int]) -> int:
+    bucket = entry.key.partition(b"\0")[0].decode(errors="replace")
+    return len(online.difference(entry.missed)) - view.geometry_for(bucket).k
+
+
+def _most_urgent(found: dict[bytes, _Work]) -> dict[bytes, _Work]:
+    """The REPAIR_BATCH with the smallest margins, in that order; of equal ones the oldest first.
+
+    What failed lately comes behind all that did not.
+    """
+
+    def urgency(item: tuple[bytes, _Work]) -> tuple[bool, int, float]:
+        return item[1].waits, item[1].margin, item[1].since_s
+
+    urgent = heapq.nsmallest(limits.REPAIR_BATCH, found.items(), key=urgency)
+    return dict(urgent)

@@ -1,0 +1,209 @@
+"""A connection to a drive's process: verbs out, answers in.
+
+Theory of operation. Frames that are submitted within a few turns of the event loop leave in one system
+call, and one read takes every answer that has come; no task is made for a call. What a caller gets is
+the bare future: it never times out here (the gate's guard sees to that), and cancelling it only drops
+the answer. When the socket closes, everything outstanding fails with TargetFailed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import struct
+from collections.abc import Callable
+from functools import partial
+
+from node.errors import HoldfastError, Shed, TargetFailed
+from node.limits import (
+    DRIVE_MESSAGE_BYTES,
+    DRIVE_QUEUE_CALLS,
+    GATHER_TURNS,
+)
+
+Answered = Callable[[bytes | HoldfastError], None]
+
+_HEAD = struct.Struct(">II")
+_RECEIVE_BYTES = 256 * 1024
+_FAILED_TAG = 100  # node.protocol.verbs.Failed
+_VECTOR = 512  # buffers per system call, below any IOV_MAX
+_SOCKET_BYTES = 1024 * 1024
+
+
+def socket_pair() -> tuple[socket.socket, socket.socket]:
+    """Ours, which does not block, and the process's end; each sends a mebibyte ahead."""
+    ours, theirs = socket.socketpair()
+    for end in (ours, theirs):
+        end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SOCKET_BYTES)
+    ours.setblocking(False)
+    return ours, theirs
+
+
+class DriveLink:
+    """The calls of the Drive port. Use on one event loop."""
+
+    def __init__(self, path: str) -> None:
+        self.path = path
+        self.on_change: Callable[[bool], None] | None = None  # True: there is a connection again
+        self.on_failed: Callable[[bytes], None] | None = None  # an answer that is a Failed
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._socket: socket.socket | None = None
+        self._calls: dict[int, Answered] = {}
+        self._next_call = 0
+        self._out: list[bytes] = []
+        self._flush_planned = False
+        self._writing = False  # the socket was full: waiting for room
+        self._rest = b""
+
+    @property
+    def running(self) -> bool:
+        return self._socket is not None
+
+    @property
+    def outstanding(self) -> int:
+        return len(self._calls)
+
+    def restart(self) -> None:
+        """Ends the process by force, for another to begin."""
+
+    # ---- calls -------------------------------------------------------------------------------------
+    def submit(self, frame: bytes) -> asyncio.Future[bytes]:
+        """Queue a frame (16-byte drive id and encoded verb); -> the encoded reply.
+
+        TargetFailed when the process is gone, Shed when DRIVE_QUEUE_CALLS are outstanding.
+        """
+        assert self._loop is not None, "not started"
+        future = self._loop.create_future()
+        self.send(frame, partial(_settle, future))
+        return future
+
+    def send(self, frame: bytes, answered: Answered) -> None:
+        """Queue a frame; `answered` gets what the future of `submit` would."""
+        loop = self._loop
+        assert loop is not None, "not started"
+        if self._socket is None:
+            answered(TargetFailed(f"the process of drive {self.path} is not running"))
+            return
+        if len(self._calls) >= DRIVE_QUEUE_CALLS:
+            answered(Shed(f"drive {self.path} has too many calls outstanding"))
+            return
+        call = self._next_call = (self._next_call + 1) & 0xFFFFFFFF
+        self._calls[call] = answered
+        self._out.append(_HEAD.pack(len(frame) + 4, call))
+        self._out.append(frame)
+        if not self._flush_planned and not self._writing:
+            self._flush_planned = True
+            loop.call_soon(self._gather, GATHER_TURNS)
+
+    def _gather(self, turns: int) -> None:
+        """Stands back for some turns of the loop (node.runtime.turns), then sends what there is."""
+        if turns and self._loop is not None:
+            self._loop.call_soon(self._gather, turns - 1)
+        else:
+            self._flush()
+
+    def _flush(self) -> None:
+        self._flush_planned = False
+        connection = self._socket
+        while self._out and connection is not None:
+            batch = self._out[:_VECTOR]
+            try:
+                sent = connection.sendmsg(batch)
+            except BlockingIOError:
+                self._await_room(connection)
+                return
+            except OSError as error:
+                self._lost(f"drive process: {error.strerror}")
+                return
+            done = 0
+            while done < len(batch) and sent >= len(batch[done]):
+                sent -= len(batch[done])
+                done += 1
+            del self._out[:done]
+            if sent:
+                self._out[0] = self._out[0][sent:]
+        if self._writing and connection is not None and self._loop is not None:
+            self._writing = False
+            self._loop.remove_writer(connection.fileno())
+
+    def _await_room(self, connection: socket.socket) -> None:
+        if not self._writing and self._loop is not None:
+            self._writing = True
+            self._loop.add_writer(connection.fileno(), self._flush)
+
+    def _readable(self) -> None:
+        connection = self._socket
+        if connection is None:
+            return
+        try:
+            received = connection.recv(_RECEIVE_BYTES)
+        except BlockingIOError:
+            return
+        except OSError as error:
+            self._lost(f"drive process: {error.strerror}")
+            return
+        if not received:
+            self._lost("drive process ended")
+            return
+        self._heard()
+        data = self._rest + received if self._rest else received
+        at, end = 0, len(data)
+        calls = self._calls
+        ended: list[tuple[Answered, bytes]] = []
+        while end - at >= 8:
+            length, call = _HEAD.unpack_from(data, at)
+            if not 6 <= length <= DRIVE_MESSAGE_BYTES:
+                self.restart()
+                self._lost(f"drive process: a message of {length} bytes")
+                return
+            if end - at < 4 + length:
+                break
+            # The tag behind the array's head: Failed answers concern whoever watches the drive, too.
+            if data[at + 9] == _FAILED_TAG and self.on_failed is not None:
+                self.on_failed(data[at + 8 : at + 4 + length])
+            answered = calls.pop(call, None)
+            if answered is not None:
+                ended.append((answered, data[at + 8 : at + 4 + length]))
+            at += 4 + length
+        self._rest = data[at:]
+        for answered, reply in ended:  # what they do may end or restart the process
+            answered(reply)
+
+    def _heard(self) -> None:
+        """The process has answered."""
+
+    # ---- the connection comes and goes ---------------------------------------------------------------
+    def _connected(self, connection: socket.socket) -> None:
+        assert self._loop is not None, "not started"
+        self._socket = connection
+        self._loop.add_reader(connection.fileno(), self._readable)
+        if self.on_change is not None:
+            self.on_change(True)
+
+    def _lost(self, why: str) -> None:
+        """The socket is closed: fail what is outstanding."""
+        connection, self._socket = self._socket, None
+        if connection is None:
+            return
+        assert self._loop is not None
+        self._loop.remove_reader(connection.fileno())
+        if self._writing:
+            self._loop.remove_writer(connection.fileno())
+        connection.close()
+        self._writing = False
+        self._out.clear()
+        self._rest = b""
+        calls, self._calls = self._calls, {}
+        for answered in calls.values():
+            answered(TargetFailed(f"{self.path}: {why}"))
+        if self.on_change is not None:
+            self.on_change(False)
+
+
+def _settle(future: asyncio.Future[bytes], answer: bytes | HoldfastError) -> None:
+    if future.done():
+        return
+    if isinstance(answer, bytes):
+        future.set_result(answer)
+    else:
+        future.set_exception(answer)

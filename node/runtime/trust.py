@@ -1,0 +1,110 @@
+"""Why nodes do not trust each other: gRPC says "Socket closed" for whatever is wrong with a certificate.
+
+Python's TLS, with the same certificates, says what it is: in a handshake of a node's certificate with itself, and in
+one with a peer that gRPC got no connection to.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+
+from node.config.tls import TlsFiles
+from node.runtime.tls import Certificates, as_file
+
+ASK_S = 1.0  # for each step of a handshake that looks for the reason
+
+# OpenSSL's X509_V_ERR_ codes, as ssl.SSLCertVerificationError has them in `verify_code`.
+_NOT_YET_VALID, _EXPIRED, _WRONG_PURPOSE, _WRONG_HOST, _WRONG_ADDRESS = 9, 10, 26, 62, 64
+_STRANGE_ISSUERS = frozenset({2, 18, 19, 20, 21, 24, 79})
+_NO_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
+
+
+def own_fault(mine: Certificates, host: str) -> str:
+    """What peers will refuse this node's certificate for, which know it as `host`; "" for nothing."""
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    asking = _context(mine, ssl.PROTOCOL_TLS_CLIENT).wrap_bio(
+        to_client, to_server, server_hostname=host
+    )
+    answering = _context(mine, ssl.PROTOCOL_TLS_SERVER).wrap_bio(
+        to_server, to_client, server_side=True
+    )
+    for use, side in (("serverAuth", asking), ("clientAuth", answering)) * 2:
+        try:
+            side.do_handshake()
+        except ssl.SSLWantReadError:
+            continue
+        except ssl.SSLCertVerificationError as error:
+            return _lack(error, use, host, mine.files)
+    return ""
+
+
+async def fault_between(mine: Certificates, peer: str) -> str:
+    """Why no connection to this peer can be had, where that is for a certificate; "" otherwise."""
+    host, _, port = peer.rpartition(":")
+    host = host.strip("[]")
+    context = _context(mine, ssl.PROTOCOL_TLS_CLIENT)
+    for pause_s in (ASK_S, 0.0):
+        try:
+            if await _is_welcome(context, host, int(port)):
+                return ""
+        except ssl.SSLCertVerificationError as error:
+            return f"the peer's certificate: {_lack(error, 'serverAuth', host, mine.files)}"
+        except ssl.SSLError as error:
+            if error.reason in _NO_TLS:
+                return "the peer does without TLS: set HOLDFAST_TLS_CA on all nodes, or on none"
+            return f"no handshake with the peer: {error.reason}"
+        except OSError:  # it is not there, or has no time
+            return ""
+        await asyncio.sleep(pause_s)  # a node that stops ends handshakes as well, but not twice
+    return (
+        "the peer does not accept this node's certificate: where nothing is wrong with that, the peer's "
+        "HOLDFAST_TLS_CA names another CA, or its clock is wrong"
+    )
+
+
+async def _is_welcome(context: ssl.SSLContext, host: str, port: int) -> bool:
+    """Whether the peer goes on after it has seen this node's certificate, which it judges behind the handshake."""
+    async with asyncio.timeout(ASK_S):
+        reader, writer = await asyncio.open_connection(host, port, ssl=context)
+    try:
+        async with asyncio.timeout(ASK_S):
+            return bool(await reader.read(1))
+    except ConnectionError:
+        return False
+    finally:
+        writer.transport.abort()
+
+
+def _lack(error: ssl.SSLCertVerificationError, use: str, host: str, files: TlsFiles) -> str:
+    """What it is, and what to do."""
+    code = error.verify_code
+    if code == _WRONG_PURPOSE:
+        return (
+            f"it lacks {use} among its extended key usages: issue it for serverAuth and clientAuth"
+        )
+    if code == _EXPIRED:
+        return "it has expired, or who signed it: renew it"
+    if code == _NOT_YET_VALID:
+        return "it is not valid yet: look at the clocks of both nodes"
+    if code in (_WRONG_HOST, _WRONG_ADDRESS):
+        return f"it is not for {host}, as HOLDFAST_VOLUMES calls the node: issue it for this name"
+    if code in _STRANGE_ISSUERS:
+        return f"it is not signed by {files.ca}, which HOLDFAST_TLS_CA names: one CA signs those of all nodes"
+    return error.verify_message
+
+
+def _context(mine: Certificates, side: ssl._SSLMethod) -> ssl.SSLContext:
+    """With what gRPC is given for the same side; no file is read for it."""
+    found = mine.material
+    context = ssl.SSLContext(side)
+    context.verify_mode = ssl.CERT_REQUIRED
+    context.set_alpn_protocols(["h2"])
+    with (
+        as_file(found.certificate) as certificate,
+        as_file(found.key) as key,
+        as_file(found.ca) as ca,
+    ):
+        context.load_cert_chain(certificate, key)
+        context.load_verify_locations(ca)
+    return context

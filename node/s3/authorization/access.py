@@ -1,0 +1,347 @@
+"""Who may do what: the identity's policies and what the bucket itself says, decided in one place.
+
+Order of AWS: an explicit deny anywhere wins; then any allow; then the bucket's and the object's ACL, where ACLs are
+in force; else no. What a bucket says is parsed once for each generation of its document, and a bucket that says
+nothing costs a look at what this node remembers. Root is asked nothing, so that no policy can lock everybody out.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any
+
+from iam.decide import POLICY_ACTIONS
+from iam.document import PolicyKind, parse
+from iam.errors import AuthError, MalformedPolicy
+from iam.evaluate import Decision, compiled, load
+from iam.ids import with_ids
+from iam.model import canonical_id, owner_shown
+from iam.patterns import OBJECT_TAGS, ObjectTagsNeeded
+from iam.public import is_public
+from node import limits
+from node.errors import CodedError, IsDeleteMarker, NoSuchKey, NoSuchVersion, Unavailable
+from node.model.buckets import BucketInfo
+from node.model.grants import ACL
+from node.objects.api import ObjectStore
+from node.protocol.record import Record
+from node.s3 import cors
+from node.s3.authorization import acl, principals, requester_pays
+from node.s3.authorization.principals import POLICY
+from node.s3.bucket_rules import SILENT, WRITER, BucketRules
+from node.s3.messages import documents
+from node.s3.ports import Caller, Identity
+from node.s3.replies import version_asked
+
+if TYPE_CHECKING:
+    from node.s3.shapes import Request
+
+# Settings of a bucket.
+PUBLIC_ACCESS_BLOCK, CORS = "publicAccessBlock", "cors"
+OWNERSHIP = "ownershipControls"
+
+# What a permission of a list stands for.
+_BY_BUCKET_ACL = {
+    "s3:ListBucket": "READ",
+    "s3:ListBucketVersions": "READ",
+    "s3:ListBucketMultipartUploads": "READ",
+    "s3:PutObject": "WRITE",
+    "s3:DeleteObject": "WRITE",
+    "s3:DeleteObjectVersion": "WRITE",
+    "s3:AbortMultipartUpload": "WRITE",
+    "s3:ListMultipartUploadParts": "WRITE",
+    "s3:GetBucketAcl": "READ_ACP",
+    "s3:PutBucketAcl": "WRITE_ACP",
+}
+_BY_OBJECT_ACL = {
+    "s3:GetObject": "READ",
+    "s3:GetObjectVersion": "READ",
+    "s3:GetObjectAcl": "READ_ACP",
+    "s3:GetObjectVersionAcl": "READ_ACP",
+    "s3:PutObjectAcl": "WRITE_ACP",
+    "s3:PutObjectVersionAcl": "WRITE_ACP",
+}
+_TRUE = re.compile("<([A-Za-z]+)>true</")
+_WITHOUT_BUCKET = frozenset({"s3:ListAllMyBuckets", "s3:CreateBucket", "s3:TagResource"})
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """What is asked for: a bucket (`key` None), or an object's version ("": the current one)."""
+
+    bucket: str
+    key: str | None = None
+    version: str = ""
+
+    @property
+    def arn(self) -> str:
+        return f"arn:aws:s3:::{self.bucket or '*'}{'' if self.key is None else '/' + self.key}"
+
+
+# What a list grants, said as a policy.
+_LISTED = load(
+    '{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::*"}}',
+    PolicyKind.RESOURCE,
+)
+
+
+@lru_cache(maxsize=1024)
+def _silent(owner: str) -> BucketRules:
+    """What a bucket without settings says: whose it is."""
+    return BucketRules(owner=owner)
+
+
+class Access:
+    """Decides requests. Raises AuthError("AccessDenied"), NoSuchBucket, or Unavailable: never one for another."""
+
+    def __init__(self, store: ObjectStore, identity: Identity) -> None:
+        self._store = store
+        self._identity = identity
+        self._rules: dict[str, BucketRules] = {}
+
+    async def rules(self, bucket: str, *, deadline: float) -> BucketRules:
+        info = await self._store.known_bucket(bucket, deadline=deadline)
+        return await self.rules_of(info, deadline=deadline)
+
+    async def rules_of(self, info: BucketInfo, *, deadline: float) -> BucketRules:
+        if not info.settings:
+            return _silent(info.owner)
+        known = self._rules.get(info.name)
+        if known is None or known.generation != info.generation:
+            if len(self._rules) >= limits.BUCKET_MEMORY_ENTRIES:
+                self._rules.clear()
+            known = self._rules[info.name] = await self._parsed(info, deadline)
+        return known
+
+    async def _parsed(self, info: BucketInfo, deadline: float) -> BucketRules:
+        text = info.settings.get(POLICY)
+        policy, public = None, False
+        if text is not None:
+            try:
+                document = parse(text, PolicyKind.RESOURCE)
+            except MalformedPolicy as error:  # written by a newer version: neither yes nor no
+                problem = f"the policy of {info.name} cannot be read here: {error}"
+                raise Unavailable(problem) from error
+            ids = await principals.named_by(self._store, self._identity, info, document, deadline)
+            policy, public = compiled(with_ids(document, ids)), is_public(document)
+        return BucketRules(
+            generation=info.generation,
+            owner=info.owner,
+            ownership=ownership_of(info.settings),
+            acl=info.settings.get(ACL, ""),
+            policy=policy,
+            policy_is_public=public,
+            cors_rules=_cors_rules(info.settings.get(CORS)),
+            blocked=blocked_flags(info.settings.get(PUBLIC_ACCESS_BLOCK, "")),
+            requester_pays=requester_pays.is_on(info.settings),
+        )
+
+    async def cors_headers(self, request: Request) -> list[tuple[bytes, bytes]]:
+        """For the answer to a request that a page of another site sent."""
+        origin = request.headers["origin"]
+        if cors.is_let_in(request.query, origin):
+            return cors.OF_URL.headers_for(origin, ())
+        rules = await self.rules(request.bucket, deadline=request.deadline)
+        method = request.headers.get("access-control-request-method") or request.method
+        requested = cors.requested_headers(request.headers)
+        rule = cors.fitting(rules.cors_rules, origin, method, requested)
+        return [] if rule is None else rule.headers_for(origin, requested)
+
+    async def check(
+        self, request: Request, action: str, bucket: str, key: str | None, version: str | None
+    ) -> None:
+        """Whether the caller may do `action` there. `version` None: the one that the request's query names."""
+        caller = request.caller
+        assert caller is not None, "authentication comes first"
+        if caller.is_root:
+            return
+        if version is None:
+            version = version_asked(request.query.get("versionId"))
+        target = Target(bucket, key, version)
+        rules = SILENT
+        if action not in _WITHOUT_BUCKET and bucket == request.bucket:
+            rules = await self.rules_of(await request.info(), deadline=request.deadline)
+        elif action not in _WITHOUT_BUCKET:
+            rules = await self.rules(bucket, deadline=request.deadline)
+        charged = (
+            rules.requester_pays
+            and requester_pays.costs(request, key)
+            and self._is_stranger(caller, rules.owner)
+        )
+        if charged:
+            requester_pays.check_agreed(request)
+        if await self._allows(request, rules, action, target):
+            if action in POLICY_ACTIONS and self._is_stranger(caller, rules.owner):
+                # Who might change what others may do would own the bucket in all but name.
+                raise CodedError(
+                    "MethodNotAllowed",
+                    "The specified method is not allowed against this resource: a bucket's policy is for the "
+                    "account that owns it.",
+                    Method=request.method,
+                )
+            if charged:
+                requester_pays.tell(request)
+            return
+        if action in _BY_OBJECT_ACL and target.key is not None and not _writes_data(request):
+            # Who could list it may learn that it is not there.
+            request.context = {**request.context, "s3:prefix": target.key}
+            if await self._allows(request, rules, "s3:ListBucket", Target(bucket)):
+                await self._head(target, request.deadline)  # NoSuchKey
+        raise AuthError("AccessDenied", "Access Denied")
+
+    async def check_new(self, request: Request, action: str) -> None:
+        """The same for a bucket that is being made: it says nothing itself yet."""
+        caller = request.caller
+        assert caller is not None, "authentication comes first"
+        if not caller.is_root and not await self._allows(
+            request, SILENT, action, Target(request.bucket)
+        ):
+            raise AuthError("AccessDenied", "Access Denied")
+
+    async def may_list(self, request: Request, info: BucketInfo) -> bool:
+        """Whether the caller may list what is in a bucket, of which this was read just now."""
+        assert request.caller is not None
+        if request.caller.is_root:
+            return True
+        rules = await self.rules_of(info, deadline=request.deadline)
+        return await self._allows(request, rules, "s3:ListBucket", Target(info.name))
+
+    async def check_owner(self, request: Request) -> None:
+        """Whether the caller is of the account that owns the bucket, whatever policies give to others."""
+        caller = request.caller
+        assert caller is not None
+        rules = await self.rules(request.bucket, deadline=request.deadline)
+        if not caller.is_root and self._is_stranger(caller, rules.owner):
+            raise AuthError("AccessDenied", "Access Denied")
+
+    async def check_expected(self, request: Request, bucket: str, expected: str) -> None:
+        """Whether the bucket is of the owner whom the client expects."""
+        info = await self._store.head_bucket(bucket, deadline=request.deadline)
+        account = self._identity.account_of(info.owner)
+        if expected not in (account, owner_shown(info.owner), canonical_id(info.owner)):
+            raise AuthError("AccessDenied", "Access Denied")
+
+    async def _allows(
+        self, request: Request, rules: BucketRules, action: str, target: Target
+    ) -> bool:
+        caller, owner = request.caller, rules.owner
+        assert caller is not None
+        by_lists = rules.acls_in_force
+        if by_lists and action in _BY_OBJECT_ACL and not _writes_data(request):
+            record = await self._version(target, request.deadline)
+            owner = owner if record is None else record.owner or owner
+        decision = await self._decide(request, rules, action, target, owner)
+        if decision is Decision.ALLOW:
+            restricted = rules.policy_is_public and "RestrictPublicBuckets" in rules.blocked
+            return not (restricted and self._is_stranger(caller, rules.owner))
+        return (
+            decision is Decision.IMPLICIT_DENY
+            and by_lists
+            and await self._granted(request, rules, action, target)
+            # A permissions boundary and the policy of a session are above lists.
+            and await self._decide(request, replace(rules, policy=_LISTED), action, target, "")
+            is Decision.ALLOW
+        )
+
+    def _is_stranger(self, caller: Caller, owner: str) -> bool:
+        """Whether the caller is of another account than the bucket."""
+        account_of = self._identity.account_of
+        return caller.anonymous or account_of(caller.owner) != account_of(owner)
+
+    async def _decide(
+        self, request: Request, rules: BucketRules, action: str, target: Target, owner: str
+    ) -> Decision:
+        """`owner`: of what is asked for, which may be an object that another account wrote."""
+        context: dict[str, Any] = {**request.context}
+        if rules.owner:
+            account = self._identity.account_of(rules.owner)
+            context |= {"aws:ResourceAccount": account, "s3:ResourceAccount": account}
+        if target.key is not None:
+            context[OBJECT_TAGS] = ""
+
+        def decide() -> Decision:
+            return self._identity.decide(
+                request.caller,
+                action,
+                target.arn,
+                context,
+                resource_policy=rules.policy,
+                owner=owner,
+            )
+
+        try:
+            return decide()
+        except ObjectTagsNeeded:
+            del context[OBJECT_TAGS]
+            record = await self._version(target, request.deadline)
+            tags = {} if record is None else record.tags
+            context |= {f"s3:ExistingObjectTag/{name}": value for name, value in tags.items()}
+            return decide()
+
+    async def _granted(
+        self, request: Request, rules: BucketRules, action: str, target: Target
+    ) -> bool:
+        """By the bucket's list, or the object's."""
+        callers = _names_of(request, ignore_public="IgnorePublicAcls" in rules.blocked)
+        owner_id = canonical_id(rules.owner)
+        permission = _BY_BUCKET_ACL.get(action, "")
+        if action in ("s3:PutObjectAcl", "s3:PutObjectTagging") and _writes_data(request):
+            permission = "WRITE"  # who may write an object owns it, and describes it
+        if permission:
+            return acl.allows(rules.acl, owner_id, permission, callers)
+        if target.key is None or action not in _BY_OBJECT_ACL:
+            return False
+        record = await self._version(target, request.deadline)
+        if record is None:
+            return False
+        text, owner = record.system.get(ACL, ""), record.owner or rules.owner
+        return acl.allows(text, canonical_id(owner), _BY_OBJECT_ACL[action], callers)
+
+    async def _version(self, target: Target, deadline: float) -> Record | None:
+        """The target's record, if it is there."""
+        try:
+            return await self._head(target, deadline)
+        except (NoSuchKey, NoSuchVersion, IsDeleteMarker):
+            return None
+
+    async def _head(self, target: Target, deadline: float) -> Record:
+        return await self._store.head(
+            target.bucket, target.key or "", version=target.version, deadline=deadline
+        )
+
+
+def _names_of(request: Request, *, ignore_public: bool) -> frozenset[str]:
+    """The grantees that the caller is."""
+    caller = request.caller
+    assert caller is not None
+    if caller.anonymous:
+        return frozenset() if ignore_public else frozenset({acl.ALL_USERS})
+    # What is granted to an account is for its policies to hand on to its users and roles.
+    mine = frozenset({canonical_id(request.owner)} if caller.speaks_for_owner else ())
+    return mine if ignore_public else mine | acl.PUBLIC
+
+
+def _writes_data(request: Request) -> bool:
+    return request.operation is not None and request.operation.action == "s3:PutObject"
+
+
+def _cors_rules(text: str | None) -> tuple[cors.Rule, ...]:
+    if text is None:
+        return ()
+    return cors.rules_of(documents.parse(text.encode(), "CORSConfiguration"))
+
+
+def ownership_of(settings: Mapping[str, str]) -> str:
+    """What a bucket's OwnershipControls say. "" where nobody ever set them: as ENFORCED, but a client that asks for
+    the list "private", as many always do, is not refused. Controls that were deleted leave the lists to writers.
+    """
+    if OWNERSHIP not in settings:
+        return ""
+    return settings[OWNERSHIP].partition("<ObjectOwnership>")[2].partition("<")[0] or WRITER
+
+
+def blocked_flags(text: str) -> frozenset[str]:
+    """The flags that are on in a PublicAccessBlockConfiguration as it is kept."""
+    return frozenset(_TRUE.findall(text))

@@ -1,0 +1,163 @@
+"""Access control lists as requests give them, and what they allow.
+
+A user is the grantee of its own canonical id, as an account is at AWS. Lists are in force only where the bucket's
+ownership controls say so.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from xml.etree.ElementTree import Element
+
+from node.errors import CodedError
+from node.model.grants import Grant, grants_of, text_of
+from node.s3.messages import documents, grammar
+
+_GROUPS = "http://acs.amazonaws.com/groups/"
+ALL_USERS = f"{_GROUPS}global/AllUsers"
+AUTHENTICATED_USERS = f"{_GROUPS}global/AuthenticatedUsers"
+LOG_DELIVERY = f"{_GROUPS}s3/LogDelivery"
+PUBLIC = frozenset({ALL_USERS, AUTHENTICATED_USERS})
+PERMISSIONS = ("FULL_CONTROL", "READ", "WRITE", "READ_ACP", "WRITE_ACP")
+MAX_GRANTS = 100
+
+GRAMMAR = {
+    "AccessControlPolicy": "AccessControlList? Owner?",
+    "Owner": "DisplayName? ID?",
+    "AccessControlList": "Grant*",
+    "Grant": "Grantee? Permission?",
+    "Grantee": "DisplayName? EmailAddress? ID? URI?",
+}
+_CANNED: Mapping[str, tuple[tuple[str, str], ...]] = {
+    "private": (),
+    "public-read": (("READ", ALL_USERS),),
+    "public-read-write": (("READ", ALL_USERS), ("WRITE", ALL_USERS)),
+    "authenticated-read": (("READ", AUTHENTICATED_USERS),),
+    "log-delivery-write": (("WRITE", LOG_DELIVERY), ("READ_ACP", LOG_DELIVERY)),
+    "aws-exec-read": (),
+}
+_GRANT_HEADERS = {
+    f"x-amz-grant-{permission.lower().replace('_', '-')}": permission for permission in PERMISSIONS
+}
+_HEADER_GRANTEE = re.compile(r'\s*(id|uri|emailAddress)\s*=\s*"?([^",]*)"?\s*')
+
+
+def allows(text: str, owner_id: str, permission: str, callers: frozenset[str]) -> bool:
+    """Whether one of the names that a caller goes by has the permission. An owner may always change the list."""
+    if owner_id in callers and permission.endswith("_ACP"):
+        return True
+    return any(
+        grant.grantee in callers and grant.permission in (permission, "FULL_CONTROL")
+        for grant in grants_of(text, owner_id)
+    )
+
+
+def is_public(text: str) -> bool:
+    """Whether it grants anything to everybody, or to all who have a key."""
+    return any(grant.grantee in PUBLIC for grant in grants_of(text, ""))
+
+
+def canned_of(text: str) -> str:
+    """The canned list of an object that lets the same groups read; single users are left out."""
+    readers = {
+        grant.grantee
+        for grant in grants_of(text, "")
+        if grant.permission in ("READ", "FULL_CONTROL")
+    }
+    if ALL_USERS in readers:
+        return "public-read"
+    return "authenticated-read" if AUTHENTICATED_USERS in readers else "private"
+
+
+def is_asked_for(headers: Mapping[str, str]) -> bool:
+    return "x-amz-acl" in headers or any(name in headers for name in _GRANT_HEADERS)
+
+
+def wanted(headers: Mapping[str, str], owner_id: str, bucket_owner_id: str) -> str | None:
+    """The list that a write's headers ask for; None when they ask for none."""
+    canned = headers.get("x-amz-acl")
+    granted = [name for name in _GRANT_HEADERS if name in headers]
+    if canned is not None and granted:
+        raise CodedError(
+            "InvalidRequest", "Specifying both Canned ACLs and Header Grants is not allowed"
+        )
+    if canned is not None:
+        return text_of(_canned(canned, owner_id, bucket_owner_id), owner_id)
+    if not granted:
+        return None
+    grants = [
+        Grant(_GRANT_HEADERS[name], _header_grantee(item))
+        for name in granted
+        for item in headers[name].split(",")
+    ]
+    return _checked(grants, owner_id)
+
+
+def _canned(name: str, owner_id: str, bucket_owner_id: str) -> tuple[Grant, ...]:
+    mine = Grant("FULL_CONTROL", owner_id)
+    if name in ("bucket-owner-read", "bucket-owner-full-control"):
+        permission = "READ" if name == "bucket-owner-read" else "FULL_CONTROL"
+        return (
+            (mine,) if owner_id == bucket_owner_id else (mine, Grant(permission, bucket_owner_id))
+        )
+    if name not in _CANNED:
+        raise CodedError("InvalidArgument", "", ArgumentName="x-amz-acl", ArgumentValue=name[:100])
+    return (mine, *(Grant(*grant) for grant in _CANNED[name]))
+
+
+def _header_grantee(item: str) -> str:
+    found = _HEADER_GRANTEE.fullmatch(item)
+    if found is None:
+        raise CodedError("InvalidArgument", "Argument format not recognized")
+    return _grantee(found[1], found[2])
+
+
+def _grantee(kind: str, name: str) -> str:
+    """`kind` as the headers have it. The name is checked for its form alone."""
+    if kind == "emailAddress":
+        raise CodedError(
+            "UnresolvableGrantByEmailAddress",
+            "The e-mail address you provided does not match any account on record",
+        )
+    if kind == "uri" and name not in (*PUBLIC, LOG_DELIVERY):
+        raise CodedError("InvalidArgument", "Invalid group uri", ArgumentValue=name[:100])
+    if kind == "id" and not re.fullmatch("[0-9a-f]{64}", name):
+        raise CodedError("InvalidArgument", "Invalid id", ArgumentValue=name[:100])
+    return name
+
+
+def read(data: bytes, owner_id: str) -> str:
+    """The list of an AccessControlPolicy document. MalformedXML, MalformedACLError, InvalidArgument."""
+    document = grammar.read(data, "AccessControlPolicy", GRAMMAR)
+    lists = list(documents.children(document, "AccessControlList"))
+    owners = list(documents.children(document, "Owner"))
+    if not lists or not owners:
+        raise _malformed()
+    if grammar.text(owners[0], "ID") != owner_id:
+        raise CodedError("AccessDenied", "Access Denied: the owner cannot be changed")
+    return _checked([_grant(element) for element in lists[0]], owner_id)
+
+
+def _grant(element: Element) -> Grant:
+    permission = grammar.text(element, "Permission")
+    grantee = next(documents.children(element, "Grantee"), None)
+    if grantee is None or permission not in PERMISSIONS:
+        raise _malformed()
+    for kind, element_name in (("id", "ID"), ("uri", "URI"), ("emailAddress", "EmailAddress")):
+        if name := grammar.text(grantee, element_name):
+            return Grant(permission, _grantee(kind, name))
+    raise _malformed()
+
+
+def _checked(grants: list[Grant], owner_id: str) -> str:
+    if len(grants) > MAX_GRANTS:
+        raise _malformed()
+    return text_of(grants, owner_id)
+
+
+def _malformed() -> CodedError:
+    return CodedError(
+        "MalformedACLError",
+        "The XML you provided was not well-formed or did not validate against our published schema",
+    )

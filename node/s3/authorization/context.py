@@ -1,0 +1,126 @@
+"""The condition keys of a request, as policies name them."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from iam.conditions import parse_date
+from iam.sigv4 import AuthKind
+from node.errors import CodedError
+from node.s3.messages import codec
+from node.s3.messages import headers as wire
+from node.s3.shapes import Request
+
+# Condition keys taken from headers of the same name.
+_HEADER_KEYS = (
+    "x-amz-acl",
+    "x-amz-grant-full-control",
+    "x-amz-grant-read",
+    "x-amz-grant-read-acp",
+    "x-amz-grant-write",
+    "x-amz-grant-write-acp",
+    "x-amz-object-ownership",
+    "x-amz-content-sha256",
+    "x-amz-metadata-directive",
+    "x-amz-storage-class",
+    "x-amz-website-redirect-location",
+    "x-amz-server-side-encryption",
+    "x-amz-server-side-encryption-aws-kms-key-id",
+    "x-amz-server-side-encryption-customer-algorithm",
+    "if-match",
+    "if-none-match",
+)
+_COPY_SOURCE = "x-amz-copy-source"
+_LOCK = ("mode", "retain-until-date", "legal-hold")
+_DAY_S = 86_400
+_QUERY_KEYS = (
+    ("prefix", "s3:prefix"),
+    ("delimiter", "s3:delimiter"),
+    ("max-keys", "s3:max-keys"),
+    ("versionId", "s3:VersionId"),
+)
+
+
+def condition_context(request: Request) -> dict[str, Any]:
+    """Everything that a condition may ask of this request; who the caller is, identity adds."""
+    now_s = request.services.clock.now()
+    headers = request.headers
+    context: dict[str, Any] = {
+        "aws:SourceIp": request.client_ip,
+        "aws:SecureTransport": "true" if request.scheme == "https" else "false",
+        "aws:EpochTime": str(int(now_s)),
+        "aws:CurrentTime": codec.iso_date(int(now_s) * 1_000_000_000),
+        "aws:RequestedRegion": request.services.region,
+    }
+    if "user-agent" in headers:
+        context["aws:UserAgent"] = headers["user-agent"]
+    if "referer" in headers:
+        context["aws:Referer"] = headers["referer"]
+    for name in _HEADER_KEYS:
+        if name in headers:
+            context[f"s3:{name}"] = headers[name]
+    if _COPY_SOURCE in headers:
+        context[f"s3:{_COPY_SOURCE}"] = _copy_source(headers[_COPY_SOURCE])
+    mode, until, hold = (headers.get(f"x-amz-object-lock-{name}", "") for name in _LOCK)
+    if mode or until or hold:
+        context.update(lock_context(mode, until, hold, now_s))
+    if request.tls_version:
+        context["s3:TlsVersion"] = request.tls_version
+    if request.query:
+        for name, key in _QUERY_KEYS:
+            if name in request.query:
+                context[key] = request.query[name]
+    if headers.get("x-amz-tagging"):
+        context.update(tag_context(wire.tagging(headers["x-amz-tagging"])))
+    context.update(_signature_context(request, now_s))
+    return context
+
+
+def _copy_source(text: str) -> str:
+    """BUCKET/KEY, however the client has written it: a rule for a source is for all its versions."""
+    try:
+        bucket, key, _ = wire.copy_source(text)
+    except CodedError:  # the operation says what is wrong
+        return text
+    return f"{bucket}/{key}"
+
+
+def lock_context(mode: str, until: str, hold: str, now_s: float) -> dict[str, str]:
+    """The keys for the retention and the legal hold that a request wants to set, "" for what it does not."""
+    found = dict(
+        zip((f"s3:object-lock-{name}" for name in _LOCK), (mode, until, hold), strict=True)
+    )
+    with suppress(ValueError, OverflowError):  # the operation says what is wrong
+        # A day that has begun counts, so that what is asked for a moment later is still as long.
+        days = math.ceil((parse_date(until.strip()) - now_s) / _DAY_S)
+        found["s3:object-lock-remaining-retention-days"] = str(days)
+    return {name: value for name, value in found.items() if value}
+
+
+def tag_context(tags: Mapping[str, str]) -> dict[str, Any]:
+    """The keys for the tags that a request wants to set."""
+    named = {f"s3:RequestObjectTag/{name}": value for name, value in tags.items()}
+    return {"s3:RequestObjectTagKeys": list(tags), **named}
+
+
+def _signature_context(request: Request, now_s: float) -> Mapping[str, str]:
+    if request.auth is None:
+        return {}
+    claim = request.auth.auth
+    if claim.kind is AuthKind.HEADER:
+        kind = "REST-HEADER"
+    elif claim.kind is AuthKind.PRESIGNED:
+        kind = "REST-QUERY-STRING"
+    elif claim.kind is AuthKind.POST_POLICY:
+        kind = "POST"
+    else:
+        return {}
+    version = "AWS" if claim.by_version_2 else "AWS4-HMAC-SHA256"
+    found = {"s3:signatureversion": version, "s3:authType": kind}
+    when = codec.parse_http_date(claim.amz_date) if claim.kind is AuthKind.PRESIGNED else None
+    if when is not None:
+        found["s3:signatureAge"] = str(max(0, int((now_s - when) * 1000)))
+    return found

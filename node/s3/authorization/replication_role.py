@@ -1,0 +1,74 @@
+"""Whose rights count for what a bucket's replication copies: those of the role that its configuration names."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from typing import Any
+
+from iam.evaluate import Decision
+from node.model.replication import REPLICATION
+from node.objects.api import ObjectStore
+from node.protocol.record import Kind, Record
+from node.runtime.ports import Clock
+from node.s3.authorization.access import Access
+from node.s3.messages import codec
+from node.s3.ports import Identity
+
+ROLE = f"{REPLICATION}-role"  # the bucket's setting
+_READING = ("s3:GetObjectVersionForReplication", "s3:GetObjectVersion")
+
+
+def kept(document: str, identifier: str) -> str:
+    """The setting. Older programs leave it as it is when they replace the configuration: so it says whose it is."""
+    return f"{_digest(document)} {identifier}"
+
+
+def role_of(settings: Mapping[str, str]) -> str:
+    """The id of the role. "": the configuration was stored without one that there is, and copies all."""
+    digest, _, identifier = settings.get(ROLE, "").partition(" ")
+    return identifier if digest == _digest(settings.get(REPLICATION, "")) else ""
+
+
+def _digest(document: str) -> str:
+    return hashlib.sha256(document.encode()).hexdigest()[:16]
+
+
+class ReplicationRole:
+    """Decides for `node.features.replicator.Replicator` what may be copied."""
+
+    def __init__(self, store: ObjectStore, identity: Identity, clock: Clock) -> None:
+        self._store = store
+        self._access = Access(store, identity)
+        self._identity = identity
+        self._clock = clock
+
+    async def may_copy(
+        self, bucket: str, key: str, record: Record, destination: str, *, deadline: float
+    ) -> bool:
+        """node.features.replicator.MayCopy."""
+        info = await self._store.known_bucket(bucket, deadline=deadline)
+        identifier = role_of(info.settings)
+        if not identifier:
+            return True
+        caller = await self._identity.service_roles.take_on(identifier, deadline=deadline)
+        if caller is None:
+            return False
+        rules = await self._access.rules(bucket, deadline=deadline)
+        now_s = self._clock.now()
+        context: dict[str, Any] = {
+            "aws:EpochTime": str(int(now_s)),
+            "aws:CurrentTime": codec.iso_date(int(now_s) * 1_000_000_000),
+            "aws:SecureTransport": "true",
+            **{f"s3:ExistingObjectTag/{name}": value for name, value in record.tags.items()},
+        }
+
+        def may(action: str, where: str, **more: Any) -> bool:
+            arn = f"arn:aws:s3:::{where}/{key}"
+            return self._identity.decide(caller, action, arn, context, **more) is Decision.ALLOW
+
+        if record.kind == Kind.MARKER:
+            return may("s3:ReplicateDelete", destination)
+        here = {"resource_policy": rules.policy, "owner": info.owner}
+        reads = any(may(action, bucket, **here) for action in _READING)
+        return reads and may("s3:ReplicateObject", destination)

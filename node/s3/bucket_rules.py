@@ -1,0 +1,32 @@
+"""What a bucket says about access, read from its settings."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from iam.evaluate import CompiledPolicy
+from node.s3 import cors
+
+ENFORCED, PREFERRED, WRITER = "BucketOwnerEnforced", "BucketOwnerPreferred", "ObjectWriter"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BucketRules:
+    """What one generation of a bucket's document says about access."""
+
+    generation: int = 0
+    owner: str = ""
+    ownership: str = ""
+    acl: str = ""
+    policy: CompiledPolicy | None = None
+    policy_is_public: bool = False
+    cors_rules: tuple[cors.Rule, ...] = ()
+    blocked: frozenset[str] = frozenset()  # what the public access block has as true
+    requester_pays: bool = False
+
+    @property
+    def acls_in_force(self) -> bool:
+        return self.ownership not in ("", ENFORCED)
+
+
+SILENT = BucketRules()

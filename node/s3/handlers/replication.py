@@ -1,0 +1,58 @@
+"""PutBucketReplication: who sets it up hands S3 a role, whose rights count for what is copied."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from iam.errors import AuthError
+from iam.evaluate import Decision
+from node.errors import CodedError
+from node.model import replication
+from node.s3.authorization.replication_role import ROLE, kept
+from node.s3.handlers.configuration import REPLICATION
+from node.s3.messages import grammar
+from node.s3.shapes import Reply, Request
+
+_S3 = "s3.amazonaws.com"
+_MAKING = ("iam:CreateRole", "iam:PutRolePolicy")
+
+
+async def put(request: Request) -> Reply:
+    """Its destinations must be at endpoints that this server has."""
+    document = grammar.read(request.document, REPLICATION.root, REPLICATION.grammar)
+    rules = replication.checked(document)
+    for rule in rules:
+        target = rule.destination.partition("/")[0]
+        if target not in request.services.replication_targets:
+            raise CodedError(
+                "InvalidRequest",
+                f"There is no replication target {target} in HOLDFAST_REPLICATION_TARGETS: write the "
+                "destination as arn:aws:s3:TARGET::BUCKET",
+            )
+    role = await _passed(request, grammar.text(document, "Role"))
+    setting = {ROLE: kept(grammar.text_of(document), role)}
+    reply = await replace(REPLICATION, derived=lambda _: setting).put(request)
+    if any(rule.existing for rule in rules):
+        await request.store.resync(request.bucket, deadline=request.deadline)
+    return reply
+
+
+async def _passed(request: Request, arn: str) -> str:
+    """The id of the role, which the caller may hand to S3. "": there is none, and all is copied: for those who could
+    make such a role.
+    """
+    identity = request.services.identity
+    context = {**request.context, "iam:PassedToService": _S3}
+
+    def may(action: str) -> bool:
+        return identity.decide(request.caller, action, arn, context) is Decision.ALLOW
+
+    if not may("iam:PassRole"):
+        raise AuthError(
+            "AccessDenied",
+            f"You are not authorized to perform: iam:PassRole on resource: {arn[:2048]}",
+        )
+    role = await identity.service_roles.find(arn, deadline=request.deadline)
+    if not role and not all(map(may, _MAKING)):
+        raise CodedError("InvalidRequest", f"There is no role {arn[:2048]}")
+    return role

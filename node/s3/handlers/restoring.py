@@ -1,0 +1,37 @@
+"""RestoreObject: data that lies at another endpoint is here, too, for some days."""
+
+from __future__ import annotations
+
+from node.errors import CodedError
+from node.model.versions import public_id
+from node.s3.handlers.records import described
+from node.s3.messages import grammar
+from node.s3.messages.codec import integer
+from node.s3.replies import version_header
+from node.s3.shapes import Reply, Request
+
+_GRAMMAR = {
+    "RestoreRequest": "Days? GlacierJobParameters? Type? Tier? Description? SelectParameters? OutputLocation?",
+    "GlacierJobParameters": "Tier",
+    "SelectParameters": grammar.REFUSED,
+    "OutputLocation": grammar.REFUSED,
+}
+_MOST_DAYS = 36_500
+
+
+async def restore(request: Request) -> Reply:
+    """How quickly (`Tier`) is up to the endpoint. 202: a copy is on its way; 200: it is here, and has a new end."""
+    document = grammar.read(request.document, "RestoreRequest", _GRAMMAR)
+    if document.find("{*}Days") is None:
+        raise CodedError("MalformedXML", "A RestoreRequest says for how many Days")
+    days = integer(grammar.text(document, "Days"), "Days", 1, _MOST_DAYS)
+    record = await described(request)
+    services = request.services
+    is_here = await request.store.restore(
+        request.bucket,
+        request.key,
+        public_id(record),
+        services.clock.now() + days * services.lifecycle_day_s,
+        deadline=request.deadline,
+    )
+    return Reply(status=200 if is_here else 202, headers=version_header(record))

@@ -1,0 +1,333 @@
+"""Buckets and objects for callers whom another API layer of this node has proved.
+
+The console is a client like any other: the same operations, judged by the same code with the same context, and
+done by the same handlers. It has no other way to an object.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from typing import TypeVar, cast
+
+from iam.claim import Authentication, AuthKind
+from iam.errors import AuthError
+from node.errors import CodedError, HoldfastError
+from node.http.asgi import Message, Receive, Scope, bounded
+from node.http.proxies import sender
+from node.identity.callers import Authenticated, Caller
+from node.model.buckets import BucketInfo
+from node.model.listings import Listing
+from node.model.names import check_bucket_name, check_key
+from node.model.objects import Reading
+from node.objects.api import ObjectStore
+from node.observe.log import request_id as request_ids
+from node.s3 import errors
+from node.s3.access_log import line_of
+from node.s3.authorization.access import Access
+from node.s3.bucket_imports import Draft, Drafting, Import, settings_in
+from node.s3.handlers import objects
+from node.s3.handlers.buckets import delete as delete_bucket
+from node.s3.handlers.buckets import seen_by
+from node.s3.handlers.performing import authorize, perform
+from node.s3.messages import members
+from node.s3.operations.table import OPERATIONS
+from node.s3.routing import header_map
+from node.s3.shapes import BodyKind, Level, Operation, Reply, Request, Services
+
+_ROWS: Mapping[str, Operation] = {row.name: row for row in OPERATIONS}
+_AT_ONCE = 100  # buckets that are judged before others have their turn
+# By the other API layer: no signature says anything here.
+_PROVED = Authentication(kind=AuthKind.ANONYMOUS)
+# As the caller sent them.
+_SAME_HEADERS = ("user-agent", "referer", "host", "content-length", "content-type")
+
+_OF_BUCKETS = (Level.BUCKET, Level.OBJECT)
+_SMALL = (BodyKind.NONE, BodyKind.XML)
+_NOTHING: Mapping[str, str] = {}
+
+T = TypeVar("T")
+Deed = Callable[[Request], Awaitable[T]]
+
+
+class Inside:
+    """`scope` is that of the request that `caller` sent. Errors are those of the operations."""
+
+    def __init__(self, services: Services) -> None:
+        self._services = services
+
+    # ---- buckets --------------------------------------------------------------------------------------
+    async def buckets(
+        self, scope: Scope, caller: Caller, *, deadline: float
+    ) -> tuple[tuple[BucketInfo, bool], ...]:
+        """Those that the caller may know of, and of each whether he may list what is in it.
+
+        With the right to list buckets they are those of his account, as ListBuckets has them; without it
+        those among them whose objects he may list.
+        """
+        request = self._request("ListBuckets", scope, caller, deadline=deadline)
+        knows_all = True
+        try:
+            await authorize(request, _ROWS["ListBuckets"])
+        except AuthError:
+            knows_all = False
+        # As the first page of a bucket asks.
+        request.context = {**request.context, "s3:prefix": "", "s3:delimiter": "/"}
+        mine, seen = seen_by(request), []
+        for number, info in enumerate(await self._services.store.list_buckets(deadline=deadline)):
+            if number % _AT_ONCE == _AT_ONCE - 1:
+                await asyncio.sleep(0)
+            if mine(info.owner):
+                looks_in = await self._services.access.may_list(request, info)
+                if looks_in or knows_all:
+                    seen.append((info, looks_in))
+        return tuple(seen)
+
+    async def create_bucket(
+        self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
+    ) -> BucketInfo:
+        request = self._request("CreateBucket", scope, caller, bucket, deadline=deadline)
+        create = self._services.store.create_bucket
+        return await self._do(request, lambda _: create(bucket, caller.owner, deadline=deadline))
+
+    async def delete_bucket(
+        self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
+    ) -> None:
+        """Only an empty one goes."""
+        request = self._request("DeleteBucket", scope, caller, bucket, deadline=deadline)
+        await self._do(request, delete_bucket)
+
+    async def perform(
+        self,
+        scope: Scope,
+        caller: Caller,
+        operation: str,
+        bucket: str,
+        key: str = "",
+        *,
+        query: Mapping[str, str] = _NOTHING,
+        headers: Mapping[str, str] = _NOTHING,
+        document: bytes = b"",
+        deadline: float,
+    ) -> Reply:
+        """Any operation on a bucket or an object whose body and answer are documents, as a client would ask for it."""
+        row = _ROWS.get(operation)
+        if (
+            row is None
+            or row.level not in _OF_BUCKETS
+            or row.body not in _SMALL
+            or not row.implemented
+        ):
+            raise CodedError("InvalidRequest", f"{operation[:100]} cannot be done here")
+        if (row.level is Level.OBJECT) != bool(key):
+            raise CodedError("InvalidRequest", f"{operation} takes {'a' if not key else 'no'} key")
+        required = row.required_keys
+        if unknown := query.keys() - required - row.optional:
+            raise CodedError("InvalidRequest", f"{operation} has no {min(unknown)[:100]}")
+        members.check(headers)
+        request = self._request(operation, scope, caller, bucket, key, deadline=deadline)
+        request.query = {**dict.fromkeys(required, ""), **query}
+        request.headers |= headers
+        request.document = document
+        return await self._do(request, row.handler)
+
+    async def configure(
+        self,
+        scope: Scope,
+        caller: Caller,
+        operation: str,
+        bucket: str,
+        document: bytes,
+        *,
+        deadline: float,
+    ) -> None:
+        """Sets what the operation sets, such as PutBucketPolicy, by its document."""
+        await self.perform(scope, caller, operation, bucket, document=document, deadline=deadline)
+
+    async def import_settings(
+        self,
+        scope: Scope,
+        caller: Caller,
+        archive: bytes,
+        *,
+        quotas: bool,
+        partial: bool,
+        dry_run: bool,
+        deadline: float,
+    ) -> Import:
+        """Of buckets, as `mc admin cluster bucket export` gives them; see node.s3.bucket_imports.
+
+        `quotas`: whether the caller may set them. `partial`: also where something has no counterpart.
+        """
+        services = self._services
+        draft = Draft(services.store)
+        store = cast(ObjectStore, draft)
+        doors = Inside(replace(services, store=store, access=Access(store, services.identity)))
+        drafting = Drafting(draft, doors, scope, caller, deadline)
+        for bucket, files in settings_in(archive).items():
+            await drafting.take(bucket, files, quotas=quotas)
+        if not dry_run:
+            if drafting.lost and not partial:
+                raise CodedError(
+                    "ImportRefused", f"nothing was changed: {'; '.join(drafting.lost[:20])}"
+                )
+            await drafting.carry_out(services.store)
+        return Import(done=tuple(drafting.done), lost=tuple(drafting.lost))
+
+    # ---- objects --------------------------------------------------------------------------------------
+    async def objects(
+        self,
+        scope: Scope,
+        caller: Caller,
+        bucket: str,
+        *,
+        prefix: str,
+        delimiter: str,
+        after: str,
+        limit: int,
+        deadline: float,
+    ) -> Listing:
+        request = self._request("ListObjects", scope, caller, bucket, deadline=deadline)
+        request.query = {"prefix": prefix, "delimiter": delimiter, "max-keys": str(limit)}
+
+        async def page(request: Request) -> Listing:
+            return await request.store.list_objects(
+                bucket,
+                prefix=prefix,
+                delimiter=delimiter,
+                after=after,
+                limit=limit,
+                deadline=deadline,
+            )
+
+        return await self._do(request, page)
+
+    async def get(
+        self,
+        scope: Scope,
+        caller: Caller,
+        bucket: str,
+        key: str,
+        *,
+        version: str = "",
+        byte_range: str = "",
+        deadline: float,
+    ) -> Reading:
+        """`byte_range`: as a Range header has it."""
+        request = self._request("GetObject", scope, caller, bucket, key, deadline=deadline)
+        request.query = {"versionId": version} if version else {}
+        if byte_range:
+            request.headers["range"] = byte_range
+        reply = await self._do(request, objects.get)
+        assert reply.reading is not None, "an object that was found is open"
+        return reply.reading
+
+    async def put(
+        self,
+        scope: Scope,
+        caller: Caller,
+        bucket: str,
+        key: str,
+        receive: Receive,
+        *,
+        upload_id: str = "",
+        part: int = 0,
+        deadline: float,
+    ) -> str:
+        """The body of the caller's request, with its content type; answers the ETag. With `upload_id` it is a part."""
+        operation = "UploadPart" if upload_id else "PutObject"
+        request = self._request(operation, scope, caller, bucket, key, deadline=deadline)
+        if upload_id:
+            request.query = {"uploadId": upload_id, "partNumber": str(part)}
+        request.receive = bounded(receive)
+        reply = await self._do(request, _ROWS[operation].handler)
+        return dict(reply.headers)[b"ETag"].decode().strip('"')
+
+    async def delete(
+        self,
+        scope: Scope,
+        caller: Caller,
+        bucket: str,
+        key: str,
+        *,
+        version: str = "",
+        deadline: float,
+    ) -> None:
+        request = self._request("DeleteObject", scope, caller, bucket, key, deadline=deadline)
+        request.query = {"versionId": version} if version else {}
+        await self._do(request, objects.delete)
+
+    # ---- parts ----------------------------------------------------------------------------------------
+    async def _do(self, request: Request, deed: Deed[T]) -> T:
+        """What the caller may do is done; either way the bucket's access log has it."""
+        assert request.operation is not None
+        clock, code, status, sent_bytes = self._services.clock, "", 200, 0
+        began = clock.monotonic()
+        try:
+            await authorize(request, request.operation)
+            result = await perform(request, deed)
+            if isinstance(result, Reply):
+                status = result.status
+                sent_bytes = result.reading.end - result.reading.start if result.reading else 0
+            return result
+        except Exception as error:
+            fault = errors.translate(error)
+            code, status = fault.code, fault.status
+            raise
+        finally:
+            seconds = clock.monotonic() - began
+            with suppress(HoldfastError):  # a node that waits for its cluster has no logs
+                request.store.log_access(
+                    request.bucket,
+                    lambda info: line_of(
+                        request,
+                        info,
+                        status=status,
+                        code=code,
+                        sent_bytes=sent_bytes,
+                        seconds=seconds,
+                        first_byte_s=None,
+                    ),
+                )
+
+    def _request(
+        self,
+        name: str,
+        scope: Scope,
+        caller: Caller,
+        bucket: str = "",
+        key: str = "",
+        *,
+        deadline: float,
+    ) -> Request:
+        """The operation as a request of its own."""
+        if _ROWS[name].level is not Level.SERVICE:
+            check_bucket_name(bucket)
+            check_key(key)
+        services = self._services
+        client_ip, scheme = sender(scope, services.trusted_proxies)
+        request = Request(
+            method=_ROWS[name].method,
+            raw_path=scope["path"].encode(),
+            raw_query=scope["query_string"],
+            header_list=[],
+            receive=_nothing,
+            services=services,
+            request_id=request_ids.get() or services.rng.bytes(8).hex().upper(),
+            client_ip=client_ip,
+            scheme=scheme,
+        )
+        given = header_map(scope["headers"])
+        request.headers = {header: given[header] for header in _SAME_HEADERS if header in given}
+        request.bucket, request.key = bucket, key
+        request.operation = _ROWS[name]
+        request.deadline = deadline
+        request.auth = Authenticated(caller=caller, verification=None, auth=_PROVED)
+        request.caller = caller
+        return request
+
+
+async def _nothing() -> Message:
+    return {"type": "http.request", "body": b"", "more_body": False}

@@ -1,0 +1,181 @@
+"""XML documents that clients send. DOCTYPE is refused; size, depth and number of elements are capped."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Set
+from xml.etree.ElementTree import Element, ParseError, TreeBuilder
+
+from defusedxml.common import DefusedXmlException
+from defusedxml.ElementTree import DefusedXMLParser
+
+from node import limits
+from node.config import text_files
+from node.errors import CodedError
+from node.model.checksums import ALGORITHMS
+from node.model.listings import CompletedPart
+from node.s3.messages import codec
+
+_BLANKS = b" \t\r\n"
+_UTF_8 = re.compile(
+    rb"""\s*<\?xml[^>]{1,80}encoding=["']utf8["']""", re.IGNORECASE
+)  # as many spell it
+_OF_DELETED = frozenset({"Key", "VersionId", "ETag"})
+_OF_BUCKET = frozenset({"LocationConstraint", "Tags"})
+_OF_PART = frozenset({f"Checksum{name}" for name in ALGORITHMS})
+
+
+class _TooLarge(ValueError):
+    """More elements, or deeper ones, than any S3 document has."""
+
+
+class _CappedBuilder(TreeBuilder):
+    def __init__(self) -> None:
+        super().__init__()
+        self._count = 0
+        self._depth = 0
+
+    def start(self, tag: str, attrs: dict[str, str], /) -> Element:
+        self._count += 1
+        self._depth += 1
+        if self._count > limits.MAX_XML_ELEMENTS or self._depth > limits.MAX_XML_DEPTH:
+            raise _TooLarge
+        return super().start(tag, attrs)
+
+    def end(self, tag: str, /) -> Element:
+        self._depth -= 1
+        return super().end(tag)
+
+
+def malformed(message: str = "") -> CodedError:
+    return CodedError(
+        "MalformedXML",
+        message
+        or "The XML you provided was not well-formed or did not validate against our published schema",
+    )
+
+
+def parse(data: bytes, root: str) -> Element:
+    """The document's root element, which must be `root`. Raises MalformedXML.
+
+    Its declaration says how it is written, unless a mark does: editors that save it anew leave the declaration alone.
+    """
+    mark = text_files.encoding_of(data)
+    misspelt = _UTF_8.match(data) is not None
+    parser = DefusedXMLParser(
+        target=_CappedBuilder(),
+        encoding="utf-8" if mark or misspelt else None,
+        forbid_dtd=True,
+        forbid_entities=True,
+        forbid_external=True,
+    )
+    try:
+        if mark:
+            data = data.decode(mark).encode()
+        parser.feed(
+            data.lstrip(_BLANKS)
+        )  # lines in front of the declaration, which is to come first
+        element: Element = parser.close()
+    except (ParseError, DefusedXmlException, _TooLarge, ValueError, LookupError):
+        raise malformed() from None
+    if local(element.tag) != root:
+        raise malformed()
+    return element
+
+
+def local(tag: str) -> str:
+    """An element's name without its namespace."""
+    return tag.rpartition("}")[2]
+
+
+def children(element: Element, name: str) -> Iterator[Element]:
+    """The children of this name."""
+    return (child for child in element if local(child.tag) == name)
+
+
+def _fields(element: Element) -> dict[str, str]:
+    """Text of the children by name; a name that comes twice is malformed."""
+    found: dict[str, str] = {}
+    for child in element:
+        name = local(child.tag)
+        if name in found:
+            raise malformed()
+        found[name] = child.text or ""
+    return found
+
+
+def _refuse_rest(asked: Set[str], known: Set[str]) -> None:
+    """What is not known may be a condition: to pass over it would do what nobody asked for."""
+    for name in sorted(asked - known):
+        raise CodedError("NotImplemented", f"{name[:100]} is not implemented")
+
+
+def location_constraint(data: bytes) -> str:
+    """CreateBucketConfiguration; "" when none is asked for."""
+    if not data.strip():
+        return ""
+    fields = _fields(parse(data, "CreateBucketConfiguration"))
+    for name in ("Location", "Bucket"):
+        if name in fields:
+            raise CodedError("NotImplemented", "Directory buckets are not implemented")
+    _refuse_rest(fields.keys(), _OF_BUCKET)
+    return fields.get("LocationConstraint", "").strip()
+
+
+class DeleteEntry:
+    __slots__ = ("etag", "key", "version_id")
+
+    def __init__(self, key: str, version_id: str, etag: str) -> None:
+        self.key = key
+        self.version_id = version_id
+        self.etag = etag
+
+
+def delete_entries(data: bytes) -> tuple[bool, list[DeleteEntry]]:
+    """(quiet, entries) of a Delete document of 1 to 1,000 keys."""
+    root = parse(data, "Delete")
+    quiet = any((child.text or "").strip().lower() == "true" for child in children(root, "Quiet"))
+    entries = []
+    for child in children(root, "Object"):
+        fields = _fields(child)
+        _refuse_rest(fields.keys(), _OF_DELETED)
+        key = fields.get("Key", "")
+        if not key:
+            raise malformed()
+        entries.append(
+            DeleteEntry(
+                key, fields.get("VersionId", "").strip(), codec.strip_etag(fields.get("ETag", ""))
+            )
+        )
+    if not 1 <= len(entries) <= limits.MAX_DELETE_KEYS:
+        raise malformed()
+    return quiet, entries
+
+
+def completed_parts(data: bytes) -> tuple[CompletedPart, ...]:
+    """The parts of a CompleteMultipartUpload document, in ascending order."""
+    root = parse(data, "CompleteMultipartUpload")
+    parts: list[CompletedPart] = []
+    for child in children(root, "Part"):
+        fields = _fields(child)
+        _refuse_rest({name for name in fields if name.startswith("Checksum")}, _OF_PART)
+        number = codec.integer(
+            fields.get("PartNumber", "").strip(), "PartNumber", 1, limits.MAX_PARTS
+        )
+        if parts and number <= parts[-1].number:
+            raise CodedError(
+                "InvalidPartOrder",
+                "The list of parts was not in ascending order. Parts must be ordered by part number.",
+            )
+        etag = codec.strip_etag(fields.get("ETag", ""))
+        if not etag:
+            raise malformed()
+        checksums = {
+            algorithm: text.strip()
+            for algorithm in ALGORITHMS
+            if (text := fields.get(f"Checksum{algorithm}"))
+        }
+        parts.append(CompletedPart(number=number, etag=etag, checksums=checksums))
+    if not parts or len(parts) > limits.MAX_PARTS:
+        raise malformed()
+    return tuple(parts)

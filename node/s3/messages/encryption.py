@@ -1,0 +1,120 @@
+"""The headers of server-side encryption: what a client wants, and what it is told."""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import hmac
+from collections.abc import Mapping
+
+from iam.secrets import KEY_BYTES
+from node.buckets.encryption import customer_key_md5
+from node.errors import CodedError
+from node.model.encryption import KEY_ID, KEY_MD5, METHOD, Encryption, Method, key_name
+
+_SSE = "x-amz-server-side-encryption"
+_CUSTOMER = f"{_SSE}-customer-"
+_COPY_SOURCE = "x-amz-copy-source-server-side-encryption-customer-"
+
+
+def wanted(headers: Mapping[str, str]) -> Encryption | None:
+    """None: as the bucket has it. InvalidArgument, InvalidRequest."""
+    key = customer_key(headers)
+    method = headers.get(_SSE)
+    if key:
+        if method is not None:
+            raise CodedError(
+                "InvalidArgument",
+                "Server Side Encryption with Customer provided key is incompatible with the encryption "
+                "method specified",
+                ArgumentName=_SSE,
+            )
+        return Encryption(method=Method.CUSTOMER, customer_key=key)
+    key_id = headers.get(f"{_SSE}-aws-kms-key-id", "")
+    context = headers.get(f"{_SSE}-context", "")
+    if method is None:
+        if key_id or context:
+            raise CodedError(
+                "InvalidArgument",
+                f"{_SSE} must be aws:kms where a key or a context is given",
+                ArgumentName=_SSE,
+            )
+        return None
+    if method not in (Method.S3, Method.KMS):
+        raise CodedError(
+            "InvalidArgument",
+            "The encryption method specified is not supported",
+            ArgumentName=_SSE,
+            ArgumentValue=method[:100],
+        )
+    if method == Method.S3 and (key_id or context):
+        raise CodedError(
+            "InvalidArgument",
+            "A key or a context does not go with this encryption method",
+            ArgumentName=_SSE,
+        )
+    return Encryption(method=method, key_id=key_name(key_id), context=context)
+
+
+def refuse_choice(headers: Mapping[str, str]) -> None:
+    """Who reads does not choose how an object is encrypted."""
+    if _SSE in headers:
+        raise CodedError(
+            "InvalidArgument",
+            f"{_SSE} header is not supported for this operation.",
+            ArgumentName=_SSE,
+            ArgumentValue=headers[_SSE][:100],
+        )
+
+
+def customer_key(headers: Mapping[str, str], prefix: str = _CUSTOMER) -> bytes:
+    """The client's key; b"" where it gives none. InvalidArgument."""
+    names = ("algorithm", "key", "key-md5")
+    given = {name: headers[prefix + name] for name in names if prefix + name in headers}
+    if not given:
+        return b""
+    if given.get("algorithm") != "AES256":
+        raise _wrong(
+            prefix + "algorithm",
+            "Requests specifying Server Side Encryption with Customer provided keys must provide a valid "
+            "encryption algorithm.",
+        )
+    try:
+        key = base64.b64decode(given.get("key", ""), validate=True)
+    except binascii.Error:
+        key = b""
+    if len(key) != KEY_BYTES:
+        raise _wrong(prefix + "key", "The secret key was invalid for the specified algorithm.")
+    if not hmac.compare_digest(
+        customer_key_md5(key).encode(), given.get("key-md5", "").encode("utf-8", "replace")
+    ):
+        raise _wrong(
+            prefix + "key-md5",
+            "The calculated MD5 hash of the key did not match the hash provided.",
+        )
+    return key
+
+
+def source_customer_key(headers: Mapping[str, str]) -> bytes:
+    """Of the object that is copied."""
+    return customer_key(headers, _COPY_SOURCE)
+
+
+def _wrong(name: str, message: str) -> CodedError:
+    return CodedError("InvalidArgument", message, ArgumentName=name)
+
+
+def encryption_headers(system: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
+    """What a reply says of how an object is encrypted; `system`: of its record."""
+    method = system.get(METHOD)
+    if method is None:
+        return []
+    if method == Method.CUSTOMER:
+        return [
+            (f"{_CUSTOMER}algorithm".encode(), b"AES256"),
+            (f"{_CUSTOMER}key-MD5".encode(), system[KEY_MD5].encode()),
+        ]
+    found = [(_SSE.encode(), method.encode())]
+    if method == Method.KMS:
+        found.append((f"{_SSE}-aws-kms-key-id".encode(), system[KEY_ID].encode()))
+    return found

@@ -1,0 +1,163 @@
+"""A form with a file (multipart/form-data), read as it comes: the fields first, then the file piece by piece.
+
+What stands behind the file is read and ignored, as S3 has it: the submit button of a page stands there.
+"""
+
+from __future__ import annotations
+
+from python_multipart.exceptions import FormParserError
+from python_multipart.multipart import MultipartParser, parse_options_header
+
+from node import limits
+from node.errors import CodedError
+from node.model.objects import Body
+
+_BLOCK_BYTES = 64 * limits.KIB
+_MAX_PARTS = 256
+
+
+class Form:
+    """`body` is the whole request's. Call `fields`, then `take` until it gives nothing."""
+
+    def __init__(self, body: Body, content_type: str) -> None:
+        kind, options = parse_options_header(content_type)
+        if kind != b"multipart/form-data" or not options.get(b"boundary"):
+            raise CodedError(
+                "PreconditionFailed",
+                "Bucket POST must be of the enclosure-type multipart/form-data",
+            )
+        self.filename = ""
+        self._body = body
+        self._left = body.size
+        self._block = memoryview(bytearray(_BLOCK_BYTES))
+        self._fields: dict[str, str] = {}
+        self._fields_bytes = 0
+        self._parts = 0
+        self._name = ""
+        self._header = b""
+        self._value = b""
+        self._disposition = b""
+        self._text = bytearray()
+        self._file = bytearray()
+        self._in_file = False
+        self._file_begun = False
+        self._file_ended = False
+        self._ended = False
+        try:
+            self._parser = MultipartParser(
+                options[b"boundary"],
+                {
+                    "on_part_begin": self._part_begins,
+                    "on_header_field": self._header_field,
+                    "on_header_value": self._header_value,
+                    "on_header_end": self._header_ends,
+                    "on_headers_finished": self._headers_end,
+                    "on_part_data": self._data,
+                    "on_part_end": self._part_ends,
+                    "on_end": self._end,
+                },
+            )
+        except FormParserError:
+            raise _malformed() from None
+
+    async def fields(self) -> dict[str, str]:
+        """The fields in front of the file, names in lower case."""
+        while not self._file_begun:
+            if not await self._pull():
+                raise CodedError(
+                    "InvalidArgument", "POST requires exactly one file upload per request."
+                )
+        return self._fields
+
+    async def take(self, most: int) -> bytes:
+        """The next `most` bytes of the file, fewer at its end."""
+        while len(self._file) < most and not self._file_ended:
+            if not await self._pull():
+                raise _malformed()
+        piece = bytes(self._file[:most])
+        del self._file[:most]
+        return piece
+
+    async def finish(self) -> None:
+        """Reads what is left, so that nothing is stored of a form that was cut off."""
+        while await self._pull():
+            pass
+        if not self._ended:
+            raise _malformed()
+        await self._body.finish()
+
+    async def _pull(self) -> bool:
+        """Parses one more block; False when there is none."""
+        if not self._left:
+            return False
+        view = self._block[: min(self._left, _BLOCK_BYTES)]
+        await self._body.readinto(view)
+        self._left -= len(view)
+        try:
+            self._parser.write(bytes(view))
+        except FormParserError:
+            raise _malformed() from None
+        return True
+
+    # ---- what the parser tells --------------------------------------------------------------------------
+    def _part_begins(self) -> None:
+        self._parts += 1
+        if self._parts > _MAX_PARTS:
+            raise _malformed()
+        self._disposition = self._header = self._value = b""
+        self._text.clear()
+
+    def _header_field(self, data: bytes, start: int, end: int) -> None:
+        self._header += data[start:end]
+
+    def _header_value(self, data: bytes, start: int, end: int) -> None:
+        self._value += data[start:end]
+
+    def _header_ends(self) -> None:
+        if self._header.lower() == b"content-disposition":
+            self._disposition = self._value
+        self._header = self._value = b""
+
+    def _headers_end(self) -> None:
+        _, options = parse_options_header(self._disposition)
+        self._name = _text(options.get(b"name", b"")).lower()
+        if self._name == "file" and not self._file_begun:
+            self._in_file = self._file_begun = True
+            self.filename = _text(options.get(b"filename", b""))
+
+    def _data(self, data: bytes, start: int, end: int) -> None:
+        if self._in_file:
+            self._file += data[start:end]
+        elif not self._file_begun:
+            self._fields_bytes += end - start
+            if self._fields_bytes > limits.MAX_FORM_FIELDS_BYTES:
+                raise CodedError(
+                    "MaxPostPreDataLengthExceededError",
+                    "Your POST request fields preceding the upload file were too large.",
+                )
+            self._text += data[start:end]
+
+    def _part_ends(self) -> None:
+        if self._in_file:
+            self._in_file, self._file_ended = False, True
+        elif not self._file_begun:
+            if not self._name or self._name in self._fields:
+                raise _malformed()
+            self._fields[self._name] = _text(bytes(self._text))
+
+    def _end(self) -> None:
+        self._ended = True
+
+
+def _text(data: bytes) -> str:
+    try:
+        return data.decode("utf-8")
+    except UnicodeDecodeError:
+        raise _malformed() from None
+
+
+def _malformed() -> CodedError:
+    return CodedError(
+        "MalformedPOSTRequest",
+        "The body of your POST request is not well-formed multipart/form-data.",
+    )

@@ -1,0 +1,111 @@
+"""Buckets as such, and what lists what is in them."""
+
+from __future__ import annotations
+
+from node.s3.handlers import buckets, bulk_deletes, forms, listing, multipart
+from node.s3.operations import told
+from node.s3.operations.rows import DEFAULT_POLICY, row, setting
+from node.s3.shapes import BodyKind, Level, Operation
+
+BUCKETS: tuple[Operation, ...] = (
+    row(
+        "ListBuckets",
+        "GET",
+        Level.SERVICE,
+        "s3:ListAllMyBuckets",
+        buckets.list_buckets,
+        optional="max-buckets continuation-token prefix bucket-region",
+    ),
+    row(
+        "CreateBucket",
+        "PUT",
+        Level.BUCKET,
+        "s3:CreateBucket",
+        buckets.create,
+        body=BodyKind.XML,
+        conditions=told.new_bucket,
+        note="object lock, ownership controls, an ACL and tags need the permission to set them, too; "
+        "again by its owner: in `us-east-1` it answers 200 and resets the ACL, elsewhere 409",
+    ),
+    row("HeadBucket", "HEAD", Level.BUCKET, "s3:ListBucket", buckets.head),
+    row("DeleteBucket", "DELETE", Level.BUCKET, "s3:DeleteBucket", buckets.delete),
+    row(
+        "GetBucketLocation",
+        "GET",
+        Level.BUCKET,
+        "s3:GetBucketLocation",
+        buckets.location,
+        query="location",
+    ),
+    setting(
+        "GetBucketVersioning",
+        "GET",
+        "s3:GetBucketVersioning",
+        buckets.get_versioning,
+        "versioning",
+    ),
+    setting(
+        "PutBucketVersioning",
+        "PUT",
+        "s3:PutBucketVersioning",
+        buckets.put_versioning,
+        "versioning",
+        "without MFA delete",
+    ),
+    row(
+        "ListObjects",
+        "GET",
+        Level.BUCKET,
+        "s3:ListBucket",
+        listing.list_objects,
+        optional="prefix delimiter marker max-keys encoding-type",
+    ),
+    row(
+        "ListObjectsV2",
+        "GET",
+        Level.BUCKET,
+        "s3:ListBucket",
+        listing.list_objects_v2,
+        query="list-type=2",
+        optional="prefix delimiter max-keys encoding-type start-after continuation-token fetch-owner",
+    ),
+    row(
+        "ListObjectVersions",
+        "GET",
+        Level.BUCKET,
+        "s3:ListBucketVersions",
+        listing.list_versions,
+        query="versions",
+        optional="prefix delimiter max-keys encoding-type key-marker version-id-marker",
+        policy=DEFAULT_POLICY,
+    ),
+    row(
+        "ListMultipartUploads",
+        "GET",
+        Level.BUCKET,
+        "s3:ListBucketMultipartUploads",
+        multipart.list_uploads,
+        query="uploads",
+        optional="prefix delimiter max-uploads encoding-type key-marker upload-id-marker",
+    ),
+    row(
+        "DeleteObjects",
+        "POST",
+        Level.BUCKET,
+        "s3:DeleteObject",
+        bulk_deletes.delete_many,
+        query="delete",
+        body=BodyKind.XML,
+        authorizes_itself=True,  # each key
+    ),
+    row(
+        "PostObject",
+        "POST",
+        Level.BUCKET,
+        "s3:PutObject",
+        forms.post,
+        body=BodyKind.PAYLOAD,
+        authorizes_itself=True,  # the form says who asks
+        note="an HTML form; the ETag of a file of 5 MiB or more is that of a multipart upload",
+    ),
+)

@@ -1,0 +1,88 @@
+"""How rows of the operation table are written."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from node.s3.handlers.configuration import Configuration
+from node.s3.shapes import BodyKind, Handler, Level, Operation, Request
+
+DEFAULT_POLICY = "DEFAULT"
+LISTS = "where the ownership controls allow lists; each user is a grantee of its own"
+
+
+def row(
+    name: str,
+    method: str,
+    level: Level,
+    action: str,
+    handler: Handler,
+    *,
+    body: BodyKind = BodyKind.NONE,
+    query: str = "",
+    headers: str = "",
+    optional: str = "",
+    version_action: str = "",
+    policy: str = "",
+    note: str = "",
+    authorizes_itself: bool = False,
+    conditions: Callable[[Request], Mapping[str, Any]] | None = None,
+    slow: bool = False,
+) -> Operation:
+    return Operation(
+        name=name,
+        method=method,
+        level=level,
+        action=action,
+        handler=handler,
+        policy=policy or name,
+        body=body,
+        query=tuple(query.split()),
+        headers=tuple(headers.split()),
+        optional=frozenset(optional.split()),
+        version_action=version_action,
+        implemented=True,
+        note=note,
+        authorizes_itself=authorizes_itself,
+        conditions=conditions,
+        slow=slow,
+    )
+
+
+def setting(
+    name: str,
+    method: str,
+    action: str,
+    handler: Handler,
+    query: str,
+    note: str = "",
+    *,
+    optional: str = "",
+) -> Operation:
+    """A row of a bucket's configuration."""
+    return row(
+        name,
+        method,
+        Level.BUCKET,
+        action,
+        handler,
+        query=query,
+        optional=optional,
+        body=BodyKind.XML if method == "PUT" else BodyKind.NONE,
+        policy=DEFAULT_POLICY,
+        note=note,
+    )
+
+
+def document(
+    name: str, action: str, kept: Configuration, query: str, *, deletes: bool = True, note: str = ""
+) -> tuple[Operation, ...]:
+    """The rows of a document that is kept: get, put and, with the permission to put, delete."""
+    rows = (
+        setting(f"Get{name}", "GET", action % "Get", kept.get, query),
+        setting(f"Put{name}", "PUT", action % "Put", kept.put, query, note),
+    )
+    if not deletes:
+        return rows
+    return (*rows, setting(f"Delete{name}", "DELETE", action % "Put", kept.delete, query))

@@ -1,0 +1,112 @@
+"""The operation table: one row for each thing a client may ask, and nothing is decided elsewhere.
+
+Start-up compares its policy names with node.guard.policy.S3_OPERATIONS; a contract test compares it
+with botocore's model.
+"""
+
+from __future__ import annotations
+
+from node.s3.handlers import control, website
+from node.s3.handlers.preflight import preflight
+from node.s3.handlers.refused import not_implemented
+from node.s3.operations import unsupported
+from node.s3.operations.buckets import BUCKETS
+from node.s3.operations.configuration import CONFIGURATION
+from node.s3.operations.objects import OBJECTS
+from node.s3.operations.rows import DEFAULT_POLICY, row
+from node.s3.shapes import BodyKind, Level, Operation
+
+IMPLEMENTED: tuple[Operation, ...] = (
+    *BUCKETS,
+    *CONFIGURATION,
+    *(
+        row(
+            f"Options{level.capitalize()}",
+            "OPTIONS",
+            level,
+            "",
+            preflight,
+            policy=DEFAULT_POLICY,
+            note="the preflight of CORS, without credentials",
+        )
+        for level in (Level.BUCKET, Level.OBJECT)
+    ),
+    *OBJECTS,
+)
+
+
+def _refused(text: str, level: Level) -> tuple[Operation, ...]:
+    rows = []
+    for line in text.strip().splitlines():
+        name, method, *query = line.split()
+        rows.append(
+            Operation(
+                name=name,
+                method=method,
+                level=level,
+                action="",
+                handler=not_implemented,
+                policy=DEFAULT_POLICY,
+                body=BodyKind.NONE,
+                query=tuple(query),
+                headers=(),
+                optional=unsupported.OPTIONAL_KEYS,
+                version_action="",
+                implemented=False,
+                authorizes_itself=True,
+            )
+        )
+    return tuple(rows)
+
+
+UNSUPPORTED: tuple[Operation, ...] = (
+    *_refused(unsupported.BUCKET_OPERATIONS, Level.BUCKET),
+    *_refused(unsupported.OBJECT_OPERATIONS, Level.OBJECT),
+)
+
+OPERATIONS: tuple[Operation, ...] = (*IMPLEMENTED, *UNSUPPORTED)
+
+# What browsers ask of a bucket's web site: no operations of the API, but served within the same bounds.
+PAGES: tuple[Operation, ...] = (
+    row(
+        "GetPage",
+        "GET",
+        Level.PAGE,
+        "s3:GetObject",
+        website.page,
+        body=BodyKind.STREAM,
+        policy="GetObject",
+        authorizes_itself=True,  # the path is not yet the key
+    ),
+    row(
+        "HeadPage",
+        "HEAD",
+        Level.PAGE,
+        "s3:GetObject",
+        website.page,
+        policy="HeadObject",
+        authorizes_itself=True,
+    ),
+    row("PreflightPage", "OPTIONS", Level.PAGE, "", preflight, policy=DEFAULT_POLICY),
+)
+
+# Another API of S3, that of accounts: Terraform asks it for the tags of buckets.
+CONTROL: tuple[Operation, ...] = tuple(
+    row(name, method, Level.CONTROL, action, handler, body=body, policy=DEFAULT_POLICY)
+    for name, method, action, handler, body in (
+        (
+            "ListTagsForResource",
+            "GET",
+            "s3:GetBucketTagging",
+            control.list_tags,
+            BodyKind.NONE,
+        ),
+        ("TagResource", "POST", "s3:PutBucketTagging", control.tag, BodyKind.XML),
+        ("UntagResource", "DELETE", "s3:PutBucketTagging", control.untag, BodyKind.NONE),
+    )
+)
+
+
+def policy_names() -> frozenset[str]:
+    """The rows that node.guard.policy.S3_OPERATIONS must have, no more and no fewer."""
+    return frozenset(row.policy for row in OPERATIONS)

@@ -1,0 +1,41 @@
+"""What policies may ask of a request's document, where that says what is to be done."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from node import limits
+from node.s3.authorization.context import lock_context
+from node.s3.handlers import object_lock
+from node.s3.handlers.configuration import tags_of
+from node.s3.messages import documents, grammar
+from node.s3.shapes import Request
+
+
+def retention(request: Request) -> Mapping[str, Any]:
+    if not request.document:
+        return {}
+    found = grammar.read(request.document, "Retention", object_lock.RETENTION_GRAMMAR)
+    mode, until = (grammar.text(found, name) for name in ("Mode", "RetainUntilDate"))
+    return lock_context(mode, until, "", request.services.clock.now())
+
+
+def legal_hold(request: Request) -> Mapping[str, Any]:
+    if not request.document:
+        return {}
+    found = grammar.read(request.document, "LegalHold", object_lock.LEGAL_HOLD_GRAMMAR)
+    return lock_context("", "", grammar.text(found, "Status"), 0.0)
+
+
+def new_bucket(request: Request) -> Mapping[str, Any]:
+    """Where it is to be, and its tags."""
+    if not request.document.strip():
+        return {}
+    place = documents.location_constraint(request.document)
+    document = documents.parse(request.document, "CreateBucketConfiguration")
+    tags = tags_of(document, limits.MAX_BUCKET_TAGS, "Tags")
+    found: dict[str, Any] = {f"aws:RequestTag/{name}": value for name, value in tags.items()}
+    if tags:
+        found["aws:TagKeys"] = tuple(tags)
+    return found | ({"s3:LocationConstraint": place} if place else {})

@@ -1,0 +1,63 @@
+"""Operations that S3 has and this server does not (yet): each answers 501 NotImplemented by its name.
+
+A row each, so that a request for one of them never falls through to a plain GET, PUT or DELETE.
+"""
+
+from __future__ import annotations
+
+BUCKET_OPERATIONS = """
+CreateBucketMetadataConfiguration POST metadataConfiguration
+CreateBucketMetadataTableConfiguration POST metadataTable
+CreateSession GET session
+DeleteBucketAnalyticsConfiguration DELETE analytics
+DeleteBucketIntelligentTieringConfiguration DELETE intelligent-tiering
+DeleteBucketMetadataConfiguration DELETE metadataConfiguration
+DeleteBucketMetadataTableConfiguration DELETE metadataTable
+DeleteBucketMetricsConfiguration DELETE metrics
+GetBucketAbac GET abac
+GetBucketAnalyticsConfiguration GET analytics id
+GetBucketDefaultStorageClass GET default-storage-class
+GetBucketIntelligentTieringConfiguration GET intelligent-tiering id
+GetBucketMetadataConfiguration GET metadataConfiguration
+GetBucketMetadataTableConfiguration GET metadataTable
+GetBucketMetricsConfiguration GET metrics id
+ListBucketAnalyticsConfigurations GET analytics
+ListBucketIntelligentTieringConfigurations GET intelligent-tiering
+ListBucketMetricsConfigurations GET metrics
+ListenBucketNotification GET events
+PutBucketAbac PUT abac
+PutBucketAnalyticsConfiguration PUT analytics
+PutBucketDefaultStorageClass PUT default-storage-class
+PutBucketIntelligentTieringConfiguration PUT intelligent-tiering
+PutBucketMetricsConfiguration PUT metrics
+UpdateBucketMetadataAnnotationTableConfiguration PUT metadataAnnotationTable
+UpdateBucketMetadataInventoryTableConfiguration PUT metadataInventoryTable
+UpdateBucketMetadataJournalTableConfiguration PUT metadataJournalTable
+"""
+
+OBJECT_OPERATIONS = """
+DeleteObjectAnnotation DELETE annotation
+GetObjectAnnotation GET annotation annotationName
+GetObjectTorrent GET torrent
+GetPart GET part uploadId partNumber
+ListObjectAnnotations GET annotation
+PutObjectAnnotation PUT annotation
+RenameObject PUT renameObject
+SelectObjectContent POST select
+UpdateObjectEncryption PUT encryption
+"""
+
+# Query keys that belong to the rows above without telling them apart.
+OPTIONAL_KEYS = frozenset(
+    {
+        "id",
+        "continuation-token",
+        "select-type",
+        "versionId",
+        "annotationName",
+        "prefix",
+        "suffix",
+        "events",
+        "ping",
+    }
+)

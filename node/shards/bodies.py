@@ -1,0 +1,78 @@
+"""Bodies without framing: bytes at hand, and another object's data (copies)."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import AsyncIterator
+
+from node.errors import TargetFailed
+from node.model.checksums import Digest, new_digest, text_of
+from node.model.objects import BodyResult, Reading
+
+
+class _Digested:
+    """MD5, and the checksums that were asked for."""
+
+    checksum = ""  # nobody sent one with it
+
+    def __init__(self) -> None:
+        self._md5 = hashlib.md5(usedforsecurity=False)
+        self._digests: dict[str, Digest] = {}
+
+    def want(self, algorithm: str) -> None:
+        if algorithm and algorithm not in self._digests:
+            self._digests[algorithm] = new_digest(algorithm)
+
+    def digest(self, view: memoryview) -> None:
+        self._md5.update(view)
+        for digest in self._digests.values():
+            digest.update(view)
+
+    async def finish(self) -> BodyResult:
+        checksums = {name: text_of(digest) for name, digest in self._digests.items()}
+        return BodyResult(md5_hex=self._md5.hexdigest(), checksums=checksums)
+
+
+class BytesBody(_Digested):
+    """node.model.objects.Body over bytes."""
+
+    def __init__(self, data: bytes) -> None:
+        super().__init__()
+        self.size = len(data)
+        self._data = memoryview(data)
+        self._position = 0
+
+    async def readinto(self, view: memoryview) -> int:
+        take = min(len(view), self.size - self._position)
+        view[:take] = self._data[self._position : self._position + take]
+        self._position += take
+        return take
+
+
+class ReadingBody(_Digested):
+    """node.model.objects.Body over an object that is being read."""
+
+    def __init__(self, reading: Reading) -> None:
+        super().__init__()
+        self.size = reading.end - reading.start
+        self._chunks: AsyncIterator[bytes | memoryview] = reading.chunks()
+        self._left = memoryview(b"")
+
+    async def readinto(self, view: memoryview) -> int:
+        filled = 0
+        while filled < len(view):
+            if not self._left:
+                chunk = await anext(self._chunks, None)
+                if chunk is None:
+                    raise TargetFailed("the source ended early")
+                self._left = memoryview(chunk)
+            take = min(len(self._left), len(view) - filled)
+            view[filled : filled + take] = self._left[:take]
+            self._left = self._left[take:]
+            filled += take
+        return filled
+
+    async def finish(self) -> BodyResult:
+        if self._left or await anext(self._chunks, None) is not None:
+            raise TargetFailed("the source is longer than it said")
+        return await super().finish()

@@ -1,0 +1,211 @@
+"""Reading stripes: k shard streams a part, replaced in mid-read, decoded where data shards are missing.
+
+Theory of operation. A part is read stripe by stripe from k shards, near ones and data shards first
+(erasure.plan). A stream that breaks, is late, or whose frame is rotten or missing is replaced by others from
+that stripe on, at a block boundary, and the client does not notice. Where no others are left, those that were
+not rotten are asked again, with more patience, since their drives may have been late; when fewer than k shards
+can be had the reading fails, and the API layer must abort the connection.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Container, Iterable
+
+from erasure.errors import NotEnoughShards
+from erasure.plan import ReadPlan, ShardSource, plan_read, replace
+from erasure.stripe import StripeLayout
+from node.errors import HoldfastError, QuorumLost
+from node.limits import SHARD_READER_LAG_S, SHARD_READER_PATIENCE_S
+from node.protocol.record import Part, Record
+from node.quorum.sets import SetView
+from node.shards import stripes
+from node.shards.streams import Frames, ShardSources, ShardStream
+
+# For each stripe, that silent shards are asked where no others are left: more would outlast OPEN_TIMEOUT_S.
+_TIMES_AGAIN = 2
+_QUIET_COST = 100.0  # so much dearer than the others that it is asked when nothing else is left
+OnBad = Callable[[int, str], None]  # (slot, reason: "rotten", "missing", "late", "failed")
+
+
+class StripeReader:
+    """Reads stripes [first, last) of one part: `next` gives the payloads of the wanted shards."""
+
+    def __init__(
+        self,
+        sources: ShardSources,
+        view: SetView,
+        record: Record,
+        part: Part,
+        holders: Iterable[int],
+        first: int,
+        last: int,
+        on_bad: OnBad,
+        *,
+        exclude: Iterable[int] = (),
+        doubted: Container[int] = (),
+    ) -> None:
+        """`holders`: slots known to have the version; other reachable slots are tried after them.
+
+        `doubted`: shards that are asked when nothing else is left.
+        """
+        self._sources = sources
+        self._view = view
+        self._record = record
+        self._part = part
+        self.layout = StripeLayout(part.size, record.k, part.stripe_bytes)
+        self._stripe, self._last = first, last
+        self._on_bad = on_bad
+        self._slot_of = {view.shard_at(slot, record.rotation): slot for slot in range(view.n)}
+        self._bad: set[int] = set()
+        self._silent: set[int] = (
+            set()
+        )  # those of them that may come yet: a late frame looks like a missing one
+        self._lag_s = SHARD_READER_LAG_S
+        self._times_again = 0
+        self._streams: list[ShardStream] = []
+        me, known, barred = sources.cluster.me, set(holders), set(exclude)
+        reachable = {member.node for member in sources.cluster.living(view)}
+        dear = sources.cluster.asked_last(view)
+        self._available = [
+            ShardSource(
+                shard=shard,
+                node=view.node_of[slot],
+                local=view.node_of[slot] == me,
+                cost=(1.0 if slot in known else 2.0)
+                * (_QUIET_COST if slot in dear or shard in doubted else 1.0),
+                far=sources.cluster.topology.is_far(view.node_of[slot]),
+            )
+            for shard, slot in self._slot_of.items()
+            if slot not in barred and view.node_of[slot] in reachable
+        ]
+        self._plan = self._planned()
+        self._open(self._plan.chosen)
+
+    def _planned(self) -> ReadPlan:
+        try:
+            return plan_read(self._available, self._record.k)
+        except NotEnoughShards as error:
+            raise QuorumLost(f"the object cannot be read now: {error}") from error
+
+    def _open(self, chosen: Iterable[ShardSource]) -> None:
+        by_node: dict[str, list[int]] = {}
+        for source in chosen:
+            by_node.setdefault(str(source.node), []).append(source.shard)
+        for node, shards in by_node.items():
+            shards.sort()
+            self._streams.append(
+                self._sources.open(
+                    node,
+                    [self._view.drive_of[self._slot_of[shard]] for shard in shards],
+                    tuple(shards),
+                    self._part.data_id,
+                    self.layout,
+                    self._stripe,
+                    self._last,
+                )
+            )
+
+    async def next(self, wanted: Iterable[int]) -> tuple[dict[int, memoryview], list[Frames]]:
+        """The next stripe's payloads of the `wanted` shards; release the frames when done with them."""
+        stripe, k = self._stripe, self._record.k
+        self._times_again = _TIMES_AGAIN
+        held: list[Frames] = []
+        good: dict[int, memoryview] = {}
+        try:
+            asked: set[ShardStream] = set()
+            while len(good) < k:
+                waiting = [s for s in self._streams if s not in asked]
+                if not waiting:
+                    self._replace(self._lost(good), stripe)
+                    continue
+                asked.update(waiting)
+                await self._collect(waiting, held, good)
+                lost = self._lost(good)
+                if lost and len(good) < k:
+                    self._replace(lost, stripe)
+            missing = [shard for shard in wanted if shard not in good]
+            if missing:
+                good |= stripes.rebuild(dict(list(good.items())), k, self._view.n, missing)
+        except BaseException:
+            for frames in held:
+                frames.release()
+            raise
+        self._stripe += 1
+        return good, held
+
+    def _lost(self, good: dict[int, memoryview]) -> set[int]:
+        """Chosen shards that gave nothing for this stripe."""
+        return {source.shard for source in self._plan.chosen} - good.keys()
+
+    async def _collect(
+        self, streams: list[ShardStream], held: list[Frames], good: dict[int, memoryview]
+    ) -> None:
+        loop = asyncio.get_running_loop()
+        tasks = [loop.create_task(stream.next(self._lag_s)) for stream in streams]
+        try:
+            answers = await asyncio.gather(*tasks, return_exceptions=True)
+        except BaseException:
+            for task in tasks:  # what came before the reader was called off is nobody's now
+                task.add_done_callback(_release)
+            raise
+        for stream, answer in zip(streams, answers, strict=True):
+            if isinstance(answer, Frames):
+                held.append(answer)
+                self._take(stream, answer, good)
+            elif isinstance(answer, TimeoutError | HoldfastError):
+                late = isinstance(answer, TimeoutError)
+                self._fail(stream.shards, "late" if late else "failed")
+                self._silent.update(stream.shards)
+                stream.close()
+                self._streams.remove(stream)
+            else:
+                raise answer
+
+    def _take(self, stream: ShardStream, frames: Frames, good: dict[int, memoryview]) -> None:
+        came = {
+            shard: data
+            for shard, data in zip(stream.shards, frames.frames, strict=True)
+            if data is not None and shard not in self._bad
+        }
+        whole = stripes.verified(came, self._part.data_id, frames.stripe)
+        good |= whole
+        missing = [s for s in stream.shards if s not in came and s not in self._bad]
+        rotten = [s for s in came if s not in whole]
+        if missing:
+            self._fail(missing, "missing")
+            self._silent.update(missing)
+        if rotten:
+            self._fail(rotten, "rotten")
+
+    def _fail(self, shards: Iterable[int], reason: str) -> None:
+        for shard in shards:
+            if shard not in self._bad:
+                self._bad.add(shard)
+                self._on_bad(self._slot_of[shard], reason)
+
+    def _replace(self, lost: set[int], stripe: int) -> None:
+        k = self._record.k
+        kept = tuple(s for s in self._plan.chosen if s.shard not in lost)
+        others = replace(self._plan, lost | self._bad, self._available)
+        if len(kept) + len(others) < k and self._silent and self._times_again:
+            self._bad -= self._silent
+            self._silent.clear()
+            self._times_again -= 1
+            self._lag_s = min(self._lag_s * 2, SHARD_READER_PATIENCE_S)
+            left = [s for s in self._available if s.shard not in self._bad and s not in kept]
+            others = tuple(left[: k - len(kept)])
+        if len(kept) + len(others) < k:
+            raise QuorumLost(f"fewer than {k} good shards of stripe {stripe} can be had now")
+        self._plan = ReadPlan(chosen=(*kept, *others), k=k)
+        self._open(others)
+
+    def close(self) -> None:
+        for stream in self._streams:
+            stream.close()
+        self._streams.clear()
+
+
+def _release(task: asyncio.Task[Frames]) -> None:
+    if not task.cancelled() and task.exception() is None:
+        task.result().release()

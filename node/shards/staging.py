@@ -1,0 +1,468 @@
+"""Bringing shards to the drives of a set: one stream a node, dropped when it fails or stays behind.
+
+Theory of operation. The producer hands over stripe buffers; every node of the set has a sink of its
+own that takes its slice of each: this node's sink lets its drives write straight from the shared buffer,
+a peer's sends the slice over one stream. A buffer goes back to the arena when the last sink is done
+with it. A sink that fails, or that stays SHARD_WRITER_LAG_S behind while enough others are ahead, is dropped:
+the producer waits for W drives, never for all. For nodes that are quiet or known to be slow it waits less: an
+upload may take half as long again for their sake, not more. `sync` asks every sink that is left to make its
+shards durable and says which slots have them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from types import MappingProxyType
+
+from erasure.frame import ShardHeader
+from erasure.stripe import StripeLayout
+from node.errors import DeadlineExceeded, HoldfastError, QuorumLost, TargetFailed
+from node.limits import (
+    PEER_FRAME_BYTES,
+    SHARD_SYNC_GRACE_S,
+    SHARD_WRITER_LAG_S,
+    STRAGGLER_BOUND_S,
+    STRIPES_IN_FLIGHT,
+)
+from node.protocol import verbs
+from node.quorum import messages
+from node.quorum.fan_out import FanOut
+from node.quorum.latencies import Work
+from node.quorum.sets import Cluster, SetView
+from node.rpc.transfer import Upload
+from node.runtime.arena import Slab
+from node.store.drive_gate import DriveGate, keeps_unfinished
+
+_MOMENT_S = 0.0005  # less than that is not waited for
+
+
+@dataclass(slots=True)
+class Stripe:
+    """A full stripe buffer on its way to the sinks."""
+
+    index: int
+    slab: Slab
+    frame_bytes: int
+    users: int = 0
+
+    def done(self) -> None:
+        self.users -= 1
+        if self.users == 0:
+            self.slab.release()
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """One shard to write: its row in the stripe buffers, its shard number, its slot."""
+
+    row: int
+    shard: int
+    slot: int
+
+
+class Sink:
+    """One node's shards. `rows` follow each other in the buffer."""
+
+    def __init__(self, node: str, rows: tuple[Row, ...]) -> None:
+        self.node = node
+        self.rows = rows
+        self.error: BaseException | None = None
+        self.written = 0  # stripes taken and done
+        self.full: set[int] = set()  # slots whose drives have no room
+        self.queue: deque[Stripe] = deque()
+        self.arrived = asyncio.Event()
+        self.ended = False
+
+    async def open(self) -> None:
+        raise AssertionError("a sink defines its own way to open")
+
+    async def write(self, stripe: Stripe) -> None:
+        raise AssertionError("a sink defines its own way to write")
+
+    async def sync(self) -> tuple[int, ...]:
+        """-> the slots whose shards are durable."""
+        raise AssertionError("a sink defines its own way to sync")
+
+    def abort(self) -> None:
+        """Nothing of it is wanted."""
+
+    def _note(self, slot: int, failed: verbs.Failed) -> None:
+        if failed.fault == verbs.DriveFault.NO_SPACE:
+            self.full.add(slot)
+
+
+class LocalSink(Sink):
+    """This node's drives write from the arena."""
+
+    def __init__(
+        self,
+        node: str,
+        rows: tuple[Row, ...],
+        view: SetView,
+        layout: StripeLayout,
+        data_id: bytes,
+        gate: DriveGate,
+        deadline: float,
+    ) -> None:
+        super().__init__(node, rows)
+        self._view = view
+        self._layout = layout
+        self._data_id = data_id
+        self._gate = gate
+        self._deadline = deadline
+        self._good = {row.slot: view.drive_of[row.slot] for row in rows}
+
+    async def open(self) -> None:
+        await self._each(
+            {
+                row.slot: verbs.StageOpen(
+                    self._data_id,
+                    ShardHeader.of(
+                        self._layout, data_id=self._data_id, shard=row.shard, n=self._view.n
+                    ).encode(),
+                )
+                for row in self.rows
+            }
+        )
+
+    async def write(self, stripe: Stripe) -> None:
+        size = stripe.frame_bytes
+        offset = self._layout.frame_offset(stripe.index)
+        await self._each(
+            {
+                row.slot: verbs.StageWrite(
+                    self._data_id, offset, stripe.slab.offset + row.row * size, size
+                )
+                for row in self.rows
+                if row.slot in self._good
+            },
+            stripe.slab,
+        )
+
+    async def sync(self) -> tuple[int, ...]:
+        whole = self._layout.shard_file_bytes
+        await self._each({slot: verbs.StageSync(self._data_id, whole) for slot in list(self._good)})
+        return tuple(self._good)
+
+    def abort(self) -> None:
+        for row in self.rows:  # those that failed or were late may have a part of it as well
+            self._leave(self._view.drive_of[row.slot])
+
+    def _leave(self, drive: bytes) -> None:
+        drop = verbs.encode(verbs.StageDrop(self._data_id))
+        call = self._gate.call(drive, drop, operation="StageDrop", deadline=self._deadline)
+        call.add_done_callback(_consume)
+
+    async def _each(self, wanted: dict[int, verbs.Verb], slab: Slab | None = None) -> None:
+        """One verb to each slot's drive, all the same kind. A drive that fails or stays behind is out."""
+        call_group = partial(
+            self._gate.together,
+            [(self._good[slot], verbs.encode(verb)) for slot, verb in wanted.items()],
+            tuple,
+            operation=type(next(iter(wanted.values()))).__name__,
+            deadline=self._deadline,
+            late_s=SHARD_WRITER_LAG_S,
+            slabs=(slab,) if slab is not None else (),
+        )
+        answers = await (call_group() if slab is None else self._gate.in_turn(call_group))
+        for slot, answer in zip(list(wanted), answers, strict=True):
+            reply = verbs.decode_reply(answer)
+            if isinstance(reply, verbs.Failed):
+                self._note(slot, reply)
+                drive = self._good.pop(slot)
+                if keeps_unfinished(wanted[slot], reply):
+                    self._leave(drive)
+        if not self._good:
+            raise TargetFailed("no local drive takes the shards")
+
+
+class PeerSink(Sink):
+    """One stream of raw bytes to a peer, its rows of every stripe in order."""
+
+    def __init__(
+        self,
+        node: str,
+        rows: tuple[Row, ...],
+        view: SetView,
+        layout: StripeLayout,
+        data_id: bytes,
+        cluster: Cluster,
+        deadline: float,
+    ) -> None:
+        super().__init__(node, rows)
+        self._cluster = cluster
+        self._deadline = deadline
+        self._header = messages.encode(
+            messages.ShardWriteHeader(
+                data_id,
+                layout.size_bytes,
+                layout.k,
+                layout.stripe_data_bytes,
+                tuple(
+                    (
+                        view.drive_of[row.slot],
+                        ShardHeader.of(layout, data_id=data_id, shard=row.shard, n=view.n).encode(),
+                    )
+                    for row in rows
+                ),
+            )
+        )
+        self._upload: Upload | None = None
+
+    async def open(self) -> None:
+        self._upload = await self._cluster.peers.open_upload(
+            self.node, self._header, deadline=self._deadline
+        )
+
+    async def write(self, stripe: Stripe) -> None:
+        assert self._upload is not None
+        begin = self.rows[0].row * stripe.frame_bytes
+        end = begin + len(self.rows) * stripe.frame_bytes
+        for position in range(begin, end, PEER_FRAME_BYTES):
+            past = min(position + PEER_FRAME_BYTES, end)
+            await self._upload.send(stripe.slab.view[position:past])
+
+    async def sync(self) -> tuple[int, ...]:
+        assert self._upload is not None
+        answers = messages.decode_replies(await self._upload.finish()).replies
+        good = []
+        for row, answer in zip(self.rows, answers, strict=True):
+            reply = verbs.decode_reply(answer)
+            if isinstance(reply, verbs.Done):
+                good.append(row.slot)
+            elif isinstance(reply, verbs.Failed):
+                self._note(row.slot, reply)
+        return tuple(good)
+
+    def abort(self) -> None:
+        if self._upload is not None:
+            self._upload.abort()
+
+
+class ShardWriters:
+    """All sinks of one run of data."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        gate: DriveGate,
+        view: SetView,
+        layout: StripeLayout,
+        data_id: bytes,
+        rows: Sequence[Row],
+        *,
+        needed: int,
+        deadline: float,
+    ) -> None:
+        """`needed`: drives that must end up with a durable shard.
+
+        Fewer is QuorumLost, unless the data can be brought to others from those that have it.
+        """
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._needed = needed
+        self._view = view
+        self._k = layout.k
+        self._tasks: list[asyncio.Task[None]] = []
+        self._began = self._clock.monotonic()
+        self._waited_s = 0.0  # for some sinks, while enough others were ahead
+        self._progress = asyncio.Event()
+        self._synced = False
+        self.sinks: list[Sink] = []
+        by_node: dict[str, list[Row]] = {}
+        reachable = {member.node for member in cluster.living(view)}
+        for row in rows:
+            node = view.node_of[row.slot]
+            if node in reachable:
+                by_node.setdefault(node, []).append(row)
+        for node, mine in by_node.items():
+            if node == cluster.me:
+                self.sinks.append(
+                    LocalSink(node, tuple(mine), view, layout, data_id, gate, deadline)
+                )
+            else:
+                self.sinks.append(
+                    PeerSink(node, tuple(mine), view, layout, data_id, cluster, deadline)
+                )
+        self._check()
+
+    def _live(self) -> list[Sink]:
+        return [sink for sink in self.sinks if sink.error is None]
+
+    def _check(self) -> None:
+        live = sum(len(sink.rows) for sink in self._live())
+        if live < self._needed and not self._suffice(live):
+            raise self._lost(
+                live - sum(len(sink.full) for sink in self._live()),
+                f"fewer than {self._needed} drives take the data",
+            )
+
+    def _suffice(self, held: int) -> bool:
+        return self._cluster.can_be_brought(self._view, held, self._k, self._needed)
+
+    def _lost(
+        self, good: int, message: str, errors: Mapping[str, BaseException] = MappingProxyType({})
+    ) -> QuorumLost:
+        """`errors`: by node, of those that failed only now."""
+        dropped = {sink.node: sink.error for sink in self.sinks if sink.error is not None}
+        causes = [f"{node}: {error}" for node, error in {**errors, **dropped}.items()]
+        lost = QuorumLost(f"{message} ({'; '.join(causes)})" if causes else message)
+        lost.drives_full = good + sum(len(sink.full) for sink in self.sinks) >= self._needed
+        return lost
+
+    def start(self) -> None:
+        loop = asyncio.get_running_loop()
+        self._tasks = [loop.create_task(self._run(sink)) for sink in self.sinks]
+        for sink, task in zip(self.sinks, self._tasks, strict=True):
+            task.add_done_callback(lambda done, sink=sink: self._on_end(sink, done))  # type: ignore[misc]
+
+    def _on_end(self, sink: Sink, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._drop(sink, error)
+
+    async def _run(self, sink: Sink) -> None:
+        speeds = self._cluster.speeds
+        try:
+            await sink.open()
+            while True:
+                while not sink.queue:
+                    if sink.ended:
+                        return
+                    sink.arrived.clear()
+                    await sink.arrived.wait()
+                began = self._clock.monotonic()
+                await sink.write(sink.queue[0])
+                speeds.note(Work.STORE, sink.node, self._clock.monotonic() - began)
+                sink.queue.popleft().done()
+                sink.written += 1
+                self._progress.set()
+        except (HoldfastError, asyncio.CancelledError) as error:
+            self._drop(sink, error)
+
+    def _drop(self, sink: Sink, error: BaseException) -> None:
+        if sink.error is None:
+            sink.error = error
+            sink.abort()
+        while sink.queue:
+            sink.queue.popleft().done()
+        self._progress.set()
+
+    async def write(self, stripe: Stripe) -> None:
+        """Hands a full buffer over; waits while the sinks have STRIPES_IN_FLIGHT of them to do."""
+        live = self._live()
+        stripe.users = len(live) + 1
+        for sink in live:
+            sink.queue.append(stripe)
+            sink.arrived.set()
+        stripe.done()
+        while behind := await self._laggards(STRIPES_IN_FLIGHT - 1):
+            self._cancel(behind)
+
+    async def _laggards(self, stripes: int) -> list[Sink]:
+        """Waits until no live sink has more than `stripes` to do; -> those that lag too long behind enough others."""
+        lagging_since = self._clock.monotonic()
+        while True:
+            self._check()
+            behind = [sink for sink in self._live() if len(sink.queue) > stripes]
+            if not behind:
+                return []
+            # Who keeps silent is ahead of nobody: buffers on the way take data for the dead as well.
+            ahead = sum(
+                len(sink.rows)
+                for sink in self._live()
+                if sink not in behind and not self._cluster.is_silent(sink.node)
+            )
+            now = self._clock.monotonic()
+            left: float | None = None
+            if ahead >= self._needed:
+                left = self._patience_s(behind, now - lagging_since)
+                if left < _MOMENT_S:
+                    return behind
+                left = min(left, STRAGGLER_BOUND_S)  # by then somebody may be known to be quiet
+            self._progress.clear()
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._progress.wait(), left)
+            if left is not None:
+                self._waited_s += self._clock.monotonic() - now
+
+    def _patience_s(self, behind: Iterable[Sink], lagging_s: float) -> float:
+        """How much longer to wait for sinks that only margin is waited for."""
+        if not all(self._cluster.is_quiet(sink.node) for sink in behind):
+            return SHARD_WRITER_LAG_S - lagging_s
+        worked_s = self._clock.monotonic() - self._began - self._waited_s
+        allowed_s = self._cluster.speeds.bound_s(Work.STORE) + worked_s / 2
+        return min(STRAGGLER_BOUND_S - lagging_s, allowed_s - self._waited_s)
+
+    def _cancel(self, sinks: Iterable[Sink]) -> None:
+        for sink in sinks:
+            self._drop(sink, DeadlineExceeded(f"{sink.node} fell behind the other shard writers"))
+            self._tasks[self.sinks.index(sink)].cancel()
+
+    async def sync(self, deadline: float) -> frozenset[int]:
+        """All stripes were handed over: drain, make durable; -> the slots that hold a shard."""
+        # Nobody is dropped for being late now: there is nothing left to hold up, and the others may fail yet.
+        late = {sink.node for sink in await self._laggards(0)}
+        for sink in self.sinks:
+            sink.ended = True
+            sink.arrived.set()
+        fan_out: FanOut[str, tuple[int, ...]] = FanOut()
+        loop = asyncio.get_running_loop()
+        tasks = {sink.node: loop.create_task(self._sync(sink)) for sink in self._live()}
+        fan_out.add_all(tasks)
+
+        def slots() -> set[int]:
+            return {slot for found in fan_out.results.values() for slot in found}
+
+        await fan_out.until(
+            lambda: len(slots()) >= self._needed, deadline - self._clock.monotonic()
+        )
+        if len(slots()) >= self._needed:
+            await self._grace(fan_out, late)
+        for task in tasks.values():
+            task.cancel()
+        held = len(slots())
+        if held < self._needed:
+            message = f"{held} drives hold the data, {self._needed} are needed"
+            lost = self._lost(held, message, fan_out.errors)
+            if lost.drives_full or not self._suffice(held):
+                raise lost
+        self._synced = True
+        return frozenset(slots())
+
+    async def _grace(self, fan_out: FanOut[str, tuple[int, ...]], waited_for: set[str]) -> None:
+        """A quorum of shards is durable: the slower drives get a little more.
+
+        Nodes that are quiet or were `waited_for` before get hardly any.
+        """
+        until = self._clock.monotonic() + SHARD_SYNC_GRACE_S
+        patience_s = self._cluster.speeds.bound_s(Work.STORE)
+        while (left := until - self._clock.monotonic()) > 0:
+            await fan_out.until(lambda: False, min(left, patience_s))
+            late = {sink.node for sink in self.sinks if sink.node in fan_out.pending}
+            if all(map(self._cluster.is_quiet, late - waited_for)):
+                return
+
+    async def _sync(self, sink: Sink) -> tuple[int, ...]:
+        await self._tasks[self.sinks.index(sink)]
+        if sink.error is not None:
+            raise TargetFailed(str(sink.error))
+        return await sink.sync()
+
+    def close(self) -> None:
+        """Ends the streams; what was not synced as a whole is aborted. Safe to call at any time."""
+        if self._synced:
+            return
+        for sink, task in zip(self.sinks, self._tasks, strict=False):
+            if not task.done():
+                task.cancel()
+            self._drop(sink, DeadlineExceeded("the upload was given up"))
+
+
+def _consume(future: asyncio.Future[bytes]) -> None:
+    if not future.cancelled():
+        future.exception()

@@ -1,0 +1,138 @@
+"""What a node knows of itself, as files for a bug report (`holdfast support`). Never a secret.
+
+Settings hide their secrets themselves, and log lines those that have a name. Since a library's message may hold one all
+the same, every secret of the settings is looked for in everything that goes out.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import platform
+from collections.abc import Iterator
+from importlib.metadata import distributions, version
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote, urlsplit
+
+import msgspec
+
+from node.config.options import Secret
+from node.config.settings import Settings
+from node.limits import RECENT_LOG_LINES
+from node.observe.log import HIDDEN, recent
+
+if TYPE_CHECKING:
+    from node.status.parts import Node
+
+_SHORTEST = 6  # a shorter part of an address is no secret, and may stand anywhere
+
+
+class Diagnose(msgspec.Struct, array_like=True, frozen=True, tag=8):
+    """ADMIN: what the node knows of itself; answered by Diagnosis."""
+
+
+class Diagnosis(msgspec.Struct, array_like=True, frozen=True):
+    """Texts by the names of their files."""
+
+    files: dict[str, str]
+
+
+def answer(node: Node) -> Diagnosis:
+    """Of this node; there also while it waits for its cluster."""
+    lines, _ = recent.page(None, lambda _line: True, RECENT_LOG_LINES)
+    requests, _ = node.trace.page(None, lambda _request: True, RECENT_LOG_LINES)
+    health = {
+        "live": node.health.live(),
+        "ready": node.health.ready(),
+        "ready/write": node.health.ready_write(),
+        "cluster": node.health.cluster(maintenance=False),
+        "cluster?maintenance=true": node.health.cluster(maintenance=True),
+    }
+    files = {
+        "config.json": _json(
+            [
+                {"name": name, "value": value, "origin": origin}
+                for name, value, origin in node.settings.shown
+            ]
+        ),
+        "health.json": _json({name: {"ok": ok, **said} for name, (ok, said) in health.items()}),
+        "metrics.txt": node.metrics.render().decode(),
+        "log.jsonl": "".join(f"{line.decode(errors='replace')}\n" for line in lines),
+        "trace.jsonl": "".join(
+            f"{json.dumps(dict(zip(each.__struct_fields__, msgspec.structs.astuple(each), strict=True)))}\n"
+            for each in requests
+        ),
+        "machine.json": _json(_machine(node.settings.local_paths)),
+    }
+    secrets = sorted(_spellings(node.settings), key=len, reverse=True)
+    return Diagnosis({name: _without(secrets, text) for name, text in files.items()})
+
+
+def _json(value: object) -> str:
+    return json.dumps(value, indent=2, default=str) + "\n"
+
+
+# ---- secrets -----------------------------------------------------------------------------------------
+def _without(secrets: list[str], text: str) -> str:
+    for secret in secrets:
+        text = text.replace(secret, HIDDEN)
+    return text
+
+
+def _spellings(settings: Settings) -> set[str]:
+    """Every secret of the settings, as it may stand in JSON or an address."""
+    found = set()
+    for secret in _secrets_in([getattr(settings, name) for name in settings.__slots__]):
+        found |= {secret, quote(secret, safe="")}
+        found |= {json.dumps(secret, ensure_ascii=ascii)[1:-1] for ascii in (True, False)}
+    return found
+
+
+def _secrets_in(value: Any) -> Iterator[str]:
+    if isinstance(value, Secret):
+        yield value.value
+        if "://" in value.value:  # a webhook: its password, and what stands behind the host
+            parts = urlsplit(value.value)
+            behind = value.value.partition(parts.netloc)[2].strip("/")
+            yield from (p for p in (parts.password, behind) if p and len(p) >= _SHORTEST)
+    elif isinstance(value, dict):
+        yield from _secrets_in(list(value.values()))
+    elif isinstance(value, list | tuple):
+        for each in value:
+            yield from _secrets_in(each)
+    elif isinstance(getattr(value, "secret", None), Secret):
+        yield from _secrets_in(value.secret)
+
+
+# ---- the machine -------------------------------------------------------------------------------------
+def _machine(drives: tuple[str, ...]) -> dict[str, Any]:
+    mounts = _read("/proc/self/mountinfo").splitlines()
+    return {
+        "holdfast": version("holdfast"),
+        "python": platform.python_version(),
+        "system": " ".join(os.uname()),
+        "processors": len(os.sched_getaffinity(0)),
+        "load": _read("/proc/loadavg").strip(),
+        "memory": _read("/proc/meminfo").splitlines()[:5],
+        "limits": _read("/proc/self/limits").splitlines(),
+        "drives": {path: _mount_of(path, mounts) for path in drives},
+        "packages": {each.name: each.version for each in distributions()},
+    }
+
+
+def _mount_of(path: str, mounts: list[str]) -> str:
+    """The kernel's line about the file system that holds it."""
+    above = [
+        line
+        for line in mounts
+        if len(line.split()) > 4 and Path(path).is_relative_to(line.split()[4])
+    ]
+    return max(above, key=lambda line: len(line.split()[4]), default="")
+
+
+def _read(path: str) -> str:
+    try:
+        return Path(path).read_text(errors="replace")
+    except OSError:  # some containers hide it
+        return ""

@@ -1,0 +1,53 @@
+"""The snapshot that the health pages of a node are judged from: membership and own drives, no peer asked."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from node.observe.health import SetShape, Snapshot
+
+if TYPE_CHECKING:
+    from node.status.parts import Node
+
+
+def snapshot(node: Node) -> Snapshot:
+    """What this node knows now (node.observe.health says what it means)."""
+    engine, me = node.engine, node.settings.node
+    members = node.settings.node_names if engine is None else engine.cluster.nodes
+    names = members if me in members else (*members, me)
+    # Heartbeats have a lane of their own: a peer that beats but is not linked yet answers no read.
+    linked = (peer for peer in node.membership.alive() if peer in names and node.peers.linked(peer))
+    alive = frozenset((me, *linked))
+    differences = node.handshake.differences()
+    hindrance = ""
+    if differences:
+        peer, why = next(iter(differences.items()))
+        hindrance = f"{peer} disagrees with this node: {'; '.join(why)}"
+    if engine is None or not engine.started:
+        faults = () if node.trust is None else node.trust.faults.values()
+        awaited = (*faults, *node.forming.waiting_for)
+        hindrance = f"waiting for the cluster: {awaited[0]}" if awaited else "starting"
+        return Snapshot(me=me, nodes=names, alive=alive, sets=(), hindrance=hindrance)
+    if me not in members:
+        hindrance = "this node was taken out of the cluster: stop it"
+    cluster = engine.cluster
+    shapes, offline = [], {}
+    for view in cluster.views:
+        online = cluster.online(view)
+        counts = {member.node: len(member.slots) for member in view.members}
+        shapes.append(SetShape(index=view.index, k=view.geometry.k, drives=counts))
+        for member in view.members:
+            missing = sum(slot not in online for slot in member.slots)
+            if missing and member.node in alive:
+                offline[member.node, view.index] = missing
+    return Snapshot(
+        me=me,
+        nodes=names,
+        alive=alive,
+        sets=tuple(shapes),
+        offline=offline,
+        lock_servers=engine.lock_servers(),
+        lock_nodes=cluster.lock_servers,
+        identity_ready=engine.identity.ready,
+        hindrance=hindrance,
+    )

@@ -1,0 +1,111 @@
+"""The last hours of all nodes that answer, put together; whose part is missing is said."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import accumulate
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from node.console import models
+from node.limits import HISTORY_ASK_S
+from node.observe.catalog import CALL_BOUNDS_S, REQUEST_BOUNDS_S
+from node.observe.history import HistoryPage, Step
+from node.observe.samples import quantile
+from node.quorum.fan_out import FanOut
+from node.rpc.methods import Method
+from node.status.facts import Facts, ReadHistory
+from node.status.recent import check_name
+
+if TYPE_CHECKING:
+    from node.status.parts import Node
+
+_page = msgspec.msgpack.Decoder(HistoryPage)
+
+
+async def history(
+    node: Node, facts: Facts, only: str, *, coarse: bool, deadline: float
+) -> models.History:
+    """Of the node `only`, or of all. Nobody waits for one that is dark or silent."""
+    me, order = node.settings.node, ReadHistory(coarse)
+    if only:
+        check_name(node, only)
+    wanted = (only,) if only else tuple(dict.fromkeys((me, *node.settings.node_names)))
+    alive = node.membership.alive()
+    payload = msgspec.msgpack.encode(order)
+    until = min(deadline, node.clock.monotonic() + HISTORY_ASK_S)
+    fan_out: FanOut[str, bytes] = FanOut()
+    for peer in wanted:
+        if peer in alive:
+            fan_out.add(peer, node.peers.call(peer, Method.ADMIN, payload, deadline=until))
+    await fan_out.all_but(node.membership.is_quiet)
+    pages = {peer: _page.decode(answer) for peer, answer in fan_out.results.items()}
+    if me in wanted:
+        pages[me] = facts.history(order)
+    silent = tuple(
+        models.Silent(node=name, reason=_reason(name in alive, fan_out.errors.get(name)))
+        for name in wanted
+        if name not in pages
+    )
+    return together(wanted, pages, silent, now_s=node.clock.now())
+
+
+def _reason(alive: bool, error: BaseException | None) -> str:
+    if not alive:
+        return "it is dark"
+    return f"it did not say: {error}" if error is not None else "it does not answer"
+
+
+def together(
+    wanted: Sequence[str],
+    pages: Mapping[str, HistoryPage],
+    silent: tuple[models.Silent, ...],
+    *,
+    now_s: float,
+) -> models.History:
+    """Rows from the first step that any of them has to the last one. `now_s`: of the clock that they are shown by."""
+    step_s = max((page.step_s for page in pages.values()), default=1)
+    rows: dict[int, list[Step]] = {}
+    for page in pages.values():
+        ahead = round((page.now_s - now_s) / step_s) * step_s  # of a clock that is wrong
+        for step in page.steps:
+            rows.setdefault(step.at_s - ahead, []).append(step)
+    times = range(min(rows), max(rows) + 1, step_s) if rows else range(0)
+    each = [rows.get(at_s, []) for at_s in times]
+    return models.History(
+        step_s=step_s,
+        nodes=tuple(wanted),
+        silent=silent,
+        at_s=tuple(times),
+        heard=tuple(map(len, each)),
+        requests_per_s=_rates(each, "requests"),
+        failed_per_s=_rates(each, "failed"),
+        received_per_s=_rates(each, "received_bytes"),
+        sent_per_s=_rates(each, "sent_bytes"),
+        answer_median_s=_quantiles(each, "answers", REQUEST_BOUNDS_S, 0.5),
+        answer_p99_s=_quantiles(each, "answers", REQUEST_BOUNDS_S, 0.99),
+        sync_median_s=_quantiles(each, "syncs", CALL_BOUNDS_S, 0.5),
+        sync_p99_s=_quantiles(each, "syncs", CALL_BOUNDS_S, 0.99),
+    )
+
+
+def _rates(rows: Iterable[list[Step]], what: str) -> tuple[float | None, ...]:
+    return tuple(
+        round(sum(getattr(step, what) / step.seconds for step in steps if step.seconds > 0), 3)
+        if steps
+        else None
+        for steps in rows
+    )
+
+
+def _quantiles(
+    rows: Iterable[list[Step]], what: str, bounds: Sequence[float], part: float
+) -> tuple[float | None, ...]:
+    found = []
+    for steps in rows:
+        counts = map(sum, zip(*(getattr(step, what) for step in steps), strict=True))
+        cumulated = list(zip((*bounds, float("inf")), accumulate(counts), strict=False))
+        seen = bool(cumulated) and cumulated[-1][1] > 0
+        found.append(round(quantile(cumulated, part), 6) if seen else None)
+    return tuple(found)

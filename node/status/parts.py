@@ -1,0 +1,106 @@
+"""What a node is made of, as far as it tells of itself; node.app.compose.Node and node.app.engine.Engine have it."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from locks.driver import LockService
+from node.buckets.pause import PauseSwitch
+from node.buckets.usage import Usages
+from node.buckets.walks import Walks
+from node.cluster.drive_access import Handshake
+from node.cluster.forming import Forming
+from node.cluster.lock_server import LockServer
+from node.cluster.membership import Membership
+from node.cluster.pools import Pools
+from node.cluster.topology import Topology
+from node.cluster.vouching import Vouching
+from node.config.settings import Settings
+from node.features.delivery import Delivery
+from node.features.inventory import Inventories
+from node.features.lifecycle import Lifecycle
+from node.features.rebalance import Rebalancer
+from node.guard.guard import Guard
+from node.identity.service import Identity
+from node.objects.service import Objects
+from node.observe.alerts import Alerts
+from node.observe.health import Health
+from node.observe.history import History
+from node.observe.metrics import Metrics
+from node.observe.recent import Ring, TracedRequest
+from node.quorum.sets import Cluster
+from node.repair.census import CensusTaker
+from node.repair.queue import Repairs
+from node.repair.rebuild import Rebuilder
+from node.repair.renewal import Renewer
+from node.repair.resolve import Resolver
+from node.repair.scrub import Scrubber
+from node.rpc.client import Peers
+from node.runtime.ports import Clock
+from node.runtime.shutdown import Ending
+from node.store.drive_gate import DriveGate
+
+
+class Log(Protocol):
+    def warning(self, event: str, **fields: object) -> object: ...
+
+
+class Trust(Protocol):
+    """Of node.app.certificate."""
+
+    faults: dict[str, str]
+
+
+class Engine(Protocol):
+    """What there is once the node knows its cluster."""
+
+    started: bool
+    topology: Topology
+    identity: Identity
+    cluster: Cluster
+    locks: LockServer
+    lock_service: LockService
+    vouching: Vouching
+    pools: Pools
+    objects: Objects
+    pause: PauseSwitch
+    usages: Usages
+    walks: Walks
+    census: CensusTaker
+    repairs: Repairs
+    resolver: Resolver
+    rebuilder: Rebuilder
+    renewer: Renewer
+    scrubber: Scrubber
+    lifecycle: Lifecycle
+    inventories: Inventories
+    mover: Rebalancer
+    replication: Delivery
+
+    def lock_servers(self) -> int: ...
+
+
+class Node(Protocol):
+    """What there is from the start."""
+
+    settings: Settings
+    incarnation: int
+    ending: Ending
+    clock: Clock
+    log: Log
+    metrics: Metrics
+    gate: DriveGate
+    peers: Peers
+    membership: Membership
+    forming: Forming
+    handshake: Handshake
+    guard: Guard
+    health: Health
+    trace: Ring[TracedRequest]
+    history: History
+    alerts: Alerts
+
+    @property
+    def trust(self) -> Trust | None: ...
+    @property
+    def engine(self) -> Engine | None: ...

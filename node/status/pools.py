@@ -1,0 +1,87 @@
+"""The pools of the cluster as the console and the command line show them: what is listed, holds, comes or goes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from node.cluster.topology import parity_for
+from node.config.settings import ListedPool
+from node.console import models
+from node.status.facts import DriveFacts, NodeFacts
+from node.store.format import Format, Pool
+
+
+def pools(
+    cluster: Format | None,
+    listed: tuple[ListedPool, ...],
+    drives: Mapping[str, tuple[DriveFacts, ...]],
+) -> tuple[models.Pool, ...]:
+    """`drives`: what is known of each node's."""
+    found = []
+    shares = cluster.weights if cluster is not None else ()
+    total = sum(shares)
+    for number, pool in enumerate(cluster.pools if cluster is not None else ()):
+        assert cluster is not None
+        if not pool.removed:
+            found.append(
+                models.Pool(
+                    number=number + 1,
+                    nodes=pool.nodes,
+                    drives_per_node=pool.drives_per_node,
+                    parity=pool.parity,
+                    state=_state(cluster, number),
+                    share=shares[number] / total,
+                    **_room(pool, drives),
+                )
+            )
+    members = cluster.nodes if cluster is not None else ()
+    for each in listed:
+        if not set(each.nodes) & set(members):
+            found.append(
+                models.Pool(
+                    nodes=each.nodes,
+                    drives_per_node=each.drives_per_node,
+                    parity=parity_for(each, None),
+                    state="listed",
+                    **_room(each, drives),
+                )
+            )
+    return tuple(found)
+
+
+def change(cluster: Format | None) -> models.ChangeName:
+    if cluster is None or not cluster.is_changing:
+        return ""
+    return "moving" if cluster.former_weights else "starting"
+
+
+def _state(cluster: Format, number: int) -> models.PoolState:
+    before = cluster.former_weights or cluster.weights
+    after = cluster.coming_weights or cluster.weights
+    if before[number] and after[number]:
+        return "active"
+    if after[number]:
+        return "joining"
+    return "draining" if before[number] else "empty"
+
+
+def _room(pool: Pool | ListedPool, drives: Mapping[str, tuple[DriveFacts, ...]]) -> dict[str, int]:
+    known = [drive for node in pool.nodes for drive in drives.get(node, ())]
+    return {
+        "total_bytes": sum(drive.total_bytes for drive in known),
+        "free_bytes": sum(drive.free_bytes for drive in known),
+    }
+
+
+def move(facts: Mapping[str, NodeFacts]) -> models.Move:
+    """Of all living nodes together: each moves the keys of its sets."""
+    every = [(node, each.move) for node, each in facts.items()]
+    left, rate = sum(m.keys_left for _, m in every), sum(m.rate for _, m in every)
+    return models.Move(
+        moved=sum(m.moved for _, m in every),
+        left=left,
+        bytes=sum(m.moved_bytes for _, m in every),
+        rate_per_s=rate,
+        eta_s=left / rate if rate > 0 else None,
+        problem="; ".join(f"{node}: {m.problem}" for node, m in every if m.problem),
+    )

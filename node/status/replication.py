@@ -1,0 +1,44 @@
+"""What a node says of the replication of a bucket. Any node can: it reads the outboxes and the walk's document."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from node.console import models
+from node.errors import CodedError
+from node.model.replication import REPLICATION, rules_of
+
+if TYPE_CHECKING:
+    from node.status.parts import Engine
+
+
+async def replication(
+    engine: Engine, bucket: str, problem: str, *, deadline: float
+) -> models.Replication:
+    """`problem`: of the node that sends. NoSuchBucket, and ReplicationConfigurationNotFoundError without rules."""
+    info = await engine.objects.head_bucket(bucket, deadline=deadline)
+    if REPLICATION not in info.settings:
+        raise CodedError(
+            "ReplicationConfigurationNotFoundError", f"{bucket} has no replication configuration"
+        )
+    events = [event for event in await engine.replication.held() if event.bucket == bucket]
+    names = {rule.destination for rule in rules_of(info.settings[REPLICATION])}
+    now_s = engine.cluster.clock.now()
+    destinations = []
+    for name in sorted(names | {event.target for event in events}):
+        times = [event.time_s for event in events if event.target == name]
+        oldest_s = max(now_s - min(times), 0.0) if times else None
+        destinations.append(models.Destination(name=name, waiting=len(times), oldest_s=oldest_s))
+    walk = await engine.walks.read(bucket, deadline=deadline)
+    return models.Replication(
+        bucket=bucket,
+        destinations=tuple(destinations),
+        problem=problem if events else "",
+        resync=models.Resync(
+            begun_s=walk.begun_s or None,
+            everything=walk.everything,
+            seen=walk.seen,
+            lined_up=walk.lined_up,
+            finished_s=walk.finished_s or None,
+        ),
+    )

@@ -1,0 +1,97 @@
+#!/usr/bin/env bash
+# Makes dist/holdfast_VERSION_ARCHITECTURE.deb and, where rpmbuild is, the .rpm, for the system's Python: build them on
+# the distribution that they are for. Each brings the tested versions of all dependencies, the systemd unit and an SBOM.
+#
+#   scripts/packages.sh [FOLDER]      # in place of dist
+set -euo pipefail
+cd "$(dirname "$0")/.."
+out="$(realpath -m "${1:-dist}")"
+version="$(sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)"
+system_python="$(readlink -f "$(command -v /usr/bin/python3 || command -v python3)")"
+python="$(basename "$system_python")" # python3.11
+minor="${python#python3.}"
+work="$(mktemp -d)"
+trap 'rm -rf "$work"' EXIT
+root="$work/root" home="$work/root/opt/holdfast"
+
+echo "packages: installing for $python"
+mkdir -p "$root/opt" "$out"
+"$system_python" -m venv --without-pip "$home"
+.venv/bin/pip --disable-pip-version-check --python "$home/bin/python" install --quiet --no-compile \
+  --constraint constraints.txt .
+# What was written for this folder is for /opt/holdfast.
+find "$home/bin" -type f -delete
+printf '#!/opt/holdfast/bin/python\nfrom node.cli import main\n\nmain()\n' >"$home/bin/holdfast"
+chmod 755 "$home/bin/holdfast"
+sed -i "s|$root||g" "$home/pyvenv.cfg"
+"$system_python" -m compileall -q -j 0 -s "$root" --invalidation-mode unchecked-hash "$home/lib"
+
+echo "packages: listing what is inside"
+sbom=var/tools/sbom
+if ! [ -x "$sbom/bin/cyclonedx-py" ]; then
+  "$system_python" -m venv --clear "$sbom"
+  "$sbom/bin/pip" --disable-pip-version-check install --quiet 'cyclonedx-bom>=7'
+fi
+mkdir -p "$home/share"
+"$sbom/bin/cyclonedx-py" environment --output-reproducible --output-file "$home/share/sbom.cdx.json" "$home/bin/python"
+
+install -Dm 644 deploy/packages/holdfast.service "$root/usr/lib/systemd/system/holdfast.service"
+install -Dm 600 deploy/packages/holdfast.env "$root/etc/holdfast/holdfast.env"
+install -Dm 644 /dev/stdin "$root/usr/lib/sysctl.d/60-holdfast.conf" <<<'net.ipv4.tcp_retries2 = 5'
+mkdir -p "$root/usr/bin"
+ln -s /opt/holdfast/bin/holdfast "$root/usr/bin/holdfast"
+
+if command -v dpkg-deb >/dev/null; then
+  architecture="$(dpkg --print-architecture)"
+  mkdir "$root/DEBIAN"
+  install -m 755 deploy/packages/after-install.sh "$root/DEBIAN/postinst"
+  install -m 755 deploy/packages/before-removal.sh "$root/DEBIAN/prerm"
+  echo /etc/holdfast/holdfast.env >"$root/DEBIAN/conffiles"
+  cat >"$root/DEBIAN/control" <<END
+Package: holdfast
+Version: $version
+Architecture: $architecture
+Maintainer: Holdfast maintainers
+Depends: python3 (>= 3.$minor), python3 (<< 3.$((minor + 1))), passwd
+Section: net
+Priority: optional
+Description: S3-compatible, erasure-coded storage cluster
+END
+  dpkg-deb --root-owner-group -Zgzip --build "$root" "$out/holdfast_${version}_$architecture.deb" >/dev/null
+  rm -r "$root/DEBIAN"
+  echo "packages: $out/holdfast_${version}_$architecture.deb"
+fi
+
+if command -v rpmbuild >/dev/null; then
+  architecture="$(uname -m)"
+  {
+    cat <<END
+Name: holdfast
+Version: $version
+Release: 1
+Summary: S3-compatible, erasure-coded storage cluster
+License: Apache-2.0
+Requires: python(abi) = 3.$minor, shadow-utils
+AutoReqProv: no
+%description
+S3-compatible, erasure-coded storage cluster.
+%post
+END
+    sed 1d deploy/packages/after-install.sh
+    echo %preun
+    sed 1d deploy/packages/before-removal.sh
+    cat <<END
+%files
+%defattr(-, root, root)
+/opt/holdfast
+/usr/bin/holdfast
+/usr/lib/systemd/system/holdfast.service
+/usr/lib/sysctl.d/60-holdfast.conf
+%config(noreplace) /etc/holdfast/holdfast.env
+END
+  } >"$work/holdfast.spec"
+  rpmbuild -bb --quiet --buildroot "$root" --define "_topdir $work/rpm" --define "_rpmdir $out" \
+    --define '_build_name_fmt %%{NAME}-%%{VERSION}-%%{RELEASE}.%%{ARCH}.rpm' --define '_build_id_links none' \
+    --define '_binary_payload w3.gzdio' --define '__os_install_post %{nil}' --target "$architecture" "$work/holdfast.spec"
+  echo "packages: $out/holdfast-$version-1.$architecture.rpm"
+fi

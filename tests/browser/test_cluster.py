@@ -1,0 +1,89 @@
+"""The cluster as an operator sees it in a browser, with a node without power, too."""
+
+from __future__ import annotations
+
+import shutil
+from typing import Any
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from tests.browser.conftest import Visit, check_access, dark
+from tests.cluster.dev_world import DevWorld
+
+PAGES = ("/cluster", "/alerts", "/load", "/logs", "/logs?view=requests", "/migrations", "/locks")
+
+
+@pytest.mark.parametrize(("width", "pages"), [(360, PAGES), (1280, PAGES[:3])])
+def test_every_page_is_for_everybody(visit: Visit, width: int, pages: tuple[str, ...]) -> None:
+    page = visit("/cluster", width=width, dark=width == 360)
+    for path in pages:
+        page.goto(path)
+        if path == "/load":
+            expect(page.locator("#charts")).to_have_attribute("aria-busy", "false")
+        check_access(page)
+
+
+def test_requests_are_seen_as_they_come_and_as_charts(console: Page, s3: Any) -> None:
+    console.goto("/logs?view=requests")
+    s3.create_bucket(Bucket="seen-at-once")
+    row = console.get_by_role("row").filter(has_text="seen-at-once").filter(has_text="CreateBucket")
+    expect(row).to_be_visible()
+    s3.delete_bucket(Bucket="seen-at-once")
+    console.get_by_label("Lines with").fill("DeleteBucket")
+    expect(row).to_be_hidden()
+    console.goto("/load")
+    expect(console.get_by_role("figure")).to_have_count(4, timeout=30_000)
+    expect(console.get_by_role("figure").first).to_contain_text("Requests a second")
+
+
+def test_a_dark_node_costs_nothing_and_is_named(console: Page, world: DevWorld) -> None:
+    console.goto("/cluster")
+    expect(console.get_by_role("heading", level=1)).to_contain_text("Healthy")
+    name = world.members[3].environment["HOLDFAST_NODE"]
+    with dark(world, 4):
+        node = console.get_by_role("region", name=f"Node {name}")
+        expect(node).to_contain_text("dark")
+        expect(console.get_by_role("region", name="Condition")).to_contain_text(
+            f"{name} has been dark"
+        )
+        for path in PAGES:
+            console.goto(path)
+            expect(console.get_by_role("heading", level=1)).to_be_visible()
+        console.goto("/alerts")
+        expect(console.get_by_text("Nothing is known of")).to_contain_text(name)
+        console.goto("/load")
+        expect(console.get_by_text("Missing here")).to_contain_text(f"{name} (it is dark)")
+        console.goto("/logs")
+        expect(console.get_by_text("Not to be had now")).to_contain_text(name)
+    console.goto("/cluster")
+    expect(console.get_by_role("region", name=f"Node {name}")).to_contain_text("ms away")
+
+
+def test_a_drive_that_lost_its_catalog_is_rebuilt_by_its_button(
+    console: Page, world: DevWorld
+) -> None:
+    world.stop(3)
+    shutil.rmtree(world.drive(3, 1) / "catalog")
+    world.start(3)
+    console.goto("/cluster")
+    node = console.get_by_role(
+        "region", name=f"Node {world.members[2].environment['HOLDFAST_NODE']}"
+    )
+    rebuild = node.get_by_role("button", name="Rebuild")
+    expect(rebuild).to_be_visible(timeout=60_000)
+    expect(node.get_by_text("holdfast drive rebuild").last).to_be_visible()
+    rebuild.click()
+    console.get_by_role("dialog").get_by_role("button", name="Rebuild").click()
+    expect(rebuild).to_have_count(0, timeout=60_000)
+    expect(node.get_by_text("corrupt")).to_have_count(0, timeout=60_000)
+
+
+def test_repair_is_paused_and_goes_on(console: Page) -> None:
+    console.goto("/cluster")
+    console.get_by_role("button", name="Pause repair").click()
+    console.get_by_role("dialog").get_by_role("button", name="Pause repair").click()
+    go_on = console.get_by_role("button", name="Resume repair")
+    expect(go_on).to_be_visible()
+    go_on.click()
+    expect(console.get_by_role("button", name="Pause repair")).to_be_visible()

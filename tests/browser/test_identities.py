@@ -1,0 +1,154 @@
+"""Users, groups, policies and roles, as an administrator sees to them in a browser."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import boto3
+import pytest
+from playwright.sync_api import Browser, Page, expect
+
+from tests.browser.conftest import Visit, check_access
+from tests.cluster.dev_world import DevWorld
+from tests.fakes.issuer import Issuer
+
+ALLOW = {"Effect": "Allow", "Action": "s3:*", "Resource": ["arn:aws:s3:::hers", "arn:aws:s3:::hers/*"]}  # fmt: skip
+
+
+@pytest.fixture
+def iam(world: DevWorld) -> Any:
+    return boto3.client(
+        "iam",
+        endpoint_url=world.s3_url(1),
+        aws_access_key_id=world.credentials.user,
+        aws_secret_access_key=world.credentials.password,
+        region_name="us-east-1",
+    )
+
+
+def test_a_user_gets_a_key_a_policy_and_a_group(console: Page, visit: Visit, iam: Any) -> None:
+    console.goto("/groups")
+    console.get_by_label("Name of a new group").fill("painters")
+    console.get_by_role("button", name="Create").click()
+    expect(console.get_by_role("link", name="painters")).to_be_visible()
+    console.get_by_role("link", name="Users", exact=True).click()
+    console.get_by_label("Name of a new user").fill("frida")
+    console.get_by_role("button", name="Create").click()
+    console.get_by_role("link", name="frida").click()
+    console.get_by_label("Add a policy").select_option("readonly")
+    console.get_by_role("region", name="Policies").get_by_role("button", name="Add").click()
+    expect(console.get_by_role("link", name="readonly")).to_be_visible()
+    console.get_by_label("Add to").select_option("painters")
+    console.get_by_role("region", name="Groups").get_by_role("button", name="Add").click()
+    expect(console.get_by_role("link", name="painters")).to_be_visible()
+    console.get_by_role("button", name="New key").click()
+    shown = console.get_by_role("dialog").locator("dd")
+    expect(shown).to_have_count(2)
+    key, secret = shown.all_inner_texts()
+    console.get_by_role("dialog").get_by_role("button", name="Close").click()
+    expect(console.get_by_text("never used")).to_be_visible()
+    console.get_by_label("Action").fill("s3:DeleteObject")
+    console.get_by_role("button", name="Ask").click()
+    expect(console.get_by_text("No: no policy allows it")).to_be_visible()
+    console.get_by_label("Action").fill("s3:GetObject")
+    console.get_by_role("button", name="Ask").click()
+    expect(console.get_by_text("Yes", exact=True)).to_be_visible()
+    check_access(console)
+    hers = visit("/", user=(key, secret))
+    expect(hers.get_by_role("link", name="Users", exact=True)).to_have_count(0)
+    console.reload()
+    expect(console.get_by_text("last used")).to_be_visible()
+    console.get_by_role("button", name="Delete", exact=True).click()
+    console.get_by_label("Type frida to go on").fill("frida")
+    console.get_by_role("dialog").get_by_role("button", name="Delete").click()
+    console.wait_for_url("**/users")
+    assert "frida" not in [each["UserName"] for each in iam.list_users()["Users"]]
+    iam.delete_group(GroupName="painters")
+
+
+def test_a_policy_is_written_with_completion_and_checked(console: Page, iam: Any) -> None:
+    console.goto("/policies")
+    console.get_by_role("link", name="New policy").click()
+    console.get_by_label("Name").fill("downloads")
+    document = console.get_by_label("Document")
+    text = '{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObjekt", "Resource": "*"}]}'
+    document.fill(text)
+    expect(console.get_by_text("did you mean s3:GetObject?")).to_be_visible()
+    place = text.index("Objekt") + 2  # behind s3:GetOb
+    document.evaluate("(field, at) => field.setSelectionRange(at, at)", place)
+    document.press("j")
+    document.press("Backspace")
+    expect(console.get_by_role("option").first).to_have_text("s3:GetObject")
+    document.press("Enter")
+    expect(console.get_by_text("It can be stored as it is.")).to_be_visible()
+    console.get_by_label("Action").fill("s3:GetObject")
+    console.get_by_role("button", name="Ask").click()
+    expect(console.get_by_text("Yes", exact=True)).to_be_visible()
+    check_access(console)
+    console.get_by_role("button", name="Store").click()
+    console.wait_for_url("**/policies")
+    arn = "arn:aws:iam::000000000000:policy/downloads"
+    version = iam.get_policy_version(PolicyArn=arn, VersionId="v1")["PolicyVersion"]
+    assert json.loads(json.dumps(version["Document"]))["Statement"][0]["Action"] == "s3:GetObject"
+    iam.delete_policy(PolicyArn=arn)
+
+
+def test_who_may_use_one_bucket_sees_that_one(visit: Visit, iam: Any, s3: Any) -> None:
+    s3.create_bucket(Bucket="hers")
+    s3.create_bucket(Bucket="theirs")
+    iam.create_user(UserName="maria")
+    iam.put_user_policy(
+        UserName="maria", PolicyName="own", PolicyDocument=json.dumps({"Statement": [ALLOW]})
+    )
+    key = iam.create_access_key(UserName="maria")["AccessKey"]
+    page = visit("/", user=(key["AccessKeyId"], key["SecretAccessKey"]), width=360)
+    expect(page.get_by_role("link", name="hers", exact=True)).to_be_visible()
+    expect(page.get_by_role("link", name="theirs", exact=True)).to_have_count(0)
+    iam.delete_access_key(UserName="maria", AccessKeyId=key["AccessKeyId"])
+    iam.delete_user_policy(UserName="maria", PolicyName="own")
+    iam.delete_user(UserName="maria")
+    for bucket in ("hers", "theirs"):
+        s3.delete_bucket(Bucket=bucket)
+
+
+def test_a_person_logs_in_with_an_identity_provider(
+    world: DevWorld, browser: Browser, iam: Any, issuer: Issuer
+) -> None:
+    name = issuer.url.partition("://")[2]
+    provider = iam.create_open_id_connect_provider(Url=issuer.url, ClientIDList=[issuer.client])
+    arn = provider["OpenIDConnectProviderArn"]
+    trust = {
+        "Effect": "Allow",
+        "Principal": {"Federated": arn},
+        "Action": "sts:AssumeRoleWithWebIdentity",
+        "Condition": {"StringEquals": {f"{name}:aud": issuer.client}},
+    }
+    document = json.dumps({"Version": "2012-10-17", "Statement": [trust]})
+    iam.create_role(RoleName="visitors", AssumeRolePolicyDocument=document)
+    readonly = "arn:aws:iam::aws:policy/readonly"
+    iam.attach_role_policy(RoleName="visitors", PolicyArn=readonly)
+    context = browser.new_context(base_url=world.members[1].console)
+    page = context.new_page()
+    page.goto("/buckets?seen=1")
+    page.get_by_role("link", name="Log in with work").click()
+    page.get_by_label("Name").fill("grace")
+    page.get_by_role("button", name="Log in here").click()
+    page.wait_for_url("**/buckets?seen=1")
+    expect(page.get_by_text("visitors/grace@example.com")).to_be_visible()
+    assert (
+        page.evaluate("document.cookie + JSON.stringify([localStorage, sessionStorage])")
+        == "[{},{}]"
+    )
+    context.close()
+    iam.detach_role_policy(RoleName="visitors", PolicyArn=readonly)
+    iam.delete_role(RoleName="visitors")
+    iam.delete_open_id_connect_provider(OpenIDConnectProviderArn=arn)
+
+
+def test_every_page_is_for_everybody(visit: Visit) -> None:
+    """On a small screen in the dark; the tests above look at others in the light."""
+    page = visit("/users", width=360, dark=True)
+    for path in ("/users", "/groups", "/roles", "/policies", "/policies/edit", "/accounts"):
+        page.goto(path)
+        check_access(page)

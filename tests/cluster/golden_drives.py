@@ -1,0 +1,278 @@
+"""Makes what a release leaves in tests/golden/releases: a cluster's drives with one of everything that it stores,
+and beside them what it said of that.
+
+    python -m tests.cluster.golden_drives tests/golden/releases/0.2.0
+
+Two pools of one node each, the second one killed, so that its log holds records.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import sys
+import tarfile
+from pathlib import Path
+from typing import Any
+
+from .dev_world import ROOT, DevWorld
+from .holdings import SSE_C, Key, connect, of_account, of_identities
+from .neighbours import MIB, content
+
+NAME = "two-pools"
+FOREVER = "2090-01-01T00:00:00Z"
+KMS = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "papers"}
+# What buckets may name; nothing listens there.
+SETTINGS = {
+    "HOLDFAST_WEBSITE_DOMAIN": "web.example.com",
+    "HOLDFAST_WEBHOOKS": "hook=http://127.0.0.1:9/",
+    "HOLDFAST_REPLICATION_TARGETS": "far=http://someone:a-secret-of-theirs@127.0.0.1:9",
+}
+
+
+def make(folder: Path, program: Path = ROOT) -> None:
+    world = DevWorld(nodes=1, drives=2, pools=2, **SETTINGS)
+    world.programs = dict.fromkeys(world.numbers, program)
+    try:
+        world.up()
+        _grow(world)
+        world.command("encryption", "create", "papers")
+        root = (world.credentials.user, world.credentials.password)
+        facts: dict[str, Any] = {"keys": {"root": root, **_identities(world, root)}}
+        s3 = connect(world.s3_url(1), root)
+        facts |= _objects(s3) | {"locked": _locked(s3)}
+        _settings(world, s3)
+        connect(world.s3_url(2), facts["keys"]["research"]).create_bucket(Bucket="research-data")
+        facts |= {
+            "cluster_secret": world.credentials.cluster_secret,
+            "nodes": world.pool_size,
+            "pools": 2,
+            "drives": 2,
+            "seen": seen(world, facts["keys"]),
+        }
+        world.stop(1)
+        world.kill(2)
+        folder.mkdir(parents=True, exist_ok=True)
+        (folder / f"{NAME}.json").write_text(json.dumps(facts, indent=1, sort_keys=True) + "\n")
+        with tarfile.open(folder / "drives.tar.gz", "w:gz") as archive:
+            for drive in sorted(world.dir.glob("node*/disk*")):
+                archive.add(drive, f"{NAME}/{drive.relative_to(world.dir)}")
+    finally:
+        world.down()
+
+
+def seen(world: DevWorld, keys: dict[str, Key]) -> dict[str, Any]:
+    """All that root and the other account are told by node 1."""
+    url = world.s3_url(1)
+    found = of_identities(url, keys["root"])
+    for who in ("root", "research"):
+        found |= of_account(url, who, keys[who], without="reports")  # grows by itself
+    for bucket in json.loads(world.command("bucket", "list", "--json"))["buckets"]:
+        found[f"quota {bucket['name']}"] = [bucket["quota_bytes"], bucket["quota_objects"]]
+    return found
+
+
+def _grow(world: DevWorld) -> None:
+    world.listed_pools = 2
+    world.start(2)
+    world.stop(1)
+    world.start(1)
+    world.wait_ready(1)
+    world.until(lambda: _added(world), "the second pool to be added")
+    world.wait_ready(1, 2)
+
+
+def _added(world: DevWorld) -> bool:
+    try:
+        world.command("pool", "add", "--weaker")  # one node is a weak pool
+    except AssertionError:  # the new node is not heard yet
+        return False
+    return True
+
+
+def _identities(world: DevWorld, root: Key) -> dict[str, Key]:
+    iam = connect(world.s3_url(1), root, "iam")
+
+    def allow(*actions: str, on: str) -> str:
+        statement = {"Effect": "Allow", "Action": actions, "Resource": on}
+        return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+
+    for name in ("reader", "writer"):
+        iam.create_user(UserName=name, Tags=[{"Key": "of", "Value": "golden"}])
+    readers = iam.create_policy(
+        PolicyName="read-plain",
+        PolicyDocument=allow("s3:GetObject", "s3:ListBucket", on="arn:aws:s3:::plain*"),
+    )["Policy"]["Arn"]
+    iam.create_group(GroupName="staff")
+    iam.attach_group_policy(GroupName="staff", PolicyArn=readers)
+    iam.add_user_to_group(GroupName="staff", UserName="reader")
+    iam.put_user_policy(
+        UserName="writer", PolicyName="inline", PolicyDocument=allow("s3:*", on="*")
+    )
+    trust = {"Effect": "Allow", "Principal": {"AWS": "*"}, "Action": "sts:AssumeRole"}
+    iam.create_role(
+        RoleName="job",
+        AssumeRolePolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": [trust]}),
+    )
+    keys = {
+        name: iam.create_access_key(UserName=name)["AccessKey"] for name in ("reader", "writer")
+    }
+    research = json.loads(world.command("account", "add", "research", "--json"))
+    return {name: (key["AccessKeyId"], key["SecretAccessKey"]) for name, key in keys.items()} | {
+        "research": (research["access_key"], research["secret_key"])
+    }
+
+
+def _objects(s3: Any) -> dict[str, Any]:
+    s3.create_bucket(Bucket="plain")
+    for size in (0, 100, 5_000, 300_000, 3 * MIB):
+        at = {"Bucket": "plain", "Key": "small" if size == 100 else f"{size} ö+"}
+        s3.put_object(**at, Body=content(at["Key"], size), Metadata={"of": "golden"})
+    s3.put_object(Bucket="plain", Key="sealed by a client", Body=b"x" * 9000, **SSE_C)
+    s3.put_object(Bucket="plain", Key="sealed by a master key", Body=b"x" * 200_000, **KMS)
+    s3.create_bucket(Bucket="versions")
+    s3.put_bucket_versioning(Bucket="versions", VersioningConfiguration={"Status": "Enabled"})
+    for number in range(3):
+        s3.put_object(Bucket="versions", Key="doc", Body=b"%d" % number)
+    s3.put_object(Bucket="versions", Key="deleted", Body=b"")
+    s3.delete_object(Bucket="versions", Key="deleted")
+    upload = {"Bucket": "plain", "Key": "under-way"}
+    upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
+    bodies = (content("first", 5 * MIB), content("second", 777))
+    parts = [
+        {
+            "PartNumber": number,
+            "ETag": s3.upload_part(**upload, PartNumber=number, Body=body)["ETag"],
+        }
+        for number, body in enumerate(bodies, 1)
+    ]
+    whole = hashlib.sha256(b"".join(bodies)).hexdigest()
+    under_way = {"key": upload["Key"], "id": upload["UploadId"], "parts": parts, "sha256": whole}
+    return {"upload": under_way}
+
+
+def _locked(s3: Any) -> tuple[str, str]:
+    s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    held = s3.put_object(Bucket="locked", Key="held", Body=b"held")["VersionId"]
+    on = {"Status": "ON"}
+    s3.put_object_legal_hold(Bucket="locked", Key="held", VersionId=held, LegalHold=on)
+    locked = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": FOREVER}
+    return "worm", s3.put_object(Bucket="locked", Key="worm", Body=b"worm", **locked)["VersionId"]
+
+
+def _settings(world: DevWorld, s3: Any) -> None:
+    """A bucket with everything that can be said of one."""
+    at = {"Bucket": "settled"}
+    s3.create_bucket(Bucket="reports")
+    s3.create_bucket(**at, ObjectOwnership="BucketOwnerPreferred")
+    s3.put_object(**at, Key="index.html", Body=b"hello", ACL="bucket-owner-full-control")
+    s3.put_bucket_versioning(**at, VersioningConfiguration={"Status": "Enabled"})
+    s3.put_bucket_tagging(**at, Tagging={"TagSet": [{"Key": "of", "Value": "golden"}]})
+    for call, argument, document in CONFIGURATIONS:
+        getattr(s3, f"put_{call}")(**at, **{argument: document})
+    s3.put_bucket_inventory_configuration(**at, Id="daily", InventoryConfiguration=INVENTORY)
+    s3.put_object(**at, Key="by default", Body=b"x" * 200_000)
+    world.command("encryption", "rotate", "papers")
+    s3.put_object(**at, Key="after the rotation", Body=b"x")
+    world.command("bucket", "quota", "settled", "10GiB", "--objects", "1000")
+
+
+CONFIGURATIONS: tuple[tuple[str, str, dict[str, Any]], ...] = (
+    (
+        "bucket_cors",
+        "CORSConfiguration",
+        {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["https://example.com"]}]},
+    ),
+    (
+        "bucket_encryption",
+        "ServerSideEncryptionConfiguration",
+        {
+            "Rules": [
+                {
+                    "ApplyServerSideEncryptionByDefault": {
+                        "SSEAlgorithm": "aws:kms",
+                        "KMSMasterKeyID": "papers",
+                    }
+                }
+            ]
+        },
+    ),
+    (
+        "bucket_lifecycle_configuration",
+        "LifecycleConfiguration",
+        {
+            "Rules": [
+                {
+                    "ID": "old",
+                    "Status": "Enabled",
+                    "Filter": {"Prefix": "tmp/"},
+                    "Expiration": {"Days": 36500},
+                    "NoncurrentVersionExpiration": {"NoncurrentDays": 36500},
+                }
+            ]
+        },
+    ),
+    (
+        "bucket_logging",
+        "BucketLoggingStatus",
+        {"LoggingEnabled": {"TargetBucket": "reports", "TargetPrefix": "log/"}},
+    ),
+    (
+        "bucket_notification_configuration",
+        "NotificationConfiguration",
+        {
+            "QueueConfigurations": [
+                {
+                    "Id": "told",
+                    "QueueArn": "arn:aws:sqs:us-east-1:000000000000:hook",
+                    "Events": ["s3:ObjectCreated:*"],
+                    "Filter": {"Key": {"FilterRules": [{"Name": "prefix", "Value": "in/"}]}},
+                }
+            ]
+        },
+    ),
+    (
+        "bucket_replication",
+        "ReplicationConfiguration",
+        {
+            "Role": "arn:aws:iam::000000000000:role/any",
+            "Rules": [
+                {
+                    "ID": "copies",
+                    "Priority": 1,
+                    "Status": "Enabled",
+                    "Filter": {"Prefix": "out/"},
+                    "Destination": {"Bucket": "arn:aws:s3:far::copies"},
+                    "DeleteMarkerReplication": {"Status": "Enabled"},
+                }
+            ],
+        },
+    ),
+    ("bucket_request_payment", "RequestPaymentConfiguration", {"Payer": "Requester"}),
+    (
+        "bucket_website",
+        "WebsiteConfiguration",
+        {"IndexDocument": {"Suffix": "index.html"}, "ErrorDocument": {"Key": "error.html"}},
+    ),
+    (
+        "public_access_block",
+        "PublicAccessBlockConfiguration",
+        {
+            "BlockPublicAcls": True,
+            "IgnorePublicAcls": False,
+            "BlockPublicPolicy": True,
+            "RestrictPublicBuckets": False,
+        },
+    ),
+)
+INVENTORY = {
+    "Id": "daily",
+    "IsEnabled": True,
+    "IncludedObjectVersions": "All",
+    "Schedule": {"Frequency": "Weekly"},
+    "Destination": {"S3BucketDestination": {"Bucket": "arn:aws:s3:::reports", "Format": "CSV"}},
+}
+
+
+if __name__ == "__main__":
+    make(Path(sys.argv[1]), *map(Path, sys.argv[2:3]))

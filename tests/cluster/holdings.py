@@ -1,0 +1,139 @@
+"""All that a cluster says of what it holds, to be compared with what it said at another time or by another program."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Callable, Iterator, Mapping
+from datetime import UTC, datetime
+from typing import Any
+
+import boto3
+from botocore.config import Config
+from botocore.exceptions import ClientError
+
+Key = tuple[str, str]  # id and secret
+Holdings = dict[str, Any]
+
+SETTINGS = {
+    **{
+        name: f"get_bucket_{name}"
+        for name in (
+            "versioning", "policy", "lifecycle_configuration", "cors", "tagging", "encryption", "acl",
+            "ownership_controls", "logging", "notification_configuration", "replication", "request_payment", "website",
+        )
+    },
+    "inventory": "list_bucket_inventory_configurations",
+    "lock": "get_object_lock_configuration",
+    "public_access_block": "get_public_access_block",
+}  # fmt: skip
+OF_A_VERSION = ("get_object_tagging", "get_object_retention", "get_object_legal_hold")
+SSE_C = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
+
+
+def connect(endpoint: str, key: Key, service: str = "s3") -> Any:
+    config = Config(
+        s3={"addressing_style": "path"},
+        retries={"total_max_attempts": 1},
+        connect_timeout=5,
+        read_timeout=30,
+    )
+    return boto3.client(
+        service,
+        endpoint_url=endpoint,
+        aws_access_key_id=key[0],
+        aws_secret_access_key=key[1],
+        region_name="us-east-1",
+        config=config,
+    )
+
+
+def ask(call: Callable[..., Any], **arguments: Any) -> Any:
+    """The answer, a body by its digest; a refusal by its code."""
+    try:
+        answer = call(**arguments)
+    except ClientError as error:
+        return error.response["Error"]["Code"]
+    answer.pop("ResponseMetadata")
+    if "Body" in answer:
+        answer["Body"] = hashlib.sha256(answer["Body"].read()).hexdigest()
+    return answer
+
+
+def of_account(endpoint: str, who: str, key: Key, without: str = "") -> Holdings:
+    """Every bucket that this key may list: its settings, versions, delete markers, uploads under way."""
+    s3, held = connect(endpoint, key), {}
+    for bucket in (each["Name"] for each in s3.list_buckets()["Buckets"]):
+        if bucket == without:  # others write to it meanwhile
+            continue
+        for name, call in SETTINGS.items():
+            held[f"{who} {bucket} {name}"] = ask(getattr(s3, call), Bucket=bucket)
+        for page in s3.get_paginator("list_object_versions").paginate(Bucket=bucket):
+            for marker in page.get("DeleteMarkers", []):
+                held[f"{who} {bucket}/{marker['Key']} {marker['VersionId']}"] = marker
+            for version in page.get("Versions", []):
+                at = {"Bucket": bucket, "Key": version["Key"], "VersionId": version["VersionId"]}
+                read = ask(s3.get_object, **at)
+                if isinstance(read, str):
+                    read = ask(s3.get_object, **at, **SSE_C)
+                about = [ask(getattr(s3, call), **at) for call in OF_A_VERSION]
+                if isinstance(about[0], dict):  # the first release does not say whose tags they are
+                    about[0].pop("VersionId", None)
+                held[f"{who} {bucket}/{at['Key']} {at['VersionId']}"] = [version, read, *about]
+        for upload in s3.list_multipart_uploads(Bucket=bucket).get("Uploads", []):
+            at = {"Bucket": bucket, "Key": upload["Key"], "UploadId": upload["UploadId"]}
+            parts = s3.list_parts(**at).get("Parts")
+            held[f"{who} {bucket} upload {upload['Key']}"] = [upload["UploadId"], parts]
+    return plain(held)
+
+
+def of_identities(endpoint: str, key: Key) -> Holdings:
+    """Users with their policies, groups and keys; the account's own policies; roles."""
+    iam, held = connect(endpoint, key, "iam"), {}
+    for user in iam.list_users()["Users"]:
+        user.pop("PasswordLastUsed", None)  # changes by looking
+        name = {"UserName": user["UserName"]}
+        held[f"user {user['UserName']}"] = [
+            user,
+            ask(iam.list_attached_user_policies, **name),
+            ask(iam.list_groups_for_user, **name),
+            [
+                ask(iam.get_user_policy, **name, PolicyName=policy)
+                for policy in iam.list_user_policies(**name)["PolicyNames"]
+            ],
+            [each["AccessKeyId"] for each in iam.list_access_keys(**name)["AccessKeyMetadata"]],
+        ]
+    for policy in iam.list_policies(Scope="Local")["Policies"]:
+        version = {"PolicyArn": policy["Arn"], "VersionId": policy["DefaultVersionId"]}
+        held[f"policy {policy['PolicyName']}"] = ask(iam.get_policy_version, **version)
+    held["roles"] = [role["RoleName"] for role in iam.list_roles()["Roles"]]
+    return plain(held)
+
+
+def plain(held: Holdings) -> Holdings:
+    """As JSON has it."""
+
+    def text(value: object) -> str:
+        return value.astimezone(UTC).isoformat() if isinstance(value, datetime) else str(value)
+
+    return dict(json.loads(json.dumps(held, default=text)))
+
+
+def differences(then: Holdings, now: Holdings) -> list[str]:
+    """What is gone, has come up or has changed. An answer may say more than it did, as later releases do."""
+    appeared = [f"{name}: was not there" for name in now.keys() - then.keys()]
+    return sorted(appeared) + list(_changes(then, now, ""))
+
+
+def _changes(then: Any, now: Any, at: str) -> Iterator[str]:
+    if isinstance(then, Mapping) and isinstance(now, Mapping):
+        for name, value in then.items():
+            if name in now:
+                yield from _changes(value, now[name], f"{at}/{name}")
+            else:
+                yield f"{at}/{name}: is gone, was {value!r:.300}"
+    elif isinstance(then, list) and isinstance(now, list) and len(then) == len(now):
+        for number, (before, after) in enumerate(zip(then, now, strict=True)):
+            yield from _changes(before, after, f"{at}/{number}")
+    elif then != now:
+        yield f"{at}: was {then!r:.300}, is {now!r:.300}"

@@ -1,0 +1,43 @@
+"""The program of the last release, as this repository's history has it, run with today's packages."""
+
+from __future__ import annotations
+
+import io
+import os
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from .dev_world import ROOT
+
+RELEASED = "76d3550"
+LEVEL = "2"  # its feature level
+
+
+def unpack(folder: Path) -> Path:
+    """-> where it lies, for DevWorld.programs."""
+    # A checkout of another user's is read as well: continuous integration has those.
+    command = ("git", "-c", "safe.directory=*", "archive", "--format=tar", RELEASED)
+    try:
+        packed = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
+    except FileNotFoundError:
+        pytest.skip("git is missing (Debian: apt-get install git)")
+    except subprocess.CalledProcessError as error:
+        if (ROOT / ".git").exists():
+            raise AssertionError(f"{RELEASED} is not in this clone: {error.stderr!r}") from None
+        pytest.skip("this is no clone of the repository, so it has no earlier release")
+    with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
+        archive.extractall(folder, filter="data")
+    found = subprocess.run(
+        (sys.executable, "-P", "-c", "import node; print(node.__file__)"),
+        cwd=folder,
+        env={**os.environ, "PYTHONPATH": str(folder)},
+        capture_output=True,
+        text=True,
+        check=True,
+    ).stdout
+    assert Path(found.strip()).is_relative_to(folder), found  # not the installed one of today
+    return folder

@@ -1,0 +1,175 @@
+"""Drives whose files are damaged or old, on real file systems: clients get what is right, and the cluster gets whole.
+
+Each kind of damage is done to the drives of one or two nodes without power, which then start again. Deletes whose
+tombstones are gone, and writes under way, are in tests/sim/test_sim_forgotten.py.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shutil
+import signal
+import subprocess
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.cli.dev import NODE_COMMAND
+
+from .dev_world import DevWorld
+
+pytestmark = pytest.mark.timeout(400)
+LARGE = bytes(range(256)) * 8192
+
+
+def flip(file: Path, place: float = 0.5) -> None:
+    data = bytearray(file.read_bytes())
+    data[int(len(data) * place)] ^= 1
+    file.write_bytes(data)
+
+
+def largest(drive: Path, pattern: str) -> Path:
+    return max(drive.glob(pattern), key=lambda file: file.stat().st_size)
+
+
+def log(drive: Path, _older: Path) -> None:
+    flip(largest(drive, "catalog/*.log"))
+
+
+def table(drive: Path, _older: Path) -> None:
+    flip(largest(drive, "catalog/*.sst"))
+
+
+def manifest(drive: Path, _older: Path) -> None:
+    flip(largest(drive, "catalog/MANIFEST-*"), 0.2)
+
+
+def shards(drive: Path, _older: Path) -> None:
+    for file in drive.glob("shards/*/*"):
+        flip(file)
+
+
+def format_json(drive: Path, _older: Path) -> None:
+    (drive / "format.json").write_bytes(b"{")
+
+
+def older_format(drive: Path, older: Path) -> None:
+    shutil.copy(older / "format.json", drive / "format.json")
+
+
+def older_catalog(drive: Path, older: Path) -> None:
+    shutil.rmtree(drive / "catalog")
+    shutil.copytree(older / "catalog", drive / "catalog")
+
+
+def older_copy(drive: Path, older: Path) -> None:
+    shutil.rmtree(drive)
+    shutil.copytree(older, drive)
+
+
+def no_manifest(drive: Path, _older: Path) -> None:
+    largest(drive, "catalog/MANIFEST-*").unlink()
+
+
+Damage = Callable[[Path, Path], None]
+BY_ITSELF = (log, shards, older_format, older_catalog, older_copy)
+BY_COMMAND = (table, manifest, format_json, no_manifest)
+QUICK = {(log, 1), (older_copy, 8), (table, 1)}
+CASES = [
+    pytest.param(
+        damage,
+        drives,
+        id=f"{damage.__name__}-{drives}",
+        marks=() if (damage, drives) in QUICK else pytest.mark.full,
+    )
+    for damage in (*BY_ITSELF, *BY_COMMAND)
+    for drives in (1, 4, 8)
+]
+
+
+@pytest.fixture
+def world() -> Iterator[DevWorld]:
+    world = DevWorld()
+    try:
+        world.up()
+        yield world
+    finally:
+        world.down()
+
+
+def cut_power(world: DevWorld, node: int) -> None:
+    """The node and the processes of its drives end at the same moment: none of them has time to tidy up."""
+    world.signal(node, signal.SIGSTOP)
+    paths = {str(world.drive(node, drive)).encode() for drive in range(1, 5)}
+    for process in Path("/proc").glob("[0-9]*/cmdline"):
+        with contextlib.suppress(OSError):
+            if paths.intersection(process.read_bytes().split(b"\0")):
+                os.kill(int(process.parent.name), signal.SIGKILL)
+    world.kill(node)
+
+
+def holdfast(world: DevWorld, *words: str) -> subprocess.CompletedProcess[str]:
+    """A command at node 1, however it ends."""
+    member = world.members[0]
+    asked = (*NODE_COMMAND[:-1], *words, "--endpoint", member.s3)
+    environment = member.environment
+    return subprocess.run(asked, env=environment, capture_output=True, text=True, timeout=100)
+
+
+def read(client: Any, key: str) -> bytes:
+    return client.get_object(Bucket="bucket", Key=key)["Body"].read()
+
+
+def listed(client: Any) -> list[str]:
+    return [each["Key"] for each in client.list_objects_v2(Bucket="bucket").get("Contents", [])]
+
+
+@pytest.mark.parametrize(("damage", "drives"), CASES)
+def test_clients_get_what_is_right_and_the_cluster_gets_whole(
+    world: DevWorld, damage: Damage, drives: int
+) -> None:
+    client = world.client(1)
+    client.create_bucket(Bucket="bucket")
+    client.put_object(Bucket="bucket", Key="large", Body=LARGE)
+    for number in range(20):
+        client.put_object(Bucket="bucket", Key=f"deleted{number}", Body=b"old")
+        client.put_object(Bucket="bucket", Key=f"replaced{number}", Body=b"old")
+    nodes = (2, 3) if drives > 4 else (2,)
+    chosen = [(node, drive) for node in nodes for drive in range(1, 5)][:drives]
+    for node in nodes:
+        world.stop(node)
+    older = {each: world.dir / "older-{}-{}".format(*each) for each in chosen}
+    for each, copy in older.items():
+        shutil.copytree(world.drive(*each), copy)
+    for node in nodes:
+        world.start(node)
+    world.wait_ready(*world.pool(1))
+    for number in range(20):
+        client.delete_object(Bucket="bucket", Key=f"deleted{number}")
+        client.put_object(Bucket="bucket", Key=f"replaced{number}", Body=b"new")
+    for node in nodes:
+        cut_power(world, node)
+    for each in chosen:
+        damage(world.drive(*each), older[each])
+    for node in nodes:
+        world.start(node)
+    right = ["large", *sorted(f"replaced{number}" for number in range(20))]
+    helped: set[str] = set()
+
+    def is_whole() -> bool:
+        """The commands that `status` names are run as they stand there."""
+        assert listed(client) == right
+        assert read(client, "replaced7") == b"new"
+        for command in re.findall("`holdfast (drive [^`]*)`", holdfast(world, "status").stdout):
+            if command not in helped:
+                helped.add(command)
+                holdfast(world, *command.split())
+        return holdfast(world, "heal", "--census").returncode == 0
+
+    world.until(is_whole, "every object to be whole", 200)
+    assert read(client, "large") == LARGE
+    assert bool(helped) == (damage in BY_COMMAND)

@@ -1,0 +1,112 @@
+"""Drives that a release has written open in today's program with all that they held, and go on from there.
+
+Each folder of tests/golden/releases has the drives of small clusters (drives.tar.gz), and beside them what the release
+itself answered when they were made, with its keys. golden_drives.py makes such a folder.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+import tarfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.cli.dev import Credentials
+
+from .dev_world import ROOT, DevWorld
+from .golden_drives import SETTINGS, seen
+from .holdings import ask, connect, differences
+
+RELEASES = ROOT / "tests" / "golden" / "releases"
+CLUSTERS = sorted(RELEASES.glob("*/*.json"))
+
+pytestmark = pytest.mark.timeout(300)
+
+
+@pytest.fixture(scope="module", params=CLUSTERS, ids=lambda path: f"{path.parent.name}-{path.stem}")
+def facts(request: pytest.FixtureRequest) -> dict[str, Any]:
+    return {"path": request.param, **json.loads(request.param.read_text())}
+
+
+@pytest.fixture(scope="module")
+def world(facts: dict[str, Any], tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevWorld]:
+    user, password = facts["keys"]["root"]
+    world = DevWorld(
+        nodes=facts["nodes"],
+        pools=facts["pools"],
+        drives=facts["drives"],
+        credentials=Credentials(
+            user=user, password=password, cluster_secret=facts["cluster_secret"]
+        ),
+        **SETTINGS,
+    )
+    try:
+        unpack(facts["path"], tmp_path_factory.mktemp("drives"), world)
+        world.listed_pools = facts["pools"]
+        for node in world.numbers:
+            world.start(node)
+        world.wait_ready(*world.numbers)
+        yield world
+    finally:
+        world.down()
+
+
+def unpack(path: Path, folder: Path, world: DevWorld) -> None:
+    """The drives in the place of the new cluster's. Their nodes listen at other ports, and a port is part of a name."""
+    with tarfile.open(path.with_name("drives.tar.gz")) as archive:
+        archive.extractall(folder, filter="data")
+    for node in world.numbers:
+        new = world.members[node - 1].directory
+        shutil.rmtree(new)
+        shutil.move(folder / path.stem / new.name, new)
+    formats = sorted(world.dir.glob("node*/disk*/format.json"))
+    pools = json.loads(formats[0].read_text())["pools"]
+    names = [name for pool in pools for name in pool["nodes"]]
+    for file in formats:
+        text = file.read_text()
+        for name, member in zip(names, world.members, strict=True):
+            text = text.replace(f'"{name}"', f'"{member.environment["HOLDFAST_NODE"]}"')
+        file.write_text(text)
+
+
+def test_everything_is_there_as_it_was(world: DevWorld, facts: dict[str, Any]) -> None:
+    assert len(facts["seen"]) > 80
+    assert differences(facts["seen"], seen(world, facts["keys"])) == []
+
+
+def test_it_is_used_as_before(world: DevWorld, facts: dict[str, Any]) -> None:
+    s3 = {who: connect(world.s3_url(len(world.members)), key) for who, key in facts["keys"].items()}
+    assert ask(s3["reader"].get_object, Bucket="plain", Key="small")["ContentLength"] == 100
+    assert ask(s3["reader"].put_object, Bucket="plain", Key="no", Body=b"") == "AccessDenied"
+    assert "ETag" in ask(s3["writer"].put_object, Bucket="plain", Key="new", Body=b"new")
+
+    key, version = facts["locked"]
+    locked = {"Bucket": "locked", "Key": key, "VersionId": version}
+    assert ask(s3["root"].delete_object, **locked) == "AccessDenied"
+    assert isinstance(ask(s3["root"].get_object, **locked), dict)
+
+    upload = facts["upload"]
+    at = {"Bucket": "plain", "Key": upload["key"]}
+    done = ask(
+        s3["root"].complete_multipart_upload,
+        **at,
+        UploadId=upload["id"],
+        MultipartUpload={"Parts": upload["parts"]},
+    )
+    assert "ETag" in done
+    assert ask(s3["root"].get_object, **at)["Body"] == upload["sha256"]
+
+    doc = {"Bucket": "versions", "Key": "doc"}
+    before = s3["root"].get_object(**doc)
+    s3["root"].put_object(**doc, Body=b"by a later release")
+    assert s3["root"].get_object(**doc)["Body"].read() == b"by a later release"
+    older = s3["root"].get_object(**doc, VersionId=before["VersionId"])
+    assert older["Body"].read() == before["Body"].read()
+
+
+def test_every_object_has_all_its_shards(world: DevWorld) -> None:
+    world.until(lambda: "whole" in world.command("heal", "--census"), "every object to be whole")

@@ -1,0 +1,100 @@
+"""Nodes that speak TLS to each other outlive what comes together in bad hours: restarts one by one, handshakes that
+break off, and renewed certificates, while clients write.
+
+Two minutes in `make test-full`; TLS_STORM_S changes it.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from pathlib import Path
+
+import pytest
+from botocore.exceptions import BotoCoreError, ClientError
+
+from tests.contract.test_tls_renewals import knock
+from tests.fakes.authority import Authority
+
+from .dev_world import DevWorld
+
+SECONDS = float(os.environ.get("TLS_STORM_S", "120"))
+RENEW_EVERY_S = 10.0
+WRITE_EVERY_S = 0.05  # each of four
+PAUSE_S = 0.02  # between broken handshakes with one node
+
+pytestmark = [pytest.mark.full, pytest.mark.timeout(SECONDS + 900)]
+
+
+class Writers:
+    """Repeat on another node what one refuses, and remember what was acknowledged."""
+
+    def __init__(self, world: DevWorld) -> None:
+        self.clients = [world.client(node) for node in world.numbers]
+        self.written: list[str] = []
+        self.refused: list[str] = []
+
+    def run(self, name: str, until: float) -> None:
+        number = 0
+        while time.monotonic() < until:
+            time.sleep(WRITE_EVERY_S)  # repair has to keep pace, or no node may be restarted
+            number += 1
+            key = f"{name}/{number}"
+            kept = any(self._put(key, number + attempt) for attempt in range(8))
+            (self.written if kept else self.refused).append(key)
+
+    def _put(self, key: str, turn: int) -> bool:
+        try:
+            client = self.clients[turn % len(self.clients)]
+            client.put_object(Bucket="storm", Key=key, Body=key.encode())
+        except (BotoCoreError, ClientError):
+            return False
+        return True
+
+
+def _renew(authority: Authority, until: float) -> None:
+    while time.monotonic() < until:
+        time.sleep(RENEW_EVERY_S)
+        authority.files()
+
+
+def test_no_node_dies(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    files = authority.files()
+    world = DevWorld(
+        drives=1,
+        HOLDFAST_TLS_CERTIFICATE=files.certificate,
+        HOLDFAST_TLS_KEY=files.key,
+        HOLDFAST_TLS_CA=str(authority.ca),
+    )
+    try:
+        world.up()
+        writers = Writers(world)
+        writers.clients[0].create_bucket(Bucket="storm")
+        until = time.monotonic() + SECONDS
+        ports = [int(m.environment["HOLDFAST_NODE"].rpartition(":")[2]) for m in world.members]
+        threads = [
+            *(threading.Thread(target=writers.run, args=(str(n), until)) for n in range(4)),
+            *(threading.Thread(target=knock, args=(port, until, PAUSE_S)) for port in ports),
+            threading.Thread(target=_renew, args=(authority, until)),
+        ]
+        for thread in threads:
+            thread.start()
+        rounds = 0
+        while time.monotonic() < until:
+            said = world.command("node", "restart", "--all", bound_s=600)
+            assert said.count("takes writes again") == 4
+            rounds += 1
+        for thread in threads:
+            thread.join()
+        assert all(process.poll() is None for process in world.processes.values())
+        for node in world.numbers:
+            assert world.log(node).count('"the node serves"') == rounds + 1
+            assert "a renewed certificate is in use" in world.log(node)
+        print(f"{rounds} rounds, {len(writers.written)} objects, {len(writers.refused)} refused")
+        assert writers.written and not writers.refused
+        for key in writers.written:
+            assert writers.clients[0].get_object(Bucket="storm", Key=key)["Body"].read()
+    finally:
+        world.down()

@@ -1,0 +1,166 @@
+"""A cluster of the last release gets today's program node by node while clients write, and goes back the same way.
+
+A client that repeats on another node notices nothing; what either program has stored, the other reads.
+"""
+
+from __future__ import annotations
+
+import json
+import random
+import subprocess
+from collections.abc import Iterable, Iterator
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from .dev_world import CREDENTIALS, ROOT, DevWorld
+from .holdings import Holdings, ask, connect, differences, of_account, of_identities
+from .ledger import Ledger
+from .neighbours import take_turns
+from .release import LEVEL, unpack
+
+pytestmark = pytest.mark.timeout(600)
+LEDGER = "ledger"
+ROOT_KEY = (CREDENTIALS.user, CREDENTIALS.password)
+
+
+@pytest.fixture(scope="module")
+def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return unpack(tmp_path_factory.mktemp("released"))
+
+
+@pytest.fixture
+def world(released: Path) -> Iterator[DevWorld]:
+    """Every node has the released program."""
+    # Today's program keeps the way back open at the level of the older one.
+    world = DevWorld(drives=1, HOLDFAST_FEATURE_LEVEL=LEVEL)
+    world.programs = dict.fromkeys(world.numbers, released)
+    # Half of the nodes get workers with it: the older ones, and those without, must not notice.
+    world.of_today = {node: {"HOLDFAST_WORKERS": "2"} for node in (1, 3)}
+    try:
+        world.up()
+        yield world
+    finally:
+        world.down()
+
+
+def replace(world: DevWorld, nodes: Iterable[int], program: Path, *, dies: bool = False) -> None:
+    """As an operator does it by hand: one node at a time, the next when the cluster can spare it."""
+    for node in nodes:
+        world.wait_ready(node, what="cluster?maintenance=true")
+        if dies:
+            world.kill(node)
+        else:
+            assert world.stop(node) == 0
+        world.programs[node] = program
+        world.start(node)
+        world.wait_ready(*world.numbers)
+
+
+def exchange(world: DevWorld, one: int, other: int, bucket: str) -> None:
+    take_turns(connect(world.s3_url(one), ROOT_KEY), connect(world.s3_url(other), ROOT_KEY), bucket)
+    for by, at in ((one, other), (other, one)):
+        welcome(world, by, at, bucket)
+
+
+def welcome(world: DevWorld, by: int, at: int, bucket: str) -> None:
+    """A user who is made at one node, and named by a policy that is set there, reads at the other one."""
+    iam, name = connect(world.s3_url(by), ROOT_KEY, "iam"), f"guest-{bucket}-{by}"
+    arn = iam.create_user(UserName=name)["User"]["Arn"]
+    made = iam.create_access_key(UserName=name)["AccessKey"]
+    guest = connect(world.s3_url(at), (made["AccessKeyId"], made["SecretAccessKey"]))
+    statement = {
+        "Effect": "Allow",
+        "Principal": {"AWS": arn},
+        "Action": "s3:GetObject",
+        "Resource": f"arn:aws:s3:::{bucket}/turns",
+    }
+    policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    connect(world.s3_url(by), ROOT_KEY).put_bucket_policy(Bucket=bucket, Policy=policy)
+    reads = partial(ask, guest.get_object, Bucket=bucket, Key="turns")
+    world.until(lambda: isinstance(reads(), dict), f"{name} to be let in", 15)
+    assert ask(guest.get_object, Bucket=bucket, Key="held") == "AccessDenied"
+
+
+def news(world: DevWorld, node: int, bucket: str) -> None:
+    """What only today's program can store. It refuses that, or the older one can read it: `holdings` looks."""
+    s3 = connect(world.s3_url(node), ROOT_KEY)
+    for algorithm in ("SHA512", "XXHASH3", "XXHASH64", "XXHASH128"):
+        at = {"Bucket": bucket, "Key": f"new/{algorithm}"}
+        ask(s3.put_object, **at, Body=b"new", ChecksumAlgorithm=algorithm)
+
+
+def holdings(world: DevWorld, node: int) -> Holdings:
+    url = world.s3_url(node)
+    return of_account(url, "root", ROOT_KEY, without=LEDGER) | of_identities(url, ROOT_KEY)
+
+
+def check(world: DevWorld, ledger: Ledger, writing: subprocess.Popen[str]) -> None:
+    """No request of the ledger has failed at every node, and all that was acknowledged is there, on every drive."""
+    result = json.loads(writing.communicate("stop\n", timeout=60)[0])
+    assert result["wrong"] == [] and result["failed"] == 0, result["failures"]
+    assert result["ok"]["put"] > 100 and result["longest_stall_s"] < 15
+    found = ledger.verify()
+    assert found["wrong"] == [] and found["failed"] == 0 and found["keys"] > 10
+    world.until(lambda: whole(world), "every object to be whole", 180)
+
+
+def whole(world: DevWorld) -> bool:
+    try:
+        return "whole" in world.command("heal", "--census")
+    except AssertionError:  # repair is not done yet
+        return False
+
+
+def test_nodes_are_replaced_one_by_one_and_back(
+    world: DevWorld, released: Path, tmp_path: Path
+) -> None:
+    world.client(1).create_bucket(Bucket=LEDGER)
+    ledger = Ledger(world, tmp_path / "journal", *world.numbers)
+    writing = ledger.write()
+
+    replace(world, (1, 2), ROOT)
+    exchange(world, 2, 3, "half-way")
+    news(world, 2, "half-way")
+    halfway = holdings(world, 3)
+    assert differences(halfway, holdings(world, 2)) == []
+
+    replace(world, (3, 4), ROOT)
+    exchange(world, 1, 4, "upgraded")
+    upgraded = holdings(world, 1)
+    assert differences(halfway, {name: upgraded[name] for name in halfway}) == []
+
+    replace(world, (4, 3, 2, 1), released)
+    assert differences(upgraded, holdings(world, 3)) == []
+    check(world, ledger, writing)
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+def test_both_programs_live_together_for_long_and_lose_power(
+    world: DevWorld, released: Path, tmp_path: Path
+) -> None:
+    """Nodes change their program in any order, every other time by a death; then the new one stays."""
+    world.client(1).create_bucket(Bucket=LEDGER)
+    ledger = Ledger(world, tmp_path / "journal", *world.numbers)
+    writing = ledger.write("--rate", "60", "--conns", "12", "--seconds", "1700")
+    chance, held = random.Random(7), {}
+    for turn in range(24):
+        node = chance.choice(world.numbers)
+        program = released if world.programs[node] == ROOT else ROOT
+        replace(world, (node,), program, dies=turn % 2 == 1)
+        if turn % 4 == 3:
+            one, other = chance.sample(world.numbers, 2)
+            exchange(world, one, other, f"turn-{turn}")
+            news(world, one, f"turn-{turn}")
+            now = holdings(world, one)
+            assert differences(held, {name: now[name] for name in held}) == []
+            assert differences(now, holdings(world, other)) == []
+            held = now
+    # Nobody wants to go back any more.
+    world.settings = {}
+    replace(world, world.numbers, ROOT)
+    assert differences(held, holdings(world, 1)) == []
+    exchange(world, 1, 4, "for-good")
+    check(world, ledger, writing)

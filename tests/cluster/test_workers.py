@@ -1,0 +1,174 @@
+"""A node whose clients several processes serve: to everybody outside it is one, whatever happens to a worker.
+
+Beside nodes without workers, and those of the last release: test_upgrade.py.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+import signal
+import socket
+import threading
+import time
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from chaos.world import descendants, workers
+
+from .dev_world import CREDENTIALS, DevWorld
+from .holdings import ask, connect
+from .ledger import Ledger
+
+pytestmark = pytest.mark.timeout(300)
+ROOT_KEY = (CREDENTIALS.user, CREDENTIALS.password)
+MANY = 24  # connections: each worker gets some, but for one time in millions
+
+
+@pytest.fixture(scope="module")
+def audit(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return tmp_path_factory.mktemp("audit") / "log"
+
+
+@pytest.fixture(scope="module")
+def node(audit: Path) -> Iterator[DevWorld]:
+    """One node, four drives, three workers."""
+    world = DevWorld(
+        nodes=1,
+        HOLDFAST_WORKERS="3",
+        HOLDFAST_MEMORY_LIMIT="640MiB",
+        HOLDFAST_AUDIT=str(audit),
+    )
+    try:
+        world.up()
+        yield world
+    finally:
+        world.down()
+
+
+def at(world: DevWorld) -> list[int]:
+    return workers(descendants(world.processes[1].pid))
+
+
+def whole(world: DevWorld, count: int = 3) -> bool:
+    return f"holdfast_workers {count}.0" in world.metrics(1)
+
+
+def counted(world: DevWorld, sample: str) -> float:
+    lines = [line for line in world.metrics(1).splitlines() if line.startswith(sample)]
+    return sum(float(line.rpartition(" ")[2]) for line in lines)
+
+
+def test_whoever_answers_knows_what_was_changed(node: DevWorld) -> None:
+    """Each client is another connection, so it meets any of the workers; no answer is older than the last change."""
+    owner = node.client(1)
+    owner.create_bucket(Bucket="changed")
+    owner.put_object(Bucket="changed", Key="k", Body=b"0")
+    iam = connect(node.s3_url(1), ROOT_KEY, "iam")
+    arn = iam.create_user(UserName="guest")["User"]["Arn"]
+    made = iam.create_access_key(UserName="guest")["AccessKey"]
+    key = (made["AccessKeyId"], made["SecretAccessKey"])
+
+    def everybody() -> set[object]:
+        found = set()
+        for _ in range(MANY):
+            answer = ask(connect(node.s3_url(1), key).get_object, Bucket="changed", Key="k")
+            found.add(answer if isinstance(answer, str) else "read")
+        return found
+
+    assert everybody() == {"AccessDenied"}
+    statement = {
+        "Effect": "Allow",
+        "Principal": {"AWS": arn},
+        "Action": "s3:GetObject",
+        "Resource": "arn:aws:s3:::changed/*",
+    }
+    policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    node.client(1).put_bucket_policy(Bucket="changed", Policy=policy)
+    assert everybody() == {"read"}
+    node.client(1).delete_bucket_policy(Bucket="changed")
+    assert everybody() == {"AccessDenied"}
+    iam.delete_access_key(UserName="guest", AccessKeyId=key[0])
+    assert everybody() == {"InvalidAccessKeyId"}
+    for turn in range(MANY):  # the same key through any of them
+        node.client(1).put_object(Bucket="changed", Key="k", Body=str(turn).encode())
+        assert node.client(1).get_object(Bucket="changed", Key="k")["Body"].read() == b"%d" % turn
+
+
+def test_the_node_counts_and_tells_for_all(node: DevWorld, audit: Path) -> None:
+    def noted(words: str) -> int:
+        return sum(words in line for line in audit.read_text().splitlines())
+
+    connect(node.s3_url(1), ROOT_KEY, "iam").create_user(UserName="written-down")
+    sample = 'holdfast_requests_total{operation="HeadBucket",status="404"}'
+    before = counted(node, sample)
+    for _ in range(MANY):
+        assert ask(node.client(1).head_bucket, Bucket="nobody-made-this") == "404"
+    node.until(lambda: counted(node, sample) == before + MANY, "all requests to be counted", 10)
+    assert "nobody-made-this" in node.command("trace", "--failed")
+    node.until(lambda: noted("written-down") > 0, "the node to note what it did itself", 10)
+    assert (noted("nobody-made-this"), noted("written-down")) == (MANY, 1)
+
+
+def test_workers_that_die_lose_nothing_and_are_replaced(node: DevWorld, tmp_path: Path) -> None:
+    node.client(1).create_bucket(Bucket="ledger")
+    ledger = Ledger(node, tmp_path / "journal", 1, 1)  # who fails at a worker asks once more
+    writing = ledger.write("--rate", "60", "--conns", "12", "--seconds", "60")
+    chance, ended = random.Random(17), counted(node, "holdfast_workers_ended_total")
+
+    def has_ended(count: float) -> bool:
+        return counted(node, "holdfast_workers_ended_total") >= count
+
+    for turn in range(1, 5):
+        time.sleep(chance.uniform(0.3, 1.0))
+        os.kill(chance.choice(at(node)), signal.SIGKILL)
+        node.until(partial(has_ended, ended + turn), "the node to say so", 20)
+        node.until(partial(whole, node), "another worker", 20)
+    result = json.loads(writing.communicate("stop\n", timeout=60)[0])
+    assert result["wrong"] == [] and result["failed"] == 0, result["failures"]
+    assert result["ok"]["put"] > 20
+    found = ledger.verify()
+    assert found["wrong"] == [] and found["failed"] == 0 and found["keys"] > 10
+
+
+def test_a_hung_worker_is_replaced(node: DevWorld) -> None:
+    hung = at(node)[0]
+    os.kill(hung, signal.SIGSTOP)
+    node.until(lambda: hung not in at(node), "the worker to be given up", 30)
+    node.until(partial(whole, node), "another worker", 20)
+
+
+def test_a_stop_lets_requests_end_and_a_death_takes_all(node: DevWorld) -> None:
+    node.client(1).create_bucket(Bucket="last")
+    url = node.client(1).generate_presigned_url("put_object", {"Bucket": "last", "Key": "words"})
+    host, _, path = url.removeprefix("http://").partition("/")
+    with socket.create_connection((host.split(":")[0], int(host.split(":")[1])), 10) as client:
+        head = f"PUT /{path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: 6\r\n\r\n"
+        client.sendall(head.encode() + b"abc")
+        time.sleep(0.3)
+        stopping = threading.Timer(0.5, client.sendall, [b"def"])
+        stopping.start()
+        before = descendants(node.processes[1].pid)
+        assert node.stop(1) == 0
+        assert client.recv(100).startswith(b"HTTP/1.1 200")
+        stopping.join()
+    assert not any(map(alive, before))
+    node.start(1)
+    node.wait_ready(1)
+    assert node.client(1).get_object(Bucket="last", Key="words")["Body"].read() == b"abcdef"
+    every = descendants(node.processes[1].pid)
+    node.kill(1)
+    node.until(lambda: not any(map(alive, every)), "its processes to end", 20)
+    node.start(1)
+    node.wait_ready(1)
+
+
+def alive(pid: int) -> bool:
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+    except OSError:
+        return False

@@ -1,0 +1,295 @@
+"""The Helm chart: what it makes is what Kubernetes accepts, and what a node starts with."""
+
+from __future__ import annotations
+
+import base64
+import os
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import time
+import tomllib
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from erasure.geometry import tolerance
+from node.cli.client import get_status
+from node.config.settings import Settings, load
+from node.config.volumes import parse_volumes
+from tests.cluster.dev_world import free_base_port
+from tests.compat.chart import CHART, NAMESPACE, Document, judge, of_kind, render, run_helm
+from tests.unit import documents
+from tests.unit.documents import ROOT
+
+LOCAL = {
+    "name": "local",
+    "nodes": 3,
+    "drives": 2,
+    "size": "1Ti",
+    "hosts": ["m1", "m2", "m3"],
+    "paths": ["/mnt/a", "/mnt/b"],
+}
+SITES = {
+    "name": "more",
+    "drives": 1,
+    "size": "1Ti",
+    "storageClass": "fast",
+    "sites": [
+        {"name": "bonn", "nodes": 2, "nodeSelector": {"topology.kubernetes.io/zone": "bonn"}},
+        {"name": "kiel", "nodes": 2},
+        {"name": "ulm", "nodes": 2},
+    ],
+}
+EVERYTHING = {
+    "tls": {
+        "issuer": {"kind": "ClusterIssuer", "name": "internal-ca"},
+        "names": ["s3.example.com"],
+    },
+    "serviceMonitor": {"enabled": True, "labels": {"release": "prometheus"}},
+    "prometheusRule": {"enabled": True},
+    "dashboard": {"enabled": True},
+    "settings": {"region": "eu-west-1"},
+    "extraEnv": [{"name": "HOLDFAST_LOG_LEVEL", "value": "debug"}],
+    "antiAffinity": "preferred",
+}
+SHAPES: dict[str, dict[str, Any]] = {
+    "as it comes": {},
+    "everything": EVERYTHING,
+    "drives of the machines": {"pools": [LOCAL]},
+    "sites": {"pools": [SITES], **EVERYTHING},
+    "two pools": {"pools": [LOCAL, {**LOCAL, "name": "second"}], "parity": 2},
+}
+
+
+def pods(documents: list[Document]) -> dict[str, Document]:
+    """The name of each pod, and its container."""
+    return {
+        f"{each['metadata']['name']}-{number}": each["spec"]["template"]["spec"]["containers"][0]
+        for each in of_kind(documents, "StatefulSet")
+        for number in range(each["spec"]["replicas"])
+    }
+
+
+def environment(pod: str, container: Document) -> dict[str, str]:
+    """As Kubernetes puts it together; what comes from secrets is left out."""
+    given = {each["name"]: each["value"] for each in container["env"] if "value" in each}
+    return {name: value.replace("$(POD_NAME)", pod) for name, value in given.items()}
+
+
+def settings_of(pod: str, container: Document, secrets: Path) -> Settings:
+    environ = environment(pod, container)
+    for name in ("root-user", "root-password", "cluster-secret"):
+        (secrets / name).write_text("of-a-test-with-enough-characters")
+    return load(
+        {}, {k: v.replace("/etc/holdfast/secrets", str(secrets)) for k, v in environ.items()}
+    )
+
+
+@pytest.mark.parametrize("values", SHAPES.values(), ids=SHAPES)
+def test_kubernetes_takes_it_and_every_pod_is_a_node(values: Document, tmp_path: Path) -> None:
+    run_helm("lint", "--strict", str(CHART), values=values)
+    documents = render(values)
+    judge(documents)
+    every = pods(documents)
+    domain = f"holdfast-nodes.{NAMESPACE}.svc.cluster.local"
+    for pod, container in every.items():
+        settings = settings_of(pod, container, tmp_path)
+        assert settings.node == f"{pod}.{domain}:9002"
+        assert settings.node_names == tuple(f"{each}.{domain}:9002" for each in every)
+        mounts = [each["mountPath"] for each in container["volumeMounts"]]
+        assert set(settings.local_paths) == {path for path in mounts if path.startswith("/data")}
+        assert settings.warnings == ()
+    claims = {
+        f"{claim['metadata']['name']}-{each['metadata']['name']}-{number}"
+        for each in of_kind(documents, "StatefulSet")
+        for claim in each["spec"]["volumeClaimTemplates"]
+        for number in range(each["spec"]["replicas"])
+    }
+    bound = {each["spec"]["claimRef"]["name"] for each in of_kind(documents, "PersistentVolume")}
+    assert bound == (claims if bound else set())
+    for certificate in of_kind(documents, "Certificate"):
+        assert {f"{each}.{domain}" for each in every} < set(certificate["spec"]["dnsNames"])
+
+
+def test_the_chart_has_the_version_of_the_program() -> None:
+    chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
+    version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
+    assert chart["version"] == chart["appVersion"] == version
+
+
+def test_the_schemas_find_a_slip() -> None:
+    documents = render()
+    of_kind(documents, "StatefulSet")[0]["spec"]["template"]["spec"]["container"] = []
+    with pytest.raises(Exception, match="container"):
+        judge(documents)
+
+
+def test_a_slip_in_the_values_is_named() -> None:
+    for values, said in (
+        ({"pool": []}, "pool"),
+        ({"pools": [{**LOCAL, "hosts": ["m1"]}]}, "as many `hosts`"),
+        ({"pools": [{**LOCAL, "paths": ["/a"]}]}, "as many `paths`"),
+        ({"antiAffinity": "no"}, "antiAffinity"),
+    ):
+        with pytest.raises(AssertionError, match=said):
+            render(values)
+
+
+def test_a_drain_takes_no_node_that_the_cluster_needs() -> None:
+    for nodes, drives, parity in (
+        (1, 4, None), (2, 4, None), (3, 1, None), (3, 4, None), (4, 1, None), (4, 1, 1), (4, 4, None),
+        (4, 4, 3), (4, 4, 4), (6, 4, 1), (6, 4, 2), (16, 4, 1), (18, 4, None), (20, 3, 1), (20, 3, 2),
+    ):  # fmt: skip
+        bears = tolerance(nodes, drives, parity).write_nodes_dark > 0
+        pool = {"name": "pool0", "nodes": nodes, "drives": drives, "size": "1Ti"}
+        documents = render({"pools": [pool], "parity": parity})
+        (budget,) = of_kind(documents, "PodDisruptionBudget")
+        assert budget["spec"]["maxUnavailable"] == int(bears), (nodes, drives, parity)
+        assert all(("lifecycle" in each) is bears for each in pods(documents).values())
+
+
+def test_secrets_are_made_at_random_and_kubernetes_keeps_them() -> None:
+    (first,), (second,) = (of_kind(render(), "Secret") for _ in range(2))
+    assert (
+        first["immutable"] and first["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
+    )
+    for name, value in first["data"].items():
+        assert len(base64.b64decode(value)) >= 13 and value != second["data"][name]
+    assert not of_kind(render({"secrets": {"existing": "mine"}}), "Secret")
+
+
+def test_rules_and_dashboard_are_those_of_the_project() -> None:
+    documents = render(EVERYTHING)
+    (rules,) = of_kind(documents, "PrometheusRule")
+    assert rules["spec"] == yaml.safe_load((ROOT / "alerts.yml").read_text())
+    (shown,) = of_kind(documents, "ConfigMap")
+    dashboard = (ROOT / "monitoring/grafana/holdfast.json").read_text()
+    assert shown["data"]["holdfast.json"].strip() == dashboard.strip()
+
+
+def test_the_examples_of_the_manual_are_understood() -> None:
+    text = documents.read("docs/KUBERNETES.md")
+    found = 0
+    for block in documents.blocks(text):
+        if block.language == "yaml":
+            assert render(yaml.safe_load(block.text))
+            found += 1
+        for line in block.text.splitlines():
+            if line.startswith(("helm install", "helm upgrade")):
+                words = shlex.split(line)[2:]
+                left_out = ("--create-namespace", "--values", "values.yaml")
+                assert run_helm("template", *(each for each in words if each not in left_out))
+                found += 1
+    assert found == 4
+
+
+# ---- what the pods do, as processes ----------------------------------------------------------------------
+class Pods:
+    """The containers of a rendered chart as processes: with their own commands, variables and secrets.
+
+    Kubernetes' part is done here: names become addresses, and volumes directories.
+    """
+
+    def __init__(self, documents: list[Document], directory: Path) -> None:
+        self.containers = pods(documents)
+        self.directory = directory
+        base = free_base_port(len(self.containers))
+        self.ports = {pod: base + 10 * number for number, pod in enumerate(self.containers)}
+        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        (secret,) = of_kind(documents, "Secret")
+        for name, value in secret["data"].items():
+            (directory / name).write_bytes(base64.b64decode(value))
+
+    def environment(self, pod: str) -> dict[str, str]:
+        given = environment(pod, self.containers[pod])
+        volumes = " ".join(
+            f"127.0.0.1:{self.ports[(name := each.host.partition('.')[0])] + 2}{self.directory}/{name}{each.path}"
+            for each in parse_volumes(given["HOLDFAST_VOLUMES"])
+        )
+        port = self.ports[pod]
+        own = {k: v.replace("/etc/holdfast/secrets", str(self.directory)) for k, v in given.items()}
+        return {
+            **{k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")},
+            **own,
+            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+            "HOLDFAST_VOLUMES": volumes,
+            "HOLDFAST_NODE": f"127.0.0.1:{port + 2}",
+            "HOLDFAST_ENDPOINT": f"http://127.0.0.1:{port}",
+            "HOLDFAST_S3_LISTEN": f"127.0.0.1:{port}",
+            "HOLDFAST_CONSOLE_LISTEN": f"127.0.0.1:{port + 1}",
+            "HOLDFAST_PEER_LISTEN": f"127.0.0.1:{port + 2}",
+        }
+
+    def start(self, pod: str) -> None:
+        container = self.containers[pod]
+        for mount in container["volumeMounts"]:
+            if mount["mountPath"].startswith("/data"):
+                (self.directory / f"{pod}{mount['mountPath']}").mkdir(parents=True, exist_ok=True)
+        environ = self.environment(pod)
+        words = [*container["command"], *container["args"]]
+        program = shutil.which(words[0], path=environ["PATH"])
+        assert program
+        with (self.directory / f"{pod}.log").open("ab") as log:
+            self.processes[pod] = subprocess.Popen(
+                [program, *words[1:]], env=environ, stdout=log, stderr=log
+            )
+
+    def probe(self, pod: str, name: str) -> bool:
+        asked = self.containers[pod][name]["httpGet"]
+        assert asked["port"] == "s3"
+        url = f"{asked['scheme'].lower()}://127.0.0.1:{self.ports[pod]}"
+        return 200 <= get_status(url, asked["path"]) < 400
+
+    def until(self, pod: str, name: str) -> None:
+        end = time.monotonic() + 90
+        while not self.probe(pod, name):
+            assert self.processes[pod].poll() is None, (self.directory / f"{pod}.log").read_text()
+            assert time.monotonic() < end, (self.directory / f"{pod}.log").read_text()
+            time.sleep(0.1)
+
+    def hook(self, pod: str) -> subprocess.Popen[str]:
+        """What the kubelet runs before it ends a pod."""
+        command = self.containers[pod]["lifecycle"]["preStop"]["exec"]["command"]
+        return subprocess.Popen(
+            command, env=self.environment(pod), stdout=subprocess.PIPE, text=True
+        )
+
+    def kill(self) -> None:
+        for process in self.processes.values():
+            process.send_signal(signal.SIGKILL)
+            process.wait(30)
+
+
+@pytest.mark.timeout(400)
+def test_pods_form_a_cluster_and_go_when_it_can_spare_them(tmp_path: Path) -> None:
+    pool = {"name": "pool0", "nodes": 3, "drives": 1, "size": "1Ti"}
+    world = Pods(render({"pools": [pool]}), tmp_path)
+    first, second, third = world.containers
+    try:
+        world.start(first)
+        world.until(first, "startupProbe")
+        assert world.probe(first, "livenessProbe") and not world.probe(first, "readinessProbe")
+        for pod in (second, third):
+            world.start(pod)
+        for pod in world.containers:
+            world.until(pod, "readinessProbe")
+        assert world.hook(third).wait(90) == 0
+        assert world.processes.pop(third).wait(30) == 0
+        assert world.probe(first, "readinessProbe") and world.probe(second, "readinessProbe")
+
+        # Another StatefulSet, which knows nothing of this one, wants to end the next.
+        hook = world.hook(second)
+        assert hook.stdout is not None
+        assert any("cannot spare" in line for line in hook.stdout)
+        assert world.processes[second].poll() is None
+        world.start(third)
+        assert hook.wait(110) == 0
+        assert world.processes.pop(second).wait(30) == 0
+        assert world.probe(third, "readinessProbe")
+    finally:
+        world.kill()

@@ -1,0 +1,193 @@
+"""Buckets migrate from servers of others.
+
+moto's server has versions and delete markers, and lists the markers behind all versions. `rclone serve s3` has neither
+versions nor tags, and no settings of buckets; its objects are files.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+import socket
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import boto3
+import pytest
+from botocore.config import Config
+from botocore.exceptions import BotoCoreError, ClientError
+
+from node.config.options import Remote, Secret
+from node.errors import CodedError
+from node.migration import worker
+from node.migration.job import Task
+from node.runtime.http import Answer
+from tests.compat.tool import CLIENTS
+from tests.conformance.one_node import running
+from tests.contract.test_migration import Operator, Receiving
+
+pytestmark = pytest.mark.timeout(300)
+KEY, SECRET = "source-key", "source-secret"
+START_S = 120.0
+SLOW_DOWN = Answer(503, {}, b"<Error><Code>SlowDown</Code></Error>")
+DENIED = Answer(403, {}, b"<Error><Code>AccessDenied</Code></Error>")
+
+
+def free_port() -> int:
+    with socket.socket() as found:
+        found.bind(("127.0.0.1", 0))
+        return int(found.getsockname()[1])
+
+
+@contextmanager
+def serving(program: str, *options: str) -> Iterator[Any]:
+    """A client of the server that the program is. `{port}` in its options is where it listens."""
+    if not (CLIENTS / program).exists():
+        pytest.skip(f"scripts/test-setup.sh could not get {program}")
+    port = free_port()
+    command = [str(CLIENTS / program), *(option.format(port=port) for option in options)]
+    server = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    client = boto3.client(
+        "s3",
+        endpoint_url=f"http://127.0.0.1:{port}",
+        aws_access_key_id=KEY,
+        aws_secret_access_key=SECRET,
+        region_name="us-east-1",
+        config=Config(retries={"total_max_attempts": 1}, connect_timeout=5, read_timeout=60),
+    )
+    try:
+        end = time.monotonic() + START_S
+        while True:
+            try:
+                client.list_buckets()
+                break
+            except (BotoCoreError, ClientError):
+                assert server.poll() is None and time.monotonic() < end
+                time.sleep(0.1)
+        yield client
+    finally:
+        server.terminate()
+        server.wait(20)
+
+
+@pytest.fixture(scope="module")
+def moto() -> Iterator[Any]:
+    with serving("moto_server", "-H", "127.0.0.1", "-p", "{port}") as client:
+        yield client
+
+
+@pytest.fixture(scope="module")
+def rclone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
+    files = str(tmp_path_factory.mktemp("rclone"))
+    auth = ("--auth-key", f"{KEY},{SECRET}")
+    with serving("rclone", "serve", "s3", "--addr", "127.0.0.1:{port}", *auth, files) as client:
+        yield client
+
+
+@pytest.fixture(scope="module")
+def operator(moto: Any, rclone: Any) -> Iterator[Operator]:
+    def remote(client: Any, secret: str = SECRET) -> Remote:
+        url = client.meta.endpoint_url
+        return Remote(endpoint=url, region="us-east-1", access_key=KEY, secret=Secret(secret))
+
+    Receiving.replication_targets = {
+        "moto": remote(moto), "rclone": remote(rclone), "wrong": remote(rclone, "not-the-secret")
+    }  # fmt: skip
+    with running(Receiving) as one:
+        yield Operator(one)
+
+
+@contextmanager
+def answering(operator: Operator, fault: Callable[[str, str], Answer | None]) -> Iterator[None]:
+    """What the source answers meanwhile, where `fault(method, url)` says so."""
+    world: Any = operator.node.cluster
+    world.fault = fault
+    try:
+        yield
+    finally:
+        world.fault = lambda method, url: None
+
+
+def fill(s3: Any, bucket: str) -> None:
+    for number in range(3):
+        s3.put_object(
+            Bucket=bucket, Key="a b/ü+%", Body=b"%d" % number, Metadata={"n": f"{number}"}
+        )
+    s3.put_object(Bucket=bucket, Key="empty", Body=b"")
+    upload = s3.create_multipart_upload(Bucket=bucket, Key="parts")["UploadId"]
+    of_upload = {"Bucket": bucket, "Key": "parts", "UploadId": upload}
+    parts = [
+        {"PartNumber": n, "ETag": s3.upload_part(**of_upload, PartNumber=n, Body=os.urandom(size))["ETag"]}
+        for n, size in enumerate((5 << 20, 10), start=1)
+    ]  # fmt: skip
+    s3.complete_multipart_upload(**of_upload, MultipartUpload={"Parts": parts})
+
+
+def check(s3: Any, operator: Operator, target: str, bucket: str, versions: int) -> None:
+    """All of it comes, is the same, and the migration can be finished."""
+    operator.begin(bucket, target=target)
+    report = operator.round(bucket)
+    assert (report.copied, report.failed) == (versions, 0), report.named
+    here = operator.node.owner
+    for key in ("a b/ü+%", "empty", "parts"):
+        there, found = (client.get_object(Bucket=bucket, Key=key) for client in (s3, here))
+        assert found["Body"].read() == there["Body"].read()
+        assert found["ETag"] == there["ETag"]
+        names = {name.lower(): text for name, text in there["Metadata"].items()}
+        assert found["Metadata"] == names
+    report = operator.round(bucket, Task.CONTENT)
+    assert (report.different, report.failed) == (0, 0), report.named
+    operator.finish(bucket)
+
+
+def test_moto_with_versions(moto: Any, operator: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(worker, "MIGRATION_BATCH", 2)  # so the listing is cut within a key
+    moto.create_bucket(Bucket="docs")
+    moto.put_bucket_versioning(Bucket="docs", VersioningConfiguration={"Status": "Enabled"})
+    fill(moto, "docs")
+    moto.put_object(Bucket="docs", Key="deleted", Body=b"1")
+    moto.delete_object(Bucket="docs", Key="deleted")
+    check(moto, operator, "moto", "docs", versions=7)
+    page = operator.node.owner.list_object_versions(Bucket="docs")
+    assert [one["Key"] for one in page["DeleteMarkers"]] == ["deleted"]
+    sizes = [one["Size"] for one in page["Versions"] if one["Key"] == "a b/ü+%"]
+    assert sizes == [1, 1, 1]
+
+
+def test_rclone_without_versions(rclone: Any, operator: Operator) -> None:
+    rclone.create_bucket(Bucket="files")
+    fill(rclone, "files")
+    check(rclone, operator, "rclone", "files", versions=3)
+
+
+def test_a_source_that_limits_its_rate_is_copied_all_the_same(
+    moto: Any, operator: Operator
+) -> None:
+    moto.create_bucket(Bucket="slow")
+    for number in range(6):
+        moto.put_object(Bucket="slow", Key=f"k{number}", Body=b"%d" % number)
+    operator.begin("slow", target="moto")
+    count = itertools.count(1)
+    with answering(operator, lambda method, url: SLOW_DOWN if next(count) % 4 == 0 else None):
+        report = operator.round("slow")
+    assert next(count) > 8, "nothing was refused"
+    assert (report.copied, report.failed) == (6, 0), report.named
+
+
+def test_what_the_key_may_not_do_is_said_before_anything_begins(
+    moto: Any, operator: Operator
+) -> None:
+    with pytest.raises(CodedError, match=r"wrong/anything answered 403"):
+        operator.plan("anything", "wrong")
+    moto.create_bucket(Bucket="closed")
+    moto.put_bucket_versioning(Bucket="closed", VersioningConfiguration={"Status": "Enabled"})
+    with (
+        answering(operator, lambda method, url: DENIED if "versions=" in url else None),
+        pytest.raises(CodedError, match="needs s3:ListBucketVersions"),
+    ):
+        operator.begin("closed", target="moto")
+    names = [one["Name"] for one in operator.node.owner.list_buckets()["Buckets"]]
+    assert "closed" not in names

@@ -1,0 +1,120 @@
+"""The .deb, the .rpm and the tool by uv and pipx: made by one command, and installed beside the machine."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.compat.installing import from_pypi
+from tests.unit import documents
+from tests.unit.documents import ROOT
+
+pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
+
+
+@pytest.fixture(scope="module")
+def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("packages")
+    subprocess.run([ROOT / "scripts/packages.sh", folder], check=True, timeout=800)
+    return folder
+
+
+class Copy:
+    """This machine's files, with changes that stay in a folder: for one shell at a time, in namespaces of its own."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        for name in ("upper", "work", "root"):
+            (directory / name).mkdir()
+
+    def run(self, script: str) -> str:
+        folder = self.directory
+        mount = (
+            f"mount -t overlay overlay -o lowerdir=/,upperdir={folder}/upper,workdir={folder}/work {folder}/root && "
+            f"mount -t proc proc {folder}/root/proc && mount --rbind /dev {folder}/root/dev && "
+            f"exec chroot {folder}/root sh -ec"
+        )
+        done = subprocess.run(
+            ["unshare", "--mount", "--pid", "--fork", "sh", "-c", f'{mount} "$1"', "-", script],
+            capture_output=True,
+            text=True,
+            timeout=300,
+            env={"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"},
+        )
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+
+@pytest.fixture
+def copy(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Copy]:
+    """On a file system that can hold changes: not on an overlay."""
+    if os.geteuid() != 0 or shutil.which("unshare") is None:
+        pytest.skip("only root can have a copy of this machine")
+    folder = tmp_path_factory.mktemp("copy")
+    yield Copy(folder)
+    shutil.rmtree(folder, ignore_errors=True)
+
+
+LOOK = """
+holdfast --version
+holdfast export alerts | head -c 100
+grep -q "^holdfast:" /etc/passwd
+test "$(stat -c %a%U /etc/holdfast/holdfast.env)" = 600root
+cat /opt/holdfast/share/sbom.cdx.json
+"""
+
+
+def look(copy: Copy, install: str) -> None:
+    said = copy.run(install + LOOK)
+    assert "holdfast 0.1.0" in said
+    sbom = json.loads(said[said.index("{\n") :])
+    assert {"holdfast", "rocksdict", "zfec"} <= {each["name"] for each in sbom["components"]}
+    assert not Path("/opt/holdfast/share/sbom.cdx.json").exists()
+
+
+def test_the_deb_brings_the_program_the_unit_and_the_user(packages: Path, copy: Copy) -> None:
+    (package,) = packages.glob("*.deb")
+    # Its Python is that of the package's dependency, which dpkg may not know of here.
+    look(copy, f"dpkg --install --force-depends {package} >&2")
+    copy.run(
+        "holdfast --version && dpkg --purge --force-depends holdfast && test ! -e /opt/holdfast/bin"
+    )
+
+
+def test_the_rpm_does_too(packages: Path, copy: Copy) -> None:
+    found = list(packages.glob("*.rpm"))
+    if not found:
+        pytest.skip("no rpmbuild here")
+    look(copy, f"rpm --install --nodeps {found[0]} >&2")
+    copy.run("rpm --erase --nodeps holdfast && test ! -e /opt/holdfast/bin")
+
+
+def test_the_unit_is_the_one_of_the_manual() -> None:
+    blocks = documents.blocks(documents.read("docs/DEPLOYMENT.md"))
+    (unit,) = [block.text for block in blocks if block.language == "ini"]
+    assert (ROOT / "deploy/packages/holdfast.service").read_text() == unit
+
+
+@pytest.mark.parametrize("tool", ["uv", "pipx"])
+def test_it_is_a_tool_by_uv_and_pipx(tool: str, tmp_path: Path) -> None:
+    program = from_pypi(tool, tool) / tool
+    words = {
+        "uv": ["tool", "install", "--constraints", "constraints.txt", "."],
+        "pipx": ["install", "--pip-args=--constraint constraints.txt", "."],
+    }
+    line = f"{tool} {' '.join(words[tool])}".replace(
+        "=--constraint constraints.txt", "='--constraint constraints.txt'"
+    )
+    assert line in documents.read("docs/DEPLOYMENT.md")
+    places = ("UV_TOOL_DIR", "UV_TOOL_BIN_DIR", "PIPX_HOME", "PIPX_BIN_DIR", "PIPX_MAN_DIR")
+    environ = {**os.environ, **{name: str(tmp_path / name) for name in places}}
+    subprocess.run([program, *words[tool]], cwd=ROOT, env=environ, check=True, timeout=600)
+    installed = tmp_path / ("UV_TOOL_BIN_DIR" if tool == "uv" else "PIPX_BIN_DIR") / "holdfast"
+    alerts = subprocess.run([installed, "export", "alerts"], capture_output=True, check=True)
+    assert alerts.stdout == (ROOT / "alerts.yml").read_bytes()

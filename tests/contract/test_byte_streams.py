@@ -1,0 +1,161 @@
+"""The way past gRPC: who gets in, what is used again, and what happens where there is no such way."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from pathlib import Path
+
+import pytest
+
+from node.errors import TargetFailed
+from node.runtime.byte_streams import AcceptedStream, ByteLane, Frame, Listener, Pipe
+from node.runtime.grpc_wire import GrpcConnection, GrpcServer, GrpcServerStream, GrpcWire
+from node.runtime.tls import Certificates
+from tests.fakes.authority import Authority
+
+MIB = 1 << 20
+
+
+async def echo(_kind: str, stream: GrpcServerStream | AcceptedStream) -> None:
+    while message := await stream.receive():
+        await stream.send(message)
+
+
+async def reached(port: int, certificates: Certificates | None = None) -> GrpcConnection:
+    connection = GrpcWire(certificates).dial(f"127.0.0.1:{port}", "bulk")
+    await connection._look()
+    return connection
+
+
+async def exchange(connection: GrpcConnection | ByteLane, message: bytes) -> bytes | None:
+    stream = connection.open("upload")
+    await stream.send(message)
+    answer = await stream.receive()
+    await stream.send(b"")
+    await stream.end()
+    assert await stream.receive() is None
+    return answer
+
+
+@pytest.mark.parametrize("secure", [False, True])
+async def test_streams_follow_each_other_on_one_connection(secure: bool, tmp_path: Path) -> None:
+    certificates = Certificates(Authority(tmp_path).files()) if secure else None
+    server = GrpcServer(echo, lambda beat: beat, certificates)
+    connection = await reached(await server.start("127.0.0.1", 0), certificates)
+    try:
+        assert connection._bytes.stands
+        for size in (1, 3 * MIB, 5):
+            message = bytes([size % 251]) * size
+            assert await exchange(connection, message) == message
+        assert sum(not pipe.lost for pipe in connection._bytes._pipes) == 1
+    finally:
+        connection.close()
+        await server.stop()
+
+
+async def test_who_has_no_certificate_of_the_authority_gets_no_stream(tmp_path: Path) -> None:
+    mine = Certificates(Authority(tmp_path).files())
+    stranger = Certificates(Authority(tmp_path, "another").files("stranger"))
+    server = GrpcServer(echo, lambda beat: beat, mine)
+    connection = await reached(await server.start("127.0.0.1", 0), mine)
+    place = server._listener.place
+    try:
+        for certificates in (stranger, None):
+            other = GrpcWire(certificates).dial("127.0.0.1:1", "bulk")
+            with pytest.raises(TargetFailed):
+                await other._bytes.find(place)
+            other.close()
+        assert await exchange(connection, b"mine") == b"mine"
+    finally:
+        connection.close()
+        await server.stop()
+
+
+@pytest.mark.parametrize("there", ["nobody", "a stranger"])
+async def test_where_another_port_is_not_the_peers_bytes_go_by_grpc(there: str) -> None:
+    server = GrpcServer(echo, lambda beat: beat)
+    bound = await server.start("127.0.0.1", 0)
+
+    async def greet(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"220 ready\r\n" * 20)
+
+    stranger = await asyncio.start_server(greet, "127.0.0.1", 0)
+    port = stranger.sockets[0].getsockname()[1]
+    if there == "nobody":
+        stranger.close()
+    server._listener.place = port.to_bytes(2, "big") + server._listener.place[2:]
+    connection = await reached(bound)
+    try:
+        assert not connection._bytes.stands
+        assert await exchange(connection, b"x" * MIB) == b"x" * MIB
+    finally:
+        connection.close()
+        stranger.close()
+        await server.stop()
+
+
+async def test_what_is_no_stream_is_hung_up_on() -> None:
+    server = GrpcServer(echo, lambda beat: beat)
+    connection = await reached(await server.start("127.0.0.1", 0))
+    port = int.from_bytes(server._listener.place[:2], "big")
+    try:
+        for said in (b"GET / HTTP/1.1\r\n\r\n", b"\x00\xff\xff\xff\xff", b"\x01\x00\x00\x00\x00"):
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            writer.write(said)
+            greeting = await reader.readexactly(21)
+            with contextlib.suppress(ConnectionResetError):
+                async with asyncio.timeout(20):
+                    assert not await reader.read(), f"more than {greeting!r}"
+            writer.close()
+        assert await exchange(connection, b"still here") == b"still here"
+    finally:
+        connection.close()
+        await server.stop()
+
+
+async def test_a_connection_that_nobody_uses_is_seen_to_be_closed() -> None:
+    """Also where its last frame came before anybody asked for it: else the next stream would get a dead one."""
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        loop, lost = asyncio.get_running_loop(), asyncio.Event()
+        _, pipe = await loop.create_connection(Pipe, *listening.getsockname())
+        pipe.on_lost = lost.set
+        pipe.get_buffer(-1)[:5] = bytes((Frame.END, 0, 0, 0, 0))
+        pipe.buffer_updated(5)
+        assert await pipe.receive() == (Frame.END, b"")
+        listening.accept()[0].close()
+        await asyncio.wait_for(lost.wait(), 10)
+        assert pipe.lost
+
+
+async def test_the_connection_that_found_the_way_is_not_kept_for_a_stream() -> None:
+    """A listener closes it after a few seconds, perhaps just when an upload begins on it."""
+    greeting, heard = bytes(16), asyncio.get_running_loop().create_future()
+
+    async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(bytes((Frame.DATA, 0, 0, 0, len(greeting))) + greeting)
+        heard.set_result(await reader.read())
+        writer.close()
+
+    async with await asyncio.start_server(greet, "127.0.0.1", 0) as server:
+        lane = ByteLane("127.0.0.1")
+        await lane.find(server.sockets[0].getsockname()[1].to_bytes(2, "big") + greeting)
+        assert lane.stands
+        assert await asyncio.wait_for(heard, 10) == b""
+
+
+async def test_a_renewed_certificate_costs_no_stream(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    certificates = Certificates(authority.files())
+    listener, lane = Listener(echo, certificates), ByteLane("127.0.0.1", certificates)
+    await listener.start("127.0.0.1")
+    try:
+        await lane.find(listener.place)
+        certificates.material = Certificates(authority.files("renewed")).material
+        await listener.renew()
+        together = await asyncio.gather(exchange(lane, b"one"), exchange(lane, b"other"))
+        assert together == [b"one", b"other"]
+    finally:
+        lane.close()
+        await listener.stop()

@@ -1,0 +1,75 @@
+"""A transfer past gRPC whose connection ends at each of its bytes in turn: no part is ever taken for the whole.
+
+What drives and coordinators make of a transfer that broke is played in tests/crash.
+"""
+
+from __future__ import annotations
+
+import itertools
+
+import pytest
+
+from node.errors import TargetFailed
+from node.runtime import byte_streams
+from tests.contract.wire_world import Callee, caller, find_way_past_grpc, listening, within
+
+MESSAGES = [b"first", b"second"]
+
+
+class CutPipe(byte_streams.Pipe):
+    """Receives byte by byte. Both ends count together; the one that gets a byte too many is gone."""
+
+    left: int | None = None
+
+    def get_buffer(self, sizehint):
+        return super().get_buffer(sizehint)[: None if CutPipe.left is None else 1]
+
+    def buffer_updated(self, nbytes):
+        if CutPipe.left == 0:
+            CutPipe.left = None
+            self.abort()
+            return
+        if CutPipe.left is not None:
+            CutPipe.left -= nbytes
+        super().buffer_updated(nbytes)
+
+
+async def upload(peers, name):
+    transfer = await peers.open_upload(name, b"", deadline=within(30))
+    for message in MESSAGES:
+        await transfer.send(message)
+    return (await transfer.finish()).split()
+
+
+async def download(peers, name):
+    return [message async for message in peers.open_download(name, b"", deadline=within(30))]
+
+
+@pytest.mark.parametrize("transfer", [upload, download])
+async def test_a_transfer_is_whole_or_fails_and_the_next_one_works(transfer, monkeypatch):
+    monkeypatch.setattr(byte_streams, "Pipe", CutPipe)
+    monkeypatch.setattr(CutPipe, "left", None)
+    stored = []
+
+    async def take(_context, _header, data):
+        stored.append([message async for message in data])
+        return b" ".join(stored[-1])
+
+    async def give(_context, _header):
+        for message in MESSAGES:
+            yield message
+
+    callee = Callee(upload=take, download=give)
+    async with listening(callee), caller(callee.name) as peers:
+        await find_way_past_grpc(peers, callee.name)
+        for cut_at in itertools.count():
+            assert await transfer(peers, callee.name) == MESSAGES
+            CutPipe.left = cut_at
+            try:
+                assert await transfer(peers, callee.name) == MESSAGES
+            except TargetFailed:
+                assert CutPipe.left is None, "it failed before it was cut"
+            else:
+                break
+    assert cut_at > 80, "the opening, the messages and both ends"
+    assert all(messages == MESSAGES for messages in stored)

@@ -1,0 +1,254 @@
+"""Each condition key that policies may name is set by some request, or refused where a Deny waits for it.
+
+Real requests, over TLS, go through the S3, IAM and STS faces; what they are judged by is compared with the table of
+`iam.condition_keys`.
+"""
+
+from __future__ import annotations
+
+import json
+import ssl
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+import boto3
+import httpx
+import pytest
+from botocore.config import Config
+from botocore.exceptions import ClientError
+
+from iam import decide
+from iam.condition_keys import CONDITION_KEYS, SetBy
+from iam.document import PolicyKind
+from iam.effects import parse_new
+from iam.errors import MalformedPolicy
+from iam.evaluate import Decision
+from iam.evaluate import Request as Asked
+from iam.patterns import normal_key
+from node.runtime.tls import Certificates
+from tests.contract.test_iam_botocore import code_of
+from tests.fakes.authority import Authority
+from tests.fakes.query_world import QueryWorld
+from tests.fakes.s3_world import ROOT, ROOT_SECRET, listening
+
+DENIED = ("AccessDenied", 403)
+ADMIN = "arn:aws:iam::aws:policy/AdministratorAccess"
+ANYBODY = {"Effect": "Allow", "Principal": "*", "Action": ["sts:AssumeRole", "sts:TagSession"]}
+
+
+class Clients:
+    """Of one node that speaks TLS; `s3`, `iam` and `sts` are those of a user who may all."""
+
+    def __init__(self, world: QueryWorld, ca: Path) -> None:
+        self.world, self._ca = world, str(ca)
+        self.trusted = ssl.create_default_context(cafile=self._ca)
+        root = self.client("iam", ROOT, ROOT_SECRET)
+        root.create_user(UserName="ann", Tags=[{"Key": "team", "Value": "red"}])
+        root.attach_user_policy(UserName="ann", PolicyArn=ADMIN)
+        self.key = root.create_access_key(UserName="ann")["AccessKey"]
+        self.s3, self.iam, self.sts = (
+            self.client(service, self.key["AccessKeyId"], self.key["SecretAccessKey"])
+            for service in ("s3", "iam", "sts")
+        )
+
+    def client(self, service: str, key: str, secret: str, token: str | None = None) -> Any:
+        return boto3.client(
+            service,
+            endpoint_url=f"https://127.0.0.1:{self.world.port}",
+            aws_access_key_id=key,
+            aws_secret_access_key=secret,
+            aws_session_token=token,
+            region_name="us-east-1",
+            verify=self._ca,
+            config=Config(
+                retries={"max_attempts": 0},
+                connect_timeout=10,
+                read_timeout=30,
+                signature_version="s3v4" if service == "s3" else None,
+            ),
+        )
+
+
+@pytest.fixture(scope="module")
+def clients(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clients]:
+    authority = Authority(tmp_path_factory.mktemp("tls"))
+    with listening(QueryWorld(), Certificates(authority.files()).context) as world:
+        assert isinstance(world, QueryWorld)
+        yield Clients(world, authority.ca)
+
+
+def objects(clients: Clients) -> None:
+    s3, name = clients.s3, {"Bucket": "asked", "Key": "k"}
+    until = datetime.now(UTC) + timedelta(days=3)
+    s3.create_bucket(
+        Bucket="asked",
+        ObjectOwnership="ObjectWriter",
+        ObjectLockEnabledForBucket=True,
+        CreateBucketConfiguration={
+            "LocationConstraint": "us-east-1",
+            "Tags": [{"Key": "team", "Value": "red"}],
+        },
+    )
+    written = s3.put_object(
+        **name, Body=b"x", Tagging="open=yes", ServerSideEncryption="AES256", StorageClass="STANDARD",
+        WebsiteRedirectLocation="/elsewhere", IfNoneMatch="*", ObjectLockMode="GOVERNANCE",
+        ObjectLockRetainUntilDate=until, ObjectLockLegalHoldStatus="OFF",
+    )  # fmt: skip
+    s3.get_object(**name, VersionId=written["VersionId"])
+    s3.list_objects_v2(Bucket="asked", Prefix="k", Delimiter="/", MaxKeys=5)
+    s3.copy_object(**name, CopySource=name, MetadataDirective="REPLACE")
+    url = s3.generate_presigned_url("get_object", Params=name)
+    httpx.get(url, headers={"referer": "https://example.org"}, verify=clients.trusted)
+    for more in (
+        {"ACL": "private"},
+        {"SSEKMSKeyId": "main", "ServerSideEncryption": "aws:kms"},
+        {"SSECustomerKey": "k" * 32, "SSECustomerAlgorithm": "AES256"},
+        {"IfMatch": written["ETag"]},
+        *({f"Grant{kind}": "id=x"} for kind in ("Read", "ReadACP", "WriteACP", "FullControl")),
+    ):
+        with suppress(ClientError):  # what is judged counts, not whether it can be done
+            s3.put_object(**name, Body=b"x", **more)
+    with suppress(ClientError):
+        s3.put_bucket_acl(Bucket="asked", GrantWrite="id=x")
+
+
+def identities(clients: Clients) -> None:
+    iam, sts, tags = clients.iam, clients.sts, [{"Key": "team", "Value": "red"}]
+    iam.create_user(UserName="new", PermissionsBoundary=ADMIN, Tags=tags)
+    iam.attach_user_policy(UserName="new", PolicyArn=ADMIN)
+    iam.untag_user(UserName="new", TagKeys=["team"])
+    trust = json.dumps({"Version": "2012-10-17", "Statement": ANYBODY})
+    role = iam.create_role(RoleName="app", AssumeRolePolicyDocument=trust, Tags=tags)["Role"]["Arn"]
+    iam.attach_role_policy(RoleName="app", PolicyArn=ADMIN)
+    given = sts.assume_role(
+        RoleArn=role,
+        RoleSessionName="web",
+        ExternalId="partner",
+        Tags=tags,
+        TransitiveTagKeys=["team"],
+    )["Credentials"]
+    session = (given["AccessKeyId"], given["SecretAccessKey"], given["SessionToken"])
+    clients.client("s3", *session).list_buckets()
+
+
+# What this battery has no part for; the tests that are named have.
+ELSEWHERE = {
+    "aws:multifactorauthage",  # test_sts_sessions.py
+    "aws:federatedprovider",  # the same, with an issuer
+    "iam:passedtoservice",  # test_replication_role.py
+}
+
+
+def test_every_key_of_the_table_is_set(clients: Clients, monkeypatch: pytest.MonkeyPatch) -> None:
+    seen: set[str] = set()
+    evaluate = decide.evaluate
+
+    def noting(policies: Any, request: Asked) -> Decision:
+        for name in request.context:
+            head, slash, _ = normal_key(name).partition("/")
+            seen.add(head + slash)
+        return evaluate(policies, request)
+
+    monkeypatch.setattr(decide, "evaluate", noting)
+    objects(clients)
+    identities(clients)
+    table = {key for key, setter in CONDITION_KEYS.items() if setter is not SetBy.NOBODY}
+    assert table - seen - ELSEWHERE == set()
+    assert seen <= set(CONDITION_KEYS), "nobody could name it"
+
+
+def test_a_deny_that_waits_for_what_is_not_here_is_refused_by_the_keys_name() -> None:
+    def policy(effect: str, operator: str, key: str, **more: str) -> str:
+        statement = {"Effect": effect, "Action": "s3:*", "Resource": "arn:aws:s3:::b/*", **more}
+        condition = {"Condition": {operator: {key: "123456789012"}}}
+        return json.dumps({"Version": "2012-10-17", "Statement": statement | condition})
+
+    never = [key for key, setter in CONDITION_KEYS.items() if setter is SetBy.NOBODY]
+    assert "aws:sourcevpc" in never
+    for key in never:
+        with pytest.raises(MalformedPolicy, match=key):
+            parse_new(policy("Deny", "StringEquals", key))
+        parse_new(policy("Deny", "StringNotEquals", key))  # which denies everybody, as at AWS
+        parse_new(policy("Allow", "StringEquals", key))  # which allows nobody
+    with pytest.raises(MalformedPolicy, match="iam:PolicyARN"):
+        parse_new(policy("Deny", "ArnLike", "iam:PolicyARN", Principal="*"), PolicyKind.RESOURCE)
+
+
+@pytest.mark.parametrize(
+    ("condition", "denied", "allowed"),
+    [
+        ({"NumericGreaterThan": {"s3:object-lock-remaining-retention-days": "10"}}, 11, 10),
+        ({"StringEquals": {"s3:object-lock-mode": "GOVERNANCE"}}, 5, None),
+        ({"DateGreaterThan": {"s3:object-lock-retain-until-date": "2100-01-01"}}, 40_000, 5),
+    ],
+)
+def test_retentions_are_what_conditions_say(
+    clients: Clients, condition: dict[str, Any], denied: int, allowed: int | None
+) -> None:
+    root, name = clients.client("s3", ROOT, ROOT_SECRET), {"Bucket": "locked", "Key": "k"}
+    with suppress(ClientError):
+        root.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    root.put_object(**name, Body=b"x")
+    deny(root, "locked", condition)
+
+    def keep(days: int) -> None:
+        until = datetime.now(UTC) + timedelta(days=days)
+        retention = {"Mode": "GOVERNANCE", "RetainUntilDate": until}
+        clients.s3.put_object_retention(**name, Retention=retention, BypassGovernanceRetention=True)
+
+    def write(days: int) -> None:
+        until = datetime.now(UTC) + timedelta(days=days)
+        clients.s3.put_object(
+            **name, Body=b"x", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=until
+        )
+
+    for ask in (keep, write):
+        assert code_of(ask, days=denied) == DENIED
+        if allowed is not None:
+            ask(allowed)
+
+
+def deny(root: Any, bucket: str, condition: dict[str, Any]) -> None:
+    statement = {
+        "Effect": "Deny", "Principal": "*", "Action": "s3:*", "Condition": condition,
+        "Resource": [f"arn:aws:s3:::{bucket}", f"arn:aws:s3:::{bucket}/*"],
+    }  # fmt: skip
+    text = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    root.put_bucket_policy(Bucket=bucket, Policy=text)
+
+
+def test_legal_holds_accounts_and_tls(clients: Clients) -> None:
+    root, name = clients.client("s3", ROOT, ROOT_SECRET), {"Bucket": "held", "Key": "k"}
+    root.create_bucket(Bucket="held", ObjectLockEnabledForBucket=True)
+    root.put_object(**name, Body=b"x")
+    deny(root, "held", {"StringEquals": {"s3:object-lock-legal-hold": "ON"}})
+    held = {"LegalHold": {"Status": "ON"}}
+    assert code_of(clients.s3.put_object_legal_hold, **name, **held) == DENIED
+    clients.s3.put_object_legal_hold(**name, LegalHold={"Status": "OFF"})
+    for key, value in (
+        ("aws:ResourceAccount", "000000000000"),
+        ("s3:ResourceAccount", "000000000000"),
+        ("s3:TlsVersion", "1.3"),
+        ("aws:ViaAWSService", "false"),
+    ):
+        deny(root, "held", {"StringEquals": {key: value}})
+        assert code_of(clients.s3.get_object, **name) == DENIED, key
+        deny(root, "held", {"StringEquals": {key: "other"}})
+        clients.s3.get_object(**name)
+
+
+def test_a_copys_source_is_the_same_however_it_is_written(clients: Clients) -> None:
+    root = clients.client("s3", ROOT, ROOT_SECRET)
+    root.create_bucket(Bucket="sources")
+    root.put_object(Bucket="sources", Key="secret", Body=b"x")
+    deny(root, "sources", {"StringEquals": {"s3:x-amz-copy-source": "sources/secret"}})
+    for source in (
+        "sources/secret",
+        "/sources/secret",
+        "sources/secret?versionId=null",
+    ):
+        found = code_of(clients.s3.copy_object, Bucket="sources", Key="k", CopySource=source)
+        assert found == DENIED, source

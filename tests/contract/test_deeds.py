@@ -1,0 +1,129 @@
+"""A request that does several things needs the permission for each of them: through boto3."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from tests.contract.test_iam_botocore import code_of
+from tests.contract.test_principals_by_id import made
+from tests.fakes.query_world import QueryWorld
+from tests.fakes.s3_world import listening
+
+DENIED = ("AccessDenied", 403)
+HOME = "arn:aws:iam::000000000000"
+
+
+@pytest.fixture(scope="module")
+def world() -> Iterator[QueryWorld]:
+    with listening(QueryWorld()) as found:
+        assert isinstance(found, QueryWorld)
+        yield found
+
+
+class Person:
+    """A user whose only policy says what he may do."""
+
+    def __init__(self, world: QueryWorld, name: str) -> None:
+        self.name, self._root = name, world.client("iam")
+        key = made(world, self._root, name)
+        self.s3, self.iam = world.client("s3", **key), world.client("iam", **key)
+
+    def may(self, *actions: str, on: str = "*") -> None:
+        statement = {"Effect": "Allow", "Action": actions, "Resource": on}
+        text = json.dumps({"Version": "2012-10-17", "Statement": statement})
+        self._root.put_user_policy(UserName=self.name, PolicyName="p", PolicyDocument=text)
+
+
+@pytest.fixture(scope="module")
+def ann(world: QueryWorld) -> Person:
+    return Person(world, "ann")
+
+
+@pytest.mark.parametrize(
+    ("asked", "needed"),
+    [
+        (
+            {"ObjectLockEnabledForBucket": True},
+            ("s3:PutBucketObjectLockConfiguration", "s3:PutBucketVersioning"),
+        ),
+        ({"ObjectOwnership": "ObjectWriter"}, ("s3:PutBucketOwnershipControls",)),
+        (
+            {"ObjectOwnership": "ObjectWriter", "ACL": "public-read"},
+            ("s3:PutBucketOwnershipControls", "s3:PutBucketAcl"),
+        ),
+        (
+            {"CreateBucketConfiguration": {"Tags": [{"Key": "a", "Value": "b"}]}},
+            ("s3:TagResource",),
+        ),
+    ],
+)
+def test_what_a_bucket_has_from_its_beginning(
+    ann: Person, asked: dict[str, Any], needed: tuple[str, ...]
+) -> None:
+    bucket = {"Bucket": f"with-{'-'.join(asked).lower()}"[:50]}
+    for lacking in needed:
+        ann.may("s3:CreateBucket", *(action for action in needed if action != lacking))
+        assert code_of(ann.s3.create_bucket, **bucket, **asked) == DENIED, lacking
+    ann.may("s3:CreateBucket", *needed)
+    ann.s3.create_bucket(**bucket, **asked)
+
+
+def test_tags_of_who_is_made(ann: Person) -> None:
+    tags = [{"Key": "team", "Value": "red"}]
+    trust = {
+        "Effect": "Allow",
+        "Principal": {"Service": "s3.amazonaws.com"},
+        "Action": "sts:AssumeRole",
+    }
+    document = json.dumps({"Version": "2012-10-17", "Statement": trust})
+    for call, kind, given in (
+        (ann.iam.create_user, "User", {"UserName": "tagged"}),
+        (ann.iam.create_role, "Role", {"RoleName": "tagged", "AssumeRolePolicyDocument": document}),
+    ):
+        ann.may(f"iam:Create{kind}")
+        assert code_of(call, **given, Tags=tags) == DENIED
+        ann.may(f"iam:Create{kind}", f"iam:Tag{kind}")
+        call(**given, Tags=tags)
+
+
+def test_another_name_or_path_needs_the_permission_for_both(ann: Person) -> None:
+    own, new = f"{HOME}:user/${{aws:username}}", f"{HOME}:user/staff/*"
+    ann.may("iam:UpdateUser", on=own)
+    assert code_of(ann.iam.update_user, UserName="ann", NewUserName="root2") == DENIED
+    assert code_of(ann.iam.update_user, UserName="ann", NewPath="/staff/") == DENIED
+    ann.may("iam:UpdateUser", on=new)
+    assert code_of(ann.iam.update_user, UserName="ann", NewPath="/staff/") == DENIED
+    ann.may("iam:*Group", on=f"{HOME}:group/mine")
+    ann.iam.create_group(GroupName="mine")
+    assert code_of(ann.iam.update_group, GroupName="mine", NewGroupName="other") == DENIED
+
+
+def test_a_refusal_does_not_say_whose_key_it_is(world: QueryWorld, ann: Person) -> None:
+    secret = made(world, world.client("iam"), "hidden")
+    ann.may("iam:GetUser")
+    with pytest.raises(Exception, match="GetAccessKeyLastUsed") as caught:
+        ann.iam.get_access_key_last_used(AccessKeyId=secret["key"])
+    assert "hidden" not in str(caught.value)
+
+
+def test_an_object_and_its_versions(world: QueryWorld, ann: Person) -> None:
+    root, at = world.client("s3"), {"Bucket": "versions", "Key": "k"}
+    root.create_bucket(Bucket="versions")
+    root.put_bucket_versioning(Bucket="versions", VersioningConfiguration={"Status": "Enabled"})
+    version = root.put_object(**at, Body=b"x", Tagging="open=yes&kind=a")["VersionId"]
+    asked = {**at, "ObjectAttributes": ["ObjectSize"], "VersionId": version}
+    ann.may("s3:GetObjectVersionAttributes", "s3:GetObject")
+    assert code_of(ann.s3.get_object_attributes, **asked) == DENIED
+    ann.may("s3:GetObjectVersionAttributes", "s3:GetObjectVersion")
+    assert ann.s3.get_object_attributes(**asked)["ObjectSize"] == 1
+
+    ann.may("s3:GetObject", "s3:GetObjectVersion", "s3:GetObjectTagging")
+    assert ann.s3.head_object(**at)["TagCount"] == 2
+    assert "TagCount" not in ann.s3.get_object(**at, VersionId=version)
+    ann.may("s3:GetObject")
+    assert "TagCount" not in ann.s3.head_object(**at)
+    assert root.get_object(**at)["TagCount"] == 2

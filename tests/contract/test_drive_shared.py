@@ -1,0 +1,147 @@
+"""A drive's process that a node and its workers use beside each other."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from node.protocol import verbs
+from node.protocol.verbs import DriveFault
+from node.runtime.arena import Arena
+from node.runtime.drive.door import ARENA_SHIFT
+from node.runtime.drive_client import SharedDrive
+from tests.contract.drive_world import (
+    DRIVE,
+    LONG_S,
+    SETTINGS,
+    World,
+    drive_world,
+    fault,
+    new_epoch,
+    object_record,
+    until,
+)
+
+ARENA_BYTES = 1 << 20
+SHARED = replace(SETTINGS, shared=True)
+
+
+class Caller(World):
+    """A worker's end: the same questions over a connection and with an arena of its own."""
+
+    def __init__(self, node: World, number: int) -> None:
+        self.path = node.path
+        self.node, self.number = node, number
+        self.arena = Arena(ARENA_BYTES, owner=number)
+        self.drive = SharedDrive(str(node.path))  # type: ignore[assignment]
+        self.drive.start()
+
+    def connect(self) -> None:
+        given = self.node.drive.connect(self.number, self.arena.descriptor, ARENA_BYTES)
+        assert given is not None
+        self.drive.attach(given)  # type: ignore[attr-defined]
+
+
+@asynccontextmanager
+async def crew(path: Path, count: int = 2) -> AsyncIterator[tuple[World, list[Caller]]]:
+    async with drive_world(path, settings=SHARED) as node:
+        callers = [Caller(node, number) for number in range(1, count + 1)]
+        for caller in callers:
+            caller.connect()
+        try:
+            yield node, callers
+        finally:
+            for caller in callers:
+                caller.drive.stop()
+                caller.arena.close()
+
+
+async def test_all_callers_meet_one_drive_with_an_arena_each(tmp_path: Path) -> None:
+    async with crew(tmp_path / "d") as (node, callers):
+        everybody = [node, *callers]
+        ids = [os.urandom(16) for _ in everybody]
+        contents = [os.urandom(3000 + number) for number in range(len(everybody))]
+        staged = await asyncio.gather(
+            *(each.stage(*what) for each, *what in zip(everybody, ids, contents, strict=True))
+        )
+        assert staged == [[verbs.Done()] * 3] * len(everybody)
+        for reader in everybody:
+            found = [
+                await reader.read(each, len(data)) for each, data in zip(ids, contents, strict=True)
+            ]
+            assert found == contents
+        commit = verbs.Commit(b"bucket\0key", object_record(of := new_epoch()), b"abc", 0)
+        assert await callers[0].ask(commit) == verbs.Committed(True, of)
+        for reader in everybody:
+            state = await reader.ask(verbs.Read(b"bucket\0key"))
+            assert isinstance(state, verbs.State) and state.highest == of
+
+
+async def test_a_worker_that_ends_takes_nothing_from_the_others(tmp_path: Path) -> None:
+    async with crew(tmp_path / "d") as (node, (gone, stays)):
+        data_id, content = os.urandom(16), os.urandom(5000)
+        await gone.stage(data_id, content)
+        unfinished = os.urandom(16)
+        assert await gone.ask(verbs.StageOpen(unfinished, b"")) == verbs.Done()
+        assert node.file(unfinished).exists()
+        gone.drive.stop()
+        await node.gone(unfinished)
+        assert await stays.read(data_id, len(content)) == content
+        # Memory of a worker that is gone is nobody's: not even a late verb may name it.
+        stray = verbs.ShardRead(data_id, 0, 100, gone.number << ARENA_SHIFT)
+
+        async def refused() -> bool:
+            reply = await stays.ask(stray)
+            return isinstance(reply, verbs.Failed) and reply.fault == DriveFault.BAD_REQUEST
+
+        async with asyncio.timeout(LONG_S):
+            while not await refused():  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        assert fault(await node.ask(verbs.ShardRead(data_id, 0, 100, 9 << ARENA_SHIFT)))
+
+
+async def test_a_worker_is_connected_to_the_next_process_too(tmp_path: Path) -> None:
+    async with crew(tmp_path / "d", 1) as (node, (worker,)):
+        node.drive.on_start = worker.connect
+        await node.crash()
+        await until(lambda: worker.drive.running)
+        await node.vouch()
+        assert isinstance(await worker.ask(verbs.Read(b"bucket\0key")), verbs.State)
+
+
+async def test_a_worker_that_takes_no_answers_is_cut_off(tmp_path: Path) -> None:
+    """The others wait for it for a moment, not for ever."""
+    async with crew(tmp_path / "d") as (node, (hung, well)):
+        data = object_record(of := new_epoch())
+        shard = os.urandom(100_000)
+        commit = verbs.Commit(b"bucket\0key", data, shard, 0)
+        assert await node.ask(commit) == verbs.Committed(True, of)
+        loop = asyncio.get_running_loop()
+        connection = hung.drive._socket
+        assert connection is not None
+        loop.remove_reader(connection.fileno())  # it reads nothing any more
+        asked = [
+            hung.drive.submit(DRIVE + verbs.encode(verbs.Read(b"bucket\0key", True)))
+            for _ in range(64)
+        ]
+        state = await well.ask(verbs.Read(b"bucket\0key"))
+        assert isinstance(state, verbs.State) and state.highest == of
+        loop.add_reader(connection.fileno(), hung.drive._readable)
+        await until(lambda: not hung.drive.running)
+        assert any(answer.exception() for answer in asked)
+        with pytest.raises(Exception, match="not running"):
+            await hung.drive.submit(DRIVE + verbs.encode(verbs.Check()))
+
+
+async def test_checks_of_all_callers_find_the_drive_well(tmp_path: Path) -> None:
+    """A check writes and reads back: two of them at once would take each other's bytes for a fault."""
+    async with crew(tmp_path / "d") as (node, callers):
+        for _ in range(20):
+            asked = [each.ask(verbs.Check()) for each in (node, *callers, node)]
+            assert {type(reply) for reply in await asyncio.gather(*asked)} == {verbs.Usage}

@@ -1,0 +1,319 @@
+"""A bucket is migrated over sockets, with all that clients see of it; and what clients do meanwhile.
+
+The source is another Holdfast node in this process.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from iam.errors import NodesTooOld
+from node.buckets.quota import quota_of
+from node.config.options import Remote, Secret
+from node.console import models
+from node.errors import CodedError
+from node.migration.job import Task
+from node.migration.migrations import Migrations
+from node.runtime.http import Answer, Requests
+from tests.conformance.one_node import OneNode, running
+from tests.fakes.cluster_world import ClusterWorld
+
+SCOPE = {
+    "type": "http", "scheme": "http", "method": "POST", "path": "/admin/v1/migrations", "query_string": b"",
+    "headers": [], "client": ("127.0.0.1", 1),
+}  # fmt: skip
+KEPT = (
+    "ContentType CacheControl ContentEncoding Metadata ETag LastModified ObjectLockMode "
+    "ObjectLockRetainUntilDate ObjectLockLegalHoldStatus PartsCount"
+)
+
+
+class Receiving(ClusterWorld):
+    """It knows other endpoints."""
+
+    replication_targets: dict[str, Remote] = {}
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        self.fault: Callable[[str, str], Answer | None] = lambda method, url: None
+        self._send = Requests().send
+
+    async def request(self, method: str, url: str, *what: Any, **how: Any) -> Answer:
+        return self.fault(method, url) or await self._send(method, url, *what, **how)
+
+
+class Operator:
+    """What an operator does, at the node that receives."""
+
+    behind: tuple[str, ...] = ()  # nodes of an older version
+
+    def __init__(self, node: OneNode) -> None:
+        self.node = node
+        self.engine = node.cluster.node(1).engine
+        there = self.engine.migration
+        self.api = Migrations(
+            self.engine.objects,
+            there.job_store,
+            there.sources,
+            replace(node.face.app.services, webhooks=frozenset({"PRIMARY"})),
+            lambda level: self.behind,
+            node.face.clock,
+        )
+
+    def by(self) -> float:
+        return self.node.face.clock.monotonic() + 20
+
+    def caller(self) -> Any:
+        key = self.node.keys["owner"][0]
+        identity = self.node.face.identity
+        return self.node.face.in_loop(identity.credential(key, deadline=self.by())).caller
+
+    def do(self, work: Any) -> Any:
+        return self.node.face.in_loop(work)
+
+    def plan(self, bucket: str, target: str = "old") -> models.MigrationPlan:
+        wanted = models.NewMigration(target=target, bucket=bucket)
+        return self.do(self.api.plan(SCOPE, self.caller(), wanted, deadline=self.by()))
+
+    def begin(self, bucket: str, *, target: str = "old", **options: Any) -> models.Migration:
+        wanted = models.NewMigration(target=target, bucket=bucket, **options)
+        return self.do(self.api.begin(SCOPE, self.caller(), wanted, deadline=self.by()))
+
+    def round(self, bucket: str, task: Task = Task.COPY) -> models.MigrationReport:
+        """One round through the bucket, which this node does alone."""
+        before = self.do(self.api.migration(bucket, deadline=self.by())).reports.get(task)
+        if task is not Task.COPY or before is not None:
+            self.do(self.api.ask(bucket, task, deadline=self.by()))
+        end = time.monotonic() + 60
+        while True:
+            assert time.monotonic() < end
+            self.engine.migration.worker._looks_at = 0.0
+            self.do(self.engine.migration.worker.turn())
+            found = self.do(self.api.migration(bucket, deadline=self.by()))
+            assert not found.waits
+            if found.reports.get(task) != before:
+                return found.reports[task]
+
+    def finish(self, bucket: str) -> None:
+        self.do(self.api.finish(bucket, False, deadline=self.by()))
+        self.engine.migration.worker._looks_at = 0.0
+        self.do(self.engine.migration.worker.turn())
+
+
+@pytest.fixture(scope="module")
+def old() -> Iterator[OneNode]:
+    with running() as one:
+        yield one
+
+
+@pytest.fixture(scope="module")
+def operator(old: OneNode) -> Iterator[Operator]:
+    def remote(key: str, secret: str, url: str = old.url) -> Remote:
+        return Remote(endpoint=url, region="us-east-1", access_key=key, secret=Secret(secret))
+
+    Receiving.replication_targets = {
+        "old": remote(*old.keys["owner"]),
+        "stranger": remote(*old.keys["other"]),
+        "wrong": remote(old.keys["owner"][0], "not-the-secret"),
+        "down": remote("a", "b", "http://127.0.0.1:9"),
+    }
+    with running(Receiving) as one:
+        yield Operator(one)
+
+
+def seen(s3: Any, bucket: str) -> list[dict[str, Any]]:
+    """All versions as a client sees them, the data included."""
+    page = s3.list_object_versions(Bucket=bucket)
+    found = []
+    for one in page.get("Versions", []):
+        names = {"Bucket": bucket, "Key": one["Key"], "VersionId": one["VersionId"]}
+        there = s3.get_object(**names)
+        kept = KEPT.split()
+        found.append(
+            {name: there.get(name) for name in kept}
+            | {"id": one["VersionId"], "key": one["Key"], "latest": one["IsLatest"]}
+            | {"tags": s3.get_object_tagging(**names)["TagSet"], "data": there["Body"].read()}
+        )
+    markers = [(m["Key"], m["VersionId"], m["IsLatest"]) for m in page.get("DeleteMarkers", [])]
+    return [*found, {"markers": markers}]
+
+
+def test_everything_that_clients_see_comes_along(old: OneNode, operator: Operator) -> None:
+    there, here = old.owner, operator.node.owner
+    bucket = old.bucket(ObjectLockEnabledForBucket=True)
+    there.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+    rule = {"ID": "r", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 3}}
+    there.put_bucket_lifecycle_configuration(
+        Bucket=bucket, LifecycleConfiguration={"Rules": [rule]}
+    )
+    for number in range(3):
+        there.put_object(
+            Bucket=bucket,
+            Key="ä/ +%&",
+            Body=b"%d" % number,
+            Metadata={"n": str(number)},
+            ContentType="text/x",
+            CacheControl="no-store",
+            ContentEncoding="gzip",
+            Tagging="x=1&y=%C3%BC",
+        )
+    there.put_object(
+        Bucket=bucket, Key="held", Body=b"h", ObjectLockLegalHoldStatus="ON",
+        ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate="2031-01-01T00:00:00Z",
+    )  # fmt: skip
+    there.delete_object(Bucket=bucket, Key="ä/ +%&")
+    upload = there.create_multipart_upload(Bucket=bucket, Key="parts")
+    names = {"Bucket": bucket, "Key": "parts", "UploadId": upload["UploadId"]}
+    sizes = (6 << 20, 5 << 20, 17)
+    parts = [
+        {"PartNumber": n, "ETag": there.upload_part(**names, PartNumber=n, Body=bytes(s))["ETag"]}
+        for n, s in enumerate(sizes, start=1)
+    ]
+    there.complete_multipart_upload(**names, MultipartUpload={"Parts": parts})
+
+    plan = operator.plan(bucket)
+    assert not plan.lost and {"versioning", "object lock", "lifecycle", "tags"} <= {*plan.carried}
+    operator.begin(bucket)
+    operator.begin(bucket)  # twice is as good as once
+    report = operator.round(bucket)
+    assert (report.copied, report.failed, report.etags) == (6, 0, 0), report.named
+    assert seen(here, bucket) == seen(there, bucket)
+    size = here.head_object(Bucket=bucket, Key="parts", PartNumber=2)["ContentLength"]
+    assert size == sizes[1]
+    assert here.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"] == [rule]
+    with pytest.raises(CodedError, match="nothing was compared yet"):
+        operator.finish(bucket)
+    report = operator.round(bucket, Task.CONTENT)
+    assert (report.versions, report.different, report.failed) == (6, 0, 0), report.named
+    operator.finish(bucket)
+    with pytest.raises(CodedError, match="is not being migrated"):
+        operator.do(operator.api.migration(bucket, deadline=operator.by()))
+
+
+@pytest.mark.parametrize("versions", [False, True])
+def test_clients_may_switch_before_anything_was_copied(
+    old: OneNode, operator: Operator, versions: bool
+) -> None:
+    there, here = old.owner, operator.node.owner
+    bucket = old.bucket(("a/1", "a/2", "b", "c", "d"))
+    if versions:
+        state = {"Status": "Enabled"}
+        there.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=state)
+        there.put_object(Bucket=bucket, Key="b", Body=b"newer")
+    at = {"Bucket": bucket}
+    large = bytes(range(256)) * (80 << 10)  # it is passed on while it comes
+    there.put_object(**at, Key="large", Body=large)
+    operator.begin(bucket)
+
+    def keys(**options: Any) -> list[str]:
+        page = here.list_objects_v2(**at, **options)
+        found = [one["Key"] for one in page.get("Contents", [])]
+        return found + [one["Prefix"] for one in page.get("CommonPrefixes", [])]
+
+    assert keys() == ["a/1", "a/2", "b", "c", "d", "large"]
+    assert keys(Delimiter="/") == ["b", "c", "d", "large", "a/"]
+    assert keys(StartAfter="a/2", MaxKeys=2) == ["b", "c"]
+    assert here.get_object(**at, Key="b")["Body"].read() == (b"newer" if versions else b"b")
+    assert (
+        here.get_object(**at, Key="large", Range="bytes=5000000-5000009")["Body"].read()
+        == (large[5000000:5000010])
+    )
+    here.put_object(**at, Key="c", Body=b"written here")
+    here.delete_object(**at, Key="d")
+    here.delete_objects(**at, Delete={"Objects": [{"Key": "a/1"}]})
+    here.copy_object(**at, Key="copy", CopySource=f"{bucket}/a/2")
+    after = ["a/2", "b", "c", "copy", "large"]
+    assert keys() == after
+    report = operator.round(bucket)
+    assert not report.failed, report.named
+    assert keys() == after
+    assert here.get_object(**at, Key="c")["Body"].read() == b"written here"
+    with pytest.raises(here.exceptions.NoSuchKey):
+        here.get_object(**at, Key="d")
+    report = operator.round(bucket, Task.VERIFY)
+    assert not report.different, report.named
+    report = operator.round(bucket, Task.BACK)
+    assert (report.copied, report.failed) == (4, 0), report.named
+    assert [one["Key"] for one in there.list_objects_v2(**at)["Contents"]] == after
+    assert there.get_object(**at, Key="c")["Body"].read() == b"written here"
+    operator.finish(bucket)
+    assert keys() == after
+
+
+def test_what_is_wrong_is_said_before_anything_is_made(old: OneNode, operator: Operator) -> None:
+    bucket = old.bucket(("k",))
+    for target, text in (
+        ("nowhere", "not in HOLDFAST_REPLICATION_TARGETS"),
+        ("wrong", "SignatureDoesNotMatch"),
+        ("stranger", "AccessDenied"),
+    ):
+        with pytest.raises(CodedError, match=text):
+            operator.plan(bucket, target)
+    with pytest.raises(CodedError, match="NoSuchBucket"):
+        operator.begin("nobody-made-it")
+    operator.node.owner.create_bucket(Bucket=bucket)
+    with pytest.raises(CodedError, match="already"):
+        operator.begin(bucket)
+
+
+def test_an_older_node_in_the_cluster_stands_against_it(old: OneNode, operator: Operator) -> None:
+    """It would tell clients that what is not copied yet is not there."""
+    bucket = old.bucket(("k",))
+    operator.behind = ("node3:9002",)
+    try:
+        with pytest.raises(NodesTooOld, match=r"feature level 3, which node3:9002 lack"):
+            operator.begin(bucket)
+    finally:
+        operator.behind = ()
+    names = [one["Name"] for one in operator.node.owner.list_buckets()["Buckets"]]
+    assert bucket not in names
+
+
+def answers(**by_query: str) -> Callable[[str, str], Answer | None]:
+    """A source that says this where it is asked for it."""
+
+    def fault(method: str, url: str) -> Answer | None:
+        found = (text for name, text in by_query.items() if name.replace("_", "-") in url)
+        text = next(found, None)
+        return None if text is None else Answer(200, {}, text.encode())
+
+    return fault
+
+
+def queue(webhook: str) -> str:
+    """As `mc event add` sets it."""
+    return (
+        '<NotificationConfiguration xmlns="http://s3.amazonaws.com/doc/2006-03-01/"><QueueConfiguration><Id>a</Id>'
+        "<Filter><S3Key><FilterRule><Name>prefix</Name><Value>in/</Value></FilterRule></S3Key></Filter>"
+        f"<Event>s3:ObjectCreated:*</Event><Queue>arn:minio:sqs::{webhook}</Queue>"
+        "</QueueConfiguration></NotificationConfiguration>"
+    )
+
+
+def test_quotas_and_notifications_come_along_as_minio_tells_them(
+    old: OneNode, operator: Operator
+) -> None:
+    bucket = old.bucket()
+    quota = json.dumps({"quota": 1 << 30, "size": 1 << 30, "rate": 0, "requests": 0})
+    world: Any = operator.node.cluster
+    try:
+        lists = "<AccessControlPolicy><URI>http://acs.amazonaws.com/groups/global/AllUsers</URI></AccessControlPolicy>"
+        world.fault = answers(notification=queue("OTHER:kafka"), acl=lists)
+        lost = operator.plan(bucket).lost
+        assert [each.partition(":")[0] for each in lost] == ["notifications", "access control list"]
+        world.fault = answers(notification=queue("PRIMARY:webhook"), get_bucket_quota=quota)
+        plan = operator.plan(bucket)
+        assert {"notifications", "quota"} <= {*plan.carried} and not plan.lost
+        operator.begin(bucket)
+    finally:
+        world.fault = lambda method, url: None
+    objects = operator.engine.objects
+    settings = operator.do(objects.head_bucket(bucket, deadline=operator.by())).settings
+    assert quota_of(settings).size_bytes == 1 << 30
+    assert "s3:ObjectCreated:*" in settings["notification"]

@@ -1,0 +1,63 @@
+"""Who may not list a bucket learns of no key that it is missing, by whatever operation he asks."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from dataclasses import replace
+
+import pytest
+
+from node.s3.operations.table import IMPLEMENTED
+from node.s3.shapes import Level, Operation
+from tests.contract.test_s3_strangers import Keys, Stage
+from tests.fakes.query_world import QueryWorld
+from tests.fakes.s3_abuse import BUCKET, Asker, good, ids
+from tests.fakes.s3_world import ROOT, ROOT_SECRET, listening
+
+ASKED = [row for row in IMPLEMENTED if row.level is Level.OBJECT and row.method != "OPTIONS"]
+MISSING = f"/{BUCKET}/missing"
+OLD = (("versionId", "null"),)
+
+
+@pytest.fixture(scope="module")
+def stage() -> Iterator[Stage]:
+    """`guest` may do everything with objects, and list none."""
+    world = QueryWorld()
+    world.documents.delay_s = 0.0
+    with listening(world):
+        asker = Asker("127.0.0.1", world.port, ROOT, ROOT_SECRET)
+        iam = world.client("iam")
+        iam.create_user(UserName="guest")
+        rules = [
+            {"Effect": "Allow", "Action": "s3:*", "Resource": "*"},
+            {"Effect": "Deny", "Action": "s3:ListBucket*", "Resource": "*"},
+        ]
+        document = json.dumps({"Version": "2012-10-17", "Statement": rules})
+        iam.put_user_policy(UserName="guest", PolicyName="blind", PolicyDocument=document)
+        made = iam.create_access_key(UserName="guest")["AccessKey"]
+        guest = Keys(key=made["AccessKeyId"], secret=made["SecretAccessKey"])
+        yield Stage(asker, asker.prepare(), guest=guest, ended=guest)
+
+
+@pytest.mark.parametrize("row", ASKED, ids=ids)
+@pytest.mark.parametrize("more", [(), OLD, (("if-match", '"a"'),)])
+def test_a_missing_key_is_no_news(
+    row: Operation, more: tuple[tuple[str, str], ...], stage: Stage
+) -> None:
+    case, of_version = good(row, stage.upload), more == OLD
+    if row.name in ("CopyObject", "UploadPartCopy"):  # what is read counts
+        headers = tuple(pair for pair in case.headers if pair[0] != "x-amz-copy-source")
+        source = f"{MISSING}?versionId=null" if of_version else MISSING
+        case = replace(case, headers=(*headers, ("x-amz-copy-source", source)))
+    elif of_version and "versionId" not in row.optional:
+        pytest.skip("has no versions")
+    elif of_version:
+        case = replace(case, path=MISSING, query=(*case.query, *more))
+    else:
+        case = replace(case, path=MISSING, headers=(*case.headers, *more))
+    answer = stage.asker.ask(stage.signed(case, stage.guest))
+    assert answer is not None
+    uploads = ("UploadPart", "CompleteMultipartUpload", "AbortMultipartUpload", "ListParts")
+    if answer.status == 404:  # of an upload, whose id is a secret of its own
+        assert row.name in uploads and answer.code == "NoSuchUpload", answer

@@ -1,0 +1,227 @@
+"""Policies mean people, not names: through boto3, with users and roles that go, come back and are renamed."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from iam.model import canonical_id
+from node.s3.authorization.principals import Conversion
+from tests.contract.test_iam_botocore import code_of
+from tests.fakes.query_world import QueryWorld
+from tests.fakes.s3_world import listening
+
+ANN = "arn:aws:iam::000000000000:user/ann"
+DENIED = ("AccessDenied", 403)
+
+
+@pytest.fixture(scope="module")
+def world() -> Iterator[QueryWorld]:
+    with listening(QueryWorld()) as found:
+        assert isinstance(found, QueryWorld)
+        yield found
+
+
+@pytest.fixture
+def iam(world: QueryWorld) -> Any:
+    return world.client("iam")
+
+
+def made(world: QueryWorld, iam: Any, name: str) -> dict[str, str]:
+    """The arguments of a client for a new user."""
+    iam.create_user(UserName=name)
+    key = iam.create_access_key(UserName=name)["AccessKey"]
+    return {"key": key["AccessKeyId"], "secret": key["SecretAccessKey"]}
+
+
+def removed(iam: Any, name: str) -> None:
+    for key in iam.list_access_keys(UserName=name)["AccessKeyMetadata"]:
+        iam.delete_access_key(UserName=name, AccessKeyId=key["AccessKeyId"])
+    iam.delete_user(UserName=name)
+
+
+def reading(bucket: str, arn: str) -> str:
+    statement = {
+        "Effect": "Allow", "Principal": {"AWS": arn}, "Action": "s3:GetObject",
+        "Resource": f"arn:aws:s3:::{bucket}/*",
+    }  # fmt: skip
+    return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+
+
+@pytest.fixture
+def bucket(world: QueryWorld, request: pytest.FixtureRequest) -> str:
+    s3, name = world.client("s3"), request.node.name.replace("_", "-")[:60]
+    s3.create_bucket(Bucket=name)
+    s3.put_object(Bucket=name, Key="k", Body=b"secret")
+    return str(name)
+
+
+def test_a_bucket_s_policy(world: QueryWorld, iam: Any, bucket: str) -> None:
+    s3, name = world.client("s3"), {"Bucket": bucket, "Key": "k"}
+    missing = code_of(s3.put_bucket_policy, Bucket=bucket, Policy=reading(bucket, ANN))
+    assert missing == ("MalformedPolicy", 400)
+    first = made(world, iam, "ann")
+    s3.put_bucket_policy(Bucket=bucket, Policy=reading(bucket, ANN))
+    assert s3.get_bucket_policy(Bucket=bucket)["Policy"] == reading(bucket, ANN)
+    assert world.client("s3", **first).get_object(**name)["Body"].read() == b"secret"
+
+    iam.update_user(UserName="ann", NewUserName="anna", NewPath="/staff/")
+    assert world.client("s3", **first).get_object(**name)["Body"].read() == b"secret"
+    assert "user/staff/anna" in s3.get_bucket_policy(Bucket=bucket)["Policy"]
+
+    removed(iam, "anna")
+    assert '"AIDA' in s3.get_bucket_policy(Bucket=bucket)["Policy"]
+    again = made(world, iam, "anna")
+    assert code_of(world.client("s3", **again).get_object, **name) == DENIED
+    removed(iam, "anna")
+
+
+def test_what_is_stored_by_name_is_converted_when_it_is_read(
+    world: QueryWorld, iam: Any, bucket: str
+) -> None:
+    first = made(world, iam, "ann")
+
+    def by_name(settings: dict[str, str]) -> None:
+        """As a program without ids leaves it: another policy above the ids of the one before."""
+        settings["policy"] = reading(bucket, ANN)
+
+    async def store() -> None:
+        deadline = world.clock.monotonic() + 10
+        await world.store.configure_bucket(bucket, by_name, deadline=deadline)
+
+    world.client("s3").put_bucket_policy(Bucket=bucket, Policy=reading(bucket, "*"))
+    world.in_loop(store())
+    name = {"Bucket": bucket, "Key": "k"}
+    assert world.client("s3", **first).get_object(**name)["Body"].read() == b"secret"
+    removed(iam, "ann")
+    again = made(world, iam, "ann")
+    assert code_of(world.client("s3", **again).get_object, **name) == DENIED
+    removed(iam, "ann")
+
+
+def test_what_nobody_reads_is_converted_soon_after_a_start(
+    world: QueryWorld, iam: Any, bucket: str
+) -> None:
+    made(world, iam, "ann")
+    conversion = Conversion(world.store, world.identities)
+
+    async def upgrade() -> None:
+        deadline = world.clock.monotonic() + 10
+        policy = {"policy": reading(bucket, ANN)}
+        await world.store.configure_bucket(bucket, lambda s: s.update(policy), deadline=deadline)
+        assert conversion.is_due()
+        await conversion.turn(deadline)
+
+    world.in_loop(upgrade())
+    assert not conversion.is_due()
+    removed(iam, "ann")
+    again = made(world, iam, "ann")
+    name = {"Bucket": bucket, "Key": "k"}
+    assert code_of(world.client("s3", **again).get_object, **name) == DENIED
+    removed(iam, "ann")
+
+
+def test_a_role_s_trust(world: QueryWorld, iam: Any) -> None:
+    statement = {"Effect": "Allow", "Principal": {"AWS": ANN}, "Action": "sts:AssumeRole"}
+    trust = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    role = {"RoleName": "backup", "AssumeRolePolicyDocument": trust}
+    assert code_of(iam.create_role, **role) == ("MalformedPolicyDocument", 400)
+    first = made(world, iam, "ann")
+    arn = iam.create_role(**role)["Role"]["Arn"]
+    asked = {"RoleArn": arn, "RoleSessionName": "nightly"}
+    world.client("sts", **first).assume_role(**asked)
+    removed(iam, "ann")
+    again = made(world, iam, "ann")
+    assert code_of(world.client("sts", **again).assume_role, **asked) == DENIED
+    shown = iam.get_role(RoleName="backup")["Role"]["AssumeRolePolicyDocument"]
+    assert shown["Statement"][0]["Principal"]["AWS"].startswith("AIDA")
+    iam.update_assume_role_policy(RoleName="backup", PolicyDocument=trust)
+    world.client("sts", **again).assume_role(**asked)
+    iam.delete_role(RoleName="backup")
+    removed(iam, "ann")
+
+
+def test_sessions_without_a_second_factor_make_no_lasting_keys(world: QueryWorld, iam: Any) -> None:
+    person = made(world, iam, "ann")
+    iam.attach_user_policy(UserName="ann", PolicyArn="arn:aws:iam::aws:policy/AdministratorAccess")
+    for who in ({}, person):
+        found = world.client("sts", **who).get_session_token()["Credentials"]
+        session = {
+            "key": found["AccessKeyId"], "secret": found["SecretAccessKey"], "token": found["SessionToken"]
+        }  # fmt: skip
+        assert code_of(world.client("iam", **session).create_access_key, UserName="ann") == DENIED
+        assert code_of(world.client("iam", **session).list_users) == DENIED
+        world.client("s3", **session).list_buckets()
+        world.client("sts", **session).get_caller_identity()
+
+
+EVERYTHING = "arn:aws:iam::aws:policy/AmazonS3FullAccess"
+
+
+def id_of(world: QueryWorld, person: dict[str, str]) -> str:
+    return str(world.client("s3", **person).list_buckets()["Owner"]["ID"])
+
+
+@pytest.mark.parametrize("by_name", [False, True])
+def test_what_a_user_owned_is_not_of_the_next_one_of_his_name(
+    world: QueryWorld, iam: Any, by_name: bool
+) -> None:
+    """`by_name`: the first one owned by his name, as users do who were made beside nodes of an older version."""
+    root, bucket = world.client("s3"), f"of-amy-{by_name}".lower()
+    world.old[:] = ["node2:9002"] if by_name else []
+    first = made(world, iam, "amy")
+    world.old.clear()
+    iam.attach_user_policy(UserName="amy", PolicyArn=EVERYTHING)
+    if by_name:
+        assert id_of(world, first) == canonical_id("amy")
+    amy, name = world.client("s3", **first), {"Bucket": bucket, "Key": "k"}
+    amy.create_bucket(Bucket=bucket, ObjectOwnership="ObjectWriter")
+    amy.put_object(**name, Body=b"secret")
+    shared = {"Bucket": f"{bucket}-shared", "Key": "k"}
+    root.create_bucket(Bucket=shared["Bucket"], ObjectOwnership="ObjectWriter")
+    root.put_object(**shared, Body=b"for amy", GrantRead=f'id="{id_of(world, first)}"')
+    owner = amy.get_bucket_acl(Bucket=bucket)["Owner"]
+    assert owner == {"DisplayName": "amy", "ID": id_of(world, first)}
+    iam.detach_user_policy(UserName="amy", PolicyArn=EVERYTHING)
+    for mine in (name, shared):  # by the lists alone
+        amy.get_object(**mine)
+
+    iam.update_user(UserName="amy", NewUserName="emma")
+    for mine in (name, shared):
+        amy.get_object(**mine)
+    iam.update_user(UserName="emma", NewUserName="amy")
+    removed(iam, "amy")
+    second = made(world, iam, "amy")
+    again = world.client("s3", **second)
+    for theirs in (name, shared):
+        assert code_of(again.get_object, **theirs) == DENIED
+    assert code_of(again.put_object, **name) == DENIED
+    assert code_of(again.get_bucket_acl, Bucket=bucket) == DENIED
+    iam.attach_user_policy(UserName="amy", PolicyArn=EVERYTHING)
+    taken = code_of(again.create_bucket, Bucket=bucket, ObjectOwnership="ObjectWriter")
+    assert taken == ("BucketAlreadyExists", 409)
+    assert again.list_buckets()["Owner"]["DisplayName"] == "amy"
+
+    # Root, and whom policies allow it, use and delete what is left.
+    assert root.get_bucket_acl(Bucket=bucket)["Owner"] == owner
+    assert root.get_object(**name, ExpectedBucketOwner="amy")["Body"].read() == b"secret"
+    both = {"GrantFullControl": f'id="{owner["ID"]}"', "GrantWrite": f'id="{id_of(world, second)}"'}
+    root.put_bucket_acl(Bucket=bucket, **both)
+    root.put_object_acl(**name, ACL="authenticated-read")
+    assert again.get_object(**name)["Body"].read() == b"secret"
+    root.put_object(Bucket=bucket, Key="root's", ACL="bucket-owner-read")
+    iam.detach_user_policy(UserName="amy", PolicyArn=EVERYTHING)
+    again.put_object(Bucket=bucket, Key="handed over")
+    admin = made(world, iam, "admin")
+    iam.attach_user_policy(UserName="admin", PolicyArn=EVERYTHING)
+    manager = world.client("s3", **admin)
+    for key in ("k", "root's", "handed over"):
+        manager.delete_object(Bucket=bucket, Key=key)
+    manager.delete_bucket(Bucket=bucket)
+    for user in ("amy", "admin"):
+        for policy in iam.list_attached_user_policies(UserName=user)["AttachedPolicies"]:
+            iam.detach_user_policy(UserName=user, PolicyArn=policy["PolicyArn"])
+        removed(iam, user)

@@ -1,0 +1,128 @@
+"""Who sets up replication hands S3 a role: through boto3, and with what that role may do."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from node.protocol.record import Record
+from node.s3.authorization.replication_role import ReplicationRole
+from tests.contract.test_deeds import Person
+from tests.contract.test_iam_botocore import code_of
+from tests.fakes.query_world import QueryWorld
+from tests.fakes.s3_world import FakeSettings, listening
+
+DENIED = ("AccessDenied", 403)
+HOME = "arn:aws:iam::000000000000"
+BY_S3 = {
+    "Effect": "Allow",
+    "Principal": {"Service": "s3.amazonaws.com"},
+    "Action": "sts:AssumeRole",
+}
+
+
+@pytest.fixture(scope="module")
+def world() -> Iterator[QueryWorld]:
+    found = QueryWorld(FakeSettings(replication_targets={"default": ""}))
+    with listening(found):
+        yield found
+
+
+def text(**statement: Any) -> str:
+    return json.dumps({"Version": "2012-10-17", "Statement": statement})
+
+
+@pytest.fixture(scope="module")
+def role(world: QueryWorld) -> str:
+    iam = world.client("iam")
+    made = iam.create_role(RoleName="copier", AssumeRolePolicyDocument=text(**BY_S3))
+    return str(made["Role"]["Arn"])
+
+
+def rules(role: str) -> dict[str, Any]:
+    rule = {
+        "Status": "Enabled", "Priority": 1, "Filter": {}, "DeleteMarkerReplication": {"Status": "Disabled"},
+        "Destination": {"Bucket": "arn:aws:s3:::mirror"},
+    }  # fmt: skip
+    return {"Role": role, "Rules": [rule]}
+
+
+def bucket(world: QueryWorld, name: str) -> dict[str, Any]:
+    s3 = world.client("s3")
+    s3.create_bucket(Bucket=name)
+    s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
+    s3.put_object(Bucket=name, Key="k", Body=b"secret", Tagging="open=yes")
+    return {"Bucket": name}
+
+
+def may_copy(world: QueryWorld, name: str) -> bool:
+    """What the sender of replicas asks of this bucket's only object."""
+    judge = ReplicationRole(world.store, world.identities, world.clock)
+
+    async def ask() -> bool:
+        deadline = world.clock.monotonic() + 10
+        record: Record = await world.store.head(name, "k", deadline=deadline)
+        return await judge.may_copy(name, "k", record, "mirror", deadline=deadline)
+
+    return world.in_loop(ask())
+
+
+def test_it_takes_the_permission_to_pass_the_role(world: QueryWorld, role: str) -> None:
+    at, ann = bucket(world, "passed"), Person(world, "ann")
+    put, configuration = ann.s3.put_bucket_replication, {"ReplicationConfiguration": rules(role)}
+    ann.may("s3:*")
+    assert code_of(put, **at, **configuration) == DENIED
+    ann.may("s3:*", "iam:PassRole")
+    put(**at, **configuration)
+    missing = {"ReplicationConfiguration": rules(f"{HOME}:role/none")}
+    assert code_of(put, **at, **missing) == ("InvalidRequest", 400)
+    ann.may("s3:*", "iam:PassRole", "iam:CreateRole", "iam:PutRolePolicy")
+    put(**at, **missing)  # who could make one that may all
+    assert may_copy(world, "passed")
+
+
+def test_the_roles_rights_count(world: QueryWorld, role: str) -> None:
+    at, iam, s3 = bucket(world, "judged"), world.client("iam"), world.client("s3")
+    s3.put_bucket_replication(**at, ReplicationConfiguration=rules(role))
+    assert not may_copy(world, "judged")
+    for actions, expected in (
+        (["s3:GetObjectVersionForReplication"], False),
+        (["s3:GetObjectVersionForReplication", "s3:ReplicateObject"], True),
+    ):
+        allowed = text(Effect="Allow", Action=actions, Resource="*")
+        iam.put_role_policy(RoleName="copier", PolicyName="p", PolicyDocument=allowed)
+        assert may_copy(world, "judged") is expected
+    denied = text(
+        Effect="Deny", Action="s3:GetObjectVersion*", Principal={"AWS": role},
+        Resource="arn:aws:s3:::judged/*", Condition={"StringEquals": {"s3:ExistingObjectTag/open": "yes"}},
+    )  # fmt: skip
+    s3.put_bucket_policy(**at, Policy=denied)
+    assert not may_copy(world, "judged")
+    s3.delete_bucket_policy(**at)
+    iam.update_assume_role_policy(
+        RoleName="copier", PolicyDocument=text(**(BY_S3 | {"Principal": {"AWS": f"{HOME}:root"}}))
+    )
+    assert not may_copy(world, "judged")
+    iam.update_assume_role_policy(RoleName="copier", PolicyDocument=text(**BY_S3))
+    assert may_copy(world, "judged")
+
+
+def test_what_was_stored_without_a_role_goes_on(world: QueryWorld, role: str) -> None:
+    at, s3 = bucket(world, "older"), world.client("s3")
+    s3.put_bucket_replication(**at, ReplicationConfiguration=rules(role))
+
+    def older(settings: dict[str, str]) -> None:
+        """As a program without roles leaves it: another configuration above the role of the one before."""
+        settings["replication"] = settings["replication"].replace("copier", "any")
+
+    async def store() -> None:
+        deadline = world.clock.monotonic() + 10
+        await world.store.configure_bucket("older", older, deadline=deadline)
+
+    world.client("iam").delete_role_policy(RoleName="copier", PolicyName="p")
+    assert not may_copy(world, "older")
+    world.in_loop(store())
+    assert may_copy(world, "older")

@@ -1,0 +1,157 @@
+"""A node that takes renewed certificates while peers connect, and while handshakes break off, does not die of it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import ssl
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.config.tls import TlsFiles
+from node.runtime import grpc_tls
+from node.runtime.grpc_wire import GrpcServer, GrpcWire
+from node.runtime.tls import Certificates
+from tests.fakes.authority import Authority
+
+ROOT = Path(__file__).resolve().parents[2]
+KNOCKING_S = 5.0
+KNOCKERS = 5
+
+
+def hello() -> bytes:
+    """The first message of a handshake."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.set_alpn_protocols(["h2"])
+    incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+    with contextlib.suppress(ssl.SSLWantReadError):
+        context.wrap_bio(incoming, outgoing, server_hostname="127.0.0.1").do_handshake()
+    return outgoing.read()
+
+
+def knock(port: int, until: float, pause_s: float = 0.0) -> None:
+    """Handshakes that end after the server's first word, as those of clients that lose their patience."""
+    first = hello()
+    while time.monotonic() < until:
+        with (
+            contextlib.suppress(OSError),  # a server that died is found by who started it
+            socket.create_connection(("127.0.0.1", port), 20) as connection,
+        ):
+            connection.sendall(first)
+            connection.recv(1)
+        time.sleep(pause_s)
+
+
+async def echo(_kind: str, stream: Any) -> None:
+    while (message := await stream.receive()) is not None:
+        await stream.send(message)
+
+
+def shown(port: int) -> str:
+    """The certificate that a server shows, in PEM form."""
+    return ssl.get_server_certificate(("127.0.0.1", port), timeout=5)
+
+
+@pytest.fixture
+def listener(tmp_path: Path) -> Iterator[subprocess.Popen[str]]:
+    with subprocess.Popen(
+        (sys.executable, "-m", "tests.contract.tls_listener", str(tmp_path)),
+        cwd=ROOT,
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as process:
+        yield process
+        process.kill()
+
+
+async def test_no_handshake_ends_a_process_that_renews_its_certificate(
+    tmp_path: Path, listener: subprocess.Popen[str]
+) -> None:
+    assert listener.stdout is not None
+    port = int(listener.stdout.readline().split()[0])
+    mine = Certificates(
+        TlsFiles(
+            certificate=str(tmp_path / "peer.crt"),
+            key=str(tmp_path / "peer.key"),
+            ca=str(tmp_path / "test-authority.pem"),
+        )
+    )
+    until = time.monotonic() + KNOCKING_S
+    knockers = [threading.Thread(target=knock, args=(port, until)) for _ in range(KNOCKERS)]
+    for each in knockers:
+        each.start()
+    served = 0
+    try:
+        while time.monotonic() < until:
+            connection = GrpcWire(mine).dial(f"127.0.0.1:{port}", "fast")
+            stream = connection.open("frames")
+            await stream.send(b"hello")
+            assert await stream.receive() == b"hello"
+            connection.close()
+            served += 1
+    finally:
+        await asyncio.to_thread(lambda: [each.join() for each in knockers])
+    assert listener.poll() is None and served > 10
+    listener.kill()
+    assert int(listener.stdout.read().split()[-1]) > 10  # renewals
+
+
+async def test_grpc_is_given_certificates_once_for_each_renewal(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each time it replaces, and frees, what handshakes on other threads may be about to use."""
+    monkeypatch.setattr(grpc_tls, "KEPT_S", 0.01)
+    given: list[object] = []
+    make = grpc_tls._server_configuration
+
+    def counted(*what: object, **more: object) -> object:
+        given.append(what)
+        return make(*what, **more)
+
+    monkeypatch.setattr(grpc_tls, "_server_configuration", counted)
+    authority = Authority(tmp_path)
+    certificates = Certificates(authority.files())
+    server = GrpcServer(echo, lambda beat: beat, certificates)
+    port = await server.start("127.0.0.1", 0)
+    try:
+        for renewals in range(1, 4):
+            await asyncio.to_thread(lambda: [shown(port) for _ in range(5)])
+            assert len(given) == renewals
+            authority.files()
+            await certificates.renew()
+            await server.renew()
+    finally:
+        await server.stop()
+
+
+async def test_peers_see_a_renewed_certificate_and_links_that_stand_go_on(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(grpc_tls, "KEPT_S", 0.01)
+    authority = Authority(tmp_path)
+    certificates = Certificates(authority.files())
+    server = GrpcServer(echo, lambda beat: beat, certificates)
+    port = await server.start("127.0.0.1", 0)
+    link = GrpcWire(certificates).dial(f"127.0.0.1:{port}", "fast")
+    try:
+        stream = link.open("frames")
+        for _ in range(3):
+            assert (
+                await asyncio.to_thread(shown, port) == certificates.material.certificate.decode()
+            )
+            await stream.send(b"as before")
+            assert await stream.receive() == b"as before"
+            authority.files()
+            assert await certificates.renew()
+            await server.renew()
+    finally:
+        link.close()
+        await server.stop()

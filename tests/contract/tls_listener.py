@@ -1,0 +1,43 @@
+"""A process that listens for peers and renews its certificate again and again: `python -m ... DIRECTORY`.
+
+A process of its own, since what it is there to show is that it does not die.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import sys
+from pathlib import Path
+from typing import Any
+
+from node.runtime import grpc_tls
+from node.runtime.grpc_wire import GrpcServer
+from node.runtime.tls import Certificates
+from tests.fakes.authority import Authority
+
+RENEW_EVERY_S = 0.05
+
+
+async def main(directory: Path) -> None:
+    authority = Authority(directory)
+    authority.files("peer")  # for who connects
+    certificates = Certificates(authority.files())
+    grpc_tls.KEPT_S = RENEW_EVERY_S
+
+    async def welcome(_kind: str, stream: Any) -> None:
+        while (message := await stream.receive()) is not None:
+            await stream.send(message)
+
+    server = GrpcServer(welcome, lambda beat: beat, certificates)
+    port = await server.start("127.0.0.1", 0)
+    for renewals in itertools.count():
+        # One line for each: the port, and how many certificates were given up so far.
+        print(port, renewals, flush=True)
+        authority.files()
+        await certificates.renew()
+        await server.renew()
+
+
+if __name__ == "__main__":
+    asyncio.run(main(Path(sys.argv[1])))

@@ -1,0 +1,88 @@
+"""Stories of many deletes in one request. Each key has an outcome of its own: one of them is watched."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from node.errors import HoldfastError
+from node.model.objects import Deletion
+from tests.crash.story import KEY, LARGE_OLD, SMALL_OLD, Step, Story, object_seen, there
+from tests.crash.version_stories import versions, versions_seen
+from tests.crash.world import COORDINATOR, CrashWorld
+
+_OTHERS = ("a", "z")  # before and behind the key that is watched
+
+
+def _with_others(prepare: Step) -> Step:
+    async def act(world: CrashWorld) -> None:
+        await prepare(world)
+        for key in _OTHERS:
+            await world.put(key, SMALL_OLD, at=4)
+
+    return act
+
+
+async def _delete_all(world: CrashWorld, deletions: Sequence[Deletion]) -> None:
+    """What became of KEY is the answer."""
+    outcomes = await world.on(
+        COORDINATOR, lambda o, d: o.delete_all("bucket", deletions, deadline=d)
+    )
+    for one, outcome in zip(deletions, outcomes, strict=True):
+        if one.key == KEY and isinstance(outcome, HoldfastError):
+            raise outcome
+
+
+async def _by_name(world: CrashWorld) -> None:
+    await _delete_all(world, [Deletion(key=key) for key in ("a", KEY, "not there", "z")])
+
+
+async def _by_id(world: CrashWorld) -> None:
+    page = await world.on(COORDINATOR, lambda o, d: o.list_versions("bucket", deadline=d))
+    newest = world.notes["version"]
+    wanted = [v for v in page.versions if v.key != KEY or v.version_id != newest]
+    await _delete_all(world, [Deletion(key=v.key, version=v.version_id) for v in wanted])
+
+
+async def _newest(world: CrashWorld) -> None:
+    """Older ones become current."""
+    wanted = [Deletion(key="not there"), Deletion(key=KEY, version=world.notes["version"])]
+    await _delete_all(world, wanted)
+
+
+BULK_STORIES = [
+    Story(
+        name="delete-many",
+        prepare=_with_others(there(SMALL_OLD)),
+        act=_by_name,
+        look=object_seen,
+        states={"old": SMALL_OLD, "new": None},
+    ),
+    Story(
+        name="delete-many-large",
+        prepare=_with_others(there(LARGE_OLD)),
+        act=_by_name,
+        look=object_seen,
+        states={"old": LARGE_OLD, "new": None},
+    ),
+    Story(
+        name="delete-many-versioned",
+        prepare=_with_others(versions(SMALL_OLD)),
+        act=_by_name,
+        look=versions_seen,
+        states={"old": (SMALL_OLD, SMALL_OLD), "new": (None, None, SMALL_OLD)},
+    ),
+    Story(
+        name="delete-many-versions",
+        prepare=_with_others(versions(SMALL_OLD, LARGE_OLD)),
+        act=_by_id,
+        look=versions_seen,
+        states={"old": (LARGE_OLD, LARGE_OLD, SMALL_OLD), "new": (LARGE_OLD, LARGE_OLD)},
+    ),
+    Story(
+        name="delete-many-current",
+        prepare=_with_others(versions(SMALL_OLD, LARGE_OLD)),
+        act=_newest,
+        look=versions_seen,
+        states={"old": (LARGE_OLD, LARGE_OLD, SMALL_OLD), "new": (SMALL_OLD, SMALL_OLD)},
+    ),
+]

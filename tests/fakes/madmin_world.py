@@ -1,0 +1,107 @@
+"""A node's port with MinIO's administration protocol, and a client of it with an encoder of its own."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from typing import Any
+
+import httpx
+
+from iam.sigv4 import encode_pairs, sign_headers
+from node.guard.guard import Guard
+from node.identity.openid import Issuers
+from node.madmin.api import MadminApi
+from node.madmin.door import PREFIX, Door
+from node.madmin.sealing import Sealer, seal, unseal
+from node.madmin.shapes import Services
+from node.query.inside import Inside
+from node.runtime.http import fetch
+from tests.fakes.console_world import Console, FakeSettings
+from tests.fakes.s3_world import FakeMetrics
+from tests.fakes.virtual_time import SeededRng
+from tests.unit.identity_world import REGION, ROOT_PASSWORD, ROOT_USER
+
+HOST = "node1:9000"
+ROOT = (ROOT_USER, ROOT_PASSWORD)
+# PBKDF2 in the place of Argon2, which takes 64 MiB and its time.
+_HEAD = bytes(32) + b"\x02" + bytes(8)
+
+
+class AtOnce:
+    """node.runtime.ports.Cpu without threads."""
+
+    async def run(self, work: Any, *arguments: object) -> Any:
+        return work(*arguments)
+
+
+class Restarted:
+    def __init__(self) -> None:
+        self.names: tuple[str, ...] = ()
+
+    async def begin(self, names: tuple[str, ...], *, deadline: float) -> None:
+        self.names = names
+
+
+class Madmin(Console):
+    def __init__(self) -> None:
+        super().__init__()
+        self.restarts = Restarted()
+        identity = self.identities.identity(1)
+        guard = Guard(self.clock, SeededRng())
+        judge = Inside(
+            identity, Issuers(fetch, guard, self.clock), self.clock, FakeSettings.trusted_proxies
+        )
+        services = Services(
+            store=self.store,
+            judge=judge,
+            view=self.view,
+            restarts=self.restarts,
+            clock=self.clock,
+            region=REGION,
+        )
+        rng = SeededRng()
+        api = MadminApi(
+            services, identity, Sealer(AtOnce(), rng), guard, FakeMetrics(), self.clock, rng
+        )
+        self.s3.madmin = Door(api)
+
+    async def ask(
+        self,
+        method: str,
+        path: str,
+        body: Any = None,
+        *,
+        who: tuple[str, str] = ROOT,
+        sealed: bool = False,
+        **query: str | list[str],
+    ) -> httpx.Response:
+        """As `mc admin` asks: signed for no region, with an encrypted body where the path wants one."""
+        data = (
+            body if isinstance(body, bytes) else b"" if body is None else json.dumps(body).encode()
+        )
+        if sealed:
+            data = seal(who[1], _HEAD, data)
+        pairs = [
+            (name, each)
+            for name, value in query.items()
+            for each in (value if isinstance(value, list) else [value])
+        ]
+        target = PREFIX.decode() + path
+        digest = hashlib.sha256(data).hexdigest()
+        headers = {"host": HOST}
+        headers |= sign_headers(method, target, pairs, headers, *who, "", self.clock.now(), digest)
+        transport = httpx.ASGITransport(self.s3, raise_app_exceptions=False)
+        async with httpx.AsyncClient(transport=transport, base_url=f"http://{HOST}") as client:
+            url = f"{target}?{encode_pairs(pairs)}" if pairs else target
+            return await client.request(method, url, headers=headers, content=data)
+
+    async def told(self, *arguments: Any, who: tuple[str, str] = ROOT, **named: Any) -> Any:
+        """The JSON of an encrypted answer."""
+        answer = await self.ask(*arguments, who=who, **named)
+        assert answer.status_code == 200, answer.text
+        return json.loads(unseal(who[1], answer.content))
+
+
+def code_of(answer: httpx.Response) -> tuple[int, str]:
+    return answer.status_code, answer.json()["Code"]

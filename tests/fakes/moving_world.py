@@ -1,0 +1,112 @@
+"""A cluster whose buckets migrate from another endpoint: the same cluster, by its S3 face."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+import msgspec
+
+from node import limits
+from node.migration import job as jobs
+from node.migration.job import Job, Task
+from node.model.versions import VERSIONING
+from tests.unit.test_objects_replication import Mirrored
+
+SOURCE, HERE = "there", "here"
+T = TypeVar("T")
+
+
+class Moving(Mirrored):
+    """`there` migrates to `here`."""
+
+    async def source(self, **settings: str) -> None:
+        await self.make(SOURCE, **settings)
+
+    async def begin(self, **settings: str) -> None:
+        await self.make(HERE, migration=f"default/{SOURCE}", **settings)
+        job = Job(
+            bucket=HERE,
+            target="default",
+            source=SOURCE,
+            versioned=VERSIONING in settings,
+            begun_s=self.clock.now(),
+        )
+        node = self.node(1)
+        await node.engine.migration.job_store.begin(job, deadline=self.clock.monotonic() + 10)
+
+    async def job(self, number: int = 2) -> Job:
+        job_store = self.node(number).engine.migration.job_store
+        found = await self.spawn(
+            self.node(number).life, job_store.read(HERE, deadline=self.clock.monotonic() + 10)
+        )
+        assert found is not None
+        return found
+
+    async def work(self, until: Callable[[Job], bool], bound_s: float = 900.0) -> Job:
+        """All nodes that run do their part until the document says so."""
+        end = self.clock.monotonic() + bound_s
+        while not until(job := await self.job(self.first_up())):
+            assert self.clock.monotonic() < end, job
+            turns = [
+                self.spawn(node.life, node.engine.migration.worker.turn()) for node in self.up()
+            ]
+            await asyncio.wait(turns)
+            for turn in turns:
+                if not turn.cancelled() and (error := turn.exception()) is not None:
+                    raise error
+            await asyncio.sleep(limits.MIGRATION_LOOK_S)
+        return job
+
+    async def client(self, work: Callable[[Any, float], Awaitable[T]], *, at: int = 2) -> T:
+        """A request as the S3 face makes it: it finds what is not copied yet, too."""
+        store = self.node(at).engine.migration.store
+        return await self.on(at, lambda _, deadline: work(store, deadline))
+
+    async def read(self, key: str, *, at: int = 2) -> bytes:
+        async def read(store: Any, deadline: float) -> bytes:
+            reading = await store.get(HERE, key, deadline=deadline)
+            try:
+                return b"".join([bytes(chunk) async for chunk in reading.chunks()])
+            finally:
+                await reading.close()
+
+        return await self.client(read, at=at)
+
+    async def finish(self) -> None:
+        """Forced, and seen through."""
+        job_store = self.node(2).engine.migration.job_store
+        end = self.clock.monotonic() + 900
+        await job_store.change(
+            HERE, lambda job: msgspec.structs.replace(job, ends=True), deadline=end
+        )
+        while await job_store.buckets(deadline=end):
+            assert self.clock.monotonic() < end
+            for node in self.up():
+                await asyncio.wait({self.spawn(node.life, node.engine.migration.worker.turn())})
+            await asyncio.sleep(limits.MIGRATION_LOOK_S)
+
+    def first_up(self) -> int:
+        return self.names.index(self.up()[-1].name) + 1
+
+    async def task(self, task: Task) -> Job:
+        """Asks for it and sees it through."""
+        before = await self.job()
+        job_store = self.node(2).engine.migration.job_store
+        await job_store.change(
+            HERE, lambda job: jobs.asked(job, task), deadline=self.clock.monotonic() + 10
+        )
+        old = before.reports.get(task)
+        return await self.work(lambda job: job.reports.get(task) not in (None, old))
+
+    async def versions(self, bucket: str) -> list[tuple[Any, ...]]:
+        page = await self.on(2, lambda o, d: o.list_versions(bucket, deadline=d))
+        return [
+            (v.key, v.version_id, v.is_latest, v.is_marker, v.size, v.etag, v.mtime_ns // 10**6)
+            for v in page.versions
+        ]
+
+
+def copied(job: Job) -> bool:
+    return Task.COPY in job.reports

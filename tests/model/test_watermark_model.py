@@ -1,0 +1,25 @@
+"""A drive that has forgotten is noticed before it is asked; each rule that is taken away is missed."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.model.watermark_model import RULES, Model, explore
+
+
+def test_the_rules_hold() -> None:
+    _, whole, why, steps = explore(Model(writes=1, power_offs=2))
+    assert whole and not why, "\n".join([why, *steps])
+
+
+@pytest.mark.full
+def test_the_rules_hold_through_more_power_offs() -> None:
+    _, whole, why, steps = explore(Model())
+    assert whole and not why, "\n".join([why, *steps])
+
+
+@pytest.mark.parametrize("missing", RULES)
+def test_without_the_rule_a_counterexample_is_found(missing: str) -> None:
+    *_, why, steps = explore(Model(rules=frozenset(RULES) - {missing}))
+    assert why, "nothing found"
+    assert len(steps) >= 3

@@ -1,0 +1,200 @@
+"""Explicit-state model of how a cluster notices a drive that has forgotten (built by node/cluster/vouching.py).
+
+usage:  python -m tests.model.watermark_model     explores all states, with each rule and without; exit 1 on a surprise
+
+A drive numbers its writes. Every node remembers the highest number that the drive acknowledged, in memory, and now and
+then on drives of its own. Only the drive of node 0 is looked at. A power-off takes a node's memory; node 0's drive may
+come back as an older copy of itself, with what it remembered then. What must hold:
+
+  * no node opens its drives beside a drive that has forgotten and is open, if it remembers more than that drive knows;
+  * once all have spoken with all, a drive that has forgotten is not open while one of them remembers more;
+  * a drive that has lost nothing is never fenced.
+"""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+RULES = {
+    "hears_all": "drives open when every node has spoken that is not known to be dead (without: a quorum is enough)",
+    "asks_anew": "when one dies that has not spoken, all others speak again: it may have told them",
+    "both_ways": "who asks another tells it what it remembers",
+    "passed_on": "who learns that a drive had come further than its node says tells that node before opening its own",
+    "heard_later": "what is said after the opening counts as well",
+    "own_opening": "judged by what the drive knew when it was opened, not by what it has written since",
+}
+
+
+class Surprise(Exception):
+    """What must not be."""
+
+
+class Drive(NamedTuple):
+    """Of node 0. `most`: the highest number that it ever acknowledged, whatever it knows of it."""
+
+    number: int = 0
+    opened: int = 0
+    most: int = 0
+    forgot: bool = False
+    fenced: bool = False
+
+
+class Node(NamedTuple):
+    on: bool = True
+    open: bool = True
+    memory: int = 0
+    stored: int = 0
+    heard: frozenset[int] = frozenset()  # since it was started
+
+
+@dataclass(frozen=True)
+class Model:
+    nodes: int = 3
+    writes: int = 2
+    copies: int = 1
+    power_offs: int = 3
+    rules: frozenset[str] = field(default_factory=lambda: frozenset(RULES))
+
+    def start(self):
+        everyone = frozenset(range(self.nodes))
+        return Drive(), (Node(heard=everyone),) * self.nodes, self.copies, self.power_offs
+
+    def following(self, state):
+        """(label, next state) of every step."""
+        drive, nodes, copies, power_offs = state
+
+        def put(i, node, drive=drive):
+            return drive, (*nodes[:i], node, *nodes[i + 1 :]), copies, power_offs
+
+        if nodes[0].open and drive.number < self.writes:
+            number = drive.number + 1
+            after = drive._replace(number=number, most=max(number, drive.most))
+            memory = max(nodes[0].memory, number)
+            yield f"acknowledges {number}", put(0, nodes[0]._replace(memory=memory), after)
+        for i, node in enumerate(nodes):
+            if not node.on:
+                on = node._replace(on=True, memory=node.stored)
+                if i:
+                    yield f"{i} on", put(i, on)
+                else:
+                    on = on._replace(memory=max(node.stored, drive.number))
+                    yield "0 on", put(0, on, drive._replace(opened=drive.number))
+                continue
+            if node.stored != node.memory:
+                yield f"{i} stores", put(i, node._replace(stored=node.memory))
+            if power_offs:
+                yield from self._off(state, i)
+            for k, other in enumerate(nodes):
+                if k != i and other.on:
+                    yield f"{i} hears {k}", self._exchange(state, i, k)
+            if not node.open and not (i == 0 and drive.fenced) and self._may_open(nodes, i):
+                self._check_opening(state, i)
+                yield f"{i} opens", put(i, node._replace(open=True))
+
+    def _off(self, state, i):
+        drive, nodes, copies, power_offs = state
+        left = [
+            n._replace(heard=frozenset())
+            if n.on and not n.open and i not in n.heard and "asks_anew" in self.rules
+            else n
+            for n in nodes
+        ]
+        left[i] = nodes[i]._replace(on=False, open=False, memory=0, heard=frozenset())
+        yield f"{i} off", (drive, tuple(left), copies, power_offs - 1)
+        if i == 0 and copies and drive.most:
+            left[0] = left[0]._replace(stored=0)
+            older = drive._replace(number=0, forgot=True)
+            yield "0 off, an older copy", (older, tuple(left), copies - 1, power_offs - 1)
+
+    def _exchange(self, state, i, k):
+        """i asks k."""
+        drive, nodes, copies, power_offs = state
+        memory = max(nodes[i].memory, nodes[k].memory)
+        after = list(nodes)
+        after[i] = self._learned(nodes[i]._replace(heard=nodes[i].heard | {k}), memory, k)
+        if "both_ways" in self.rules:
+            after[k] = self._learned(nodes[k], memory, i)
+        own = after[0]
+        if own.on and (not own.open or "heard_later" in self.rules):
+            knows = drive.opened if "own_opening" in self.rules else drive.number
+            # What it acknowledged since is above what it knew.
+            if own.memory > max(knows, drive.number if not drive.forgot else 0):
+                drive = drive._replace(fenced=True)
+                after[0] = own._replace(open=False)
+        return drive, tuple(after), copies, power_offs
+
+    def _learned(self, node, memory, teller):
+        news = memory > node.memory and teller != 0 and "passed_on" in self.rules
+        heard = node.heard - {0} if news else node.heard
+        return node._replace(memory=memory, heard=heard)
+
+    def _may_open(self, nodes, i):
+        heard = nodes[i].heard | {i}
+        if "hears_all" in self.rules:
+            return all(k in heard for k, n in enumerate(nodes) if n.on)
+        return len(heard) > self.nodes // 2
+
+    def _check_opening(self, state, i):
+        drive, nodes = state[:2]
+        if not drive.forgot or drive.fenced:
+            return
+        if i == 0 and any(n.on and n.memory > drive.opened for n in nodes):
+            raise Surprise("a drive that has forgotten is opened, and a living node knows")
+        if i and nodes[0].open and nodes[i].memory > drive.opened:
+            raise Surprise("a node serves beside an open drive that knows less than it remembers")
+
+    def check(self, state):
+        drive, nodes = state[:2]
+        if drive.fenced and not drive.forgot:
+            raise Surprise("a drive is fenced that has lost nothing")
+        spoken = all(n.on and len(n.heard | {i}) == self.nodes for i, n in enumerate(nodes))
+        alike = len({n.memory for n in nodes}) == 1
+        beyond = nodes[0].memory > max(drive.opened, drive.number)
+        if spoken and alike and drive.forgot and nodes[0].open and beyond:
+            raise Surprise("a drive has forgotten, everybody knows, and it is open")
+
+
+def explore(model, most=600_000):
+    """-> (states, whether these are all, the surprise or "", the steps that lead there)."""
+    first = model.start()
+    seen = {first: None}
+    todo = [first]
+    for state in todo:
+        try:
+            model.check(state)
+            steps = list(model.following(state))
+        except Surprise as surprise:
+            return len(seen), False, str(surprise), _steps(seen, state)
+        for label, after in steps:
+            if after not in seen:
+                seen[after] = (state, label)
+                todo.append(after)
+        if len(seen) > most:
+            return len(seen), False, "", []
+    return len(seen), True, "", []
+
+
+def _steps(seen, state):
+    steps = []
+    while seen[state] is not None:
+        state, label = seen[state]
+        steps.append(label)
+    return steps[::-1]
+
+
+def main():
+    wrong = 0
+    for missing in ("", *RULES):
+        states, whole, why, steps = explore(Model(rules=frozenset(RULES) - {missing}))
+        wrong += bool(why) != bool(missing)
+        name = f"without {missing}" if missing else "all rules"
+        print(f"{name:20} {states:7} states{'' if whole else ' (a part)'}  {why or 'safe'}")
+        for step in steps:
+            print("     ", step)
+    return 1 if wrong else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

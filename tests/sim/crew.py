@@ -1,0 +1,236 @@
+"""Workers of simulated nodes: lives of their own on the same machine, with the product's own code on both sides.
+
+What is replaced: processes by lives, the socket between them by a delay, and a worker's connection to a drive by that
+of its node, on which its calls ride with an arena of its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+from node.app.crew import letters
+from node.app.crew.overheard import Silent
+from node.app.worker import Worker
+from node.app.worker_process import NoPeers
+from node.errors import HoldfastError, TargetFailed
+from node.rpc.errors import decode_error, encode_error
+from node.runtime.arena import Arena
+from tests.sim.drive import Answered, SimDriveProcess
+from tests.sim.loop import Life
+
+if TYPE_CHECKING:
+    from tests.sim.world import Box, World
+
+_HOP_S = 0.00005
+_FORK_S = 0.05  # from the question for a worker to its first line of code
+
+
+class SimLine:
+    """node.app.crew.channel.Line: one end, in its life."""
+
+    def __init__(self, life: Life, handlers: Mapping[int, Callable[[bytes], Any]]) -> None:
+        self.life = life
+        self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.other: SimLine | None = None
+        self._handlers = handlers
+        self._waiting: dict[asyncio.Future[bytes], None] = {}
+        self._early: list[Callable[[SimLine], object]] = []  # said before the other side was there
+
+    def link(self, other: SimLine) -> None:
+        self.other = other
+        early, self._early = self._early, []
+        for arrive in early:
+            self._send(arrive)
+
+    def ask(self, subject: int, payload: bytes = b"") -> asyncio.Future[bytes]:
+        future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+        if self.lost.done():
+            future.set_exception(TargetFailed("the other process of this node has ended"))
+            return future
+        self._waiting[future] = None
+        self._send(lambda there: there._asked(subject, payload, self, future))
+        return future
+
+    def tell(self, subject: int, payload: bytes = b"") -> None:
+        self._send(lambda there: there._handlers[subject](payload))
+
+    def close(self) -> None:
+        self._send(SimLine.drop)
+        self.drop()
+
+    def drop(self) -> None:
+        """The other side has ended."""
+        if not self.lost.done():
+            self.lost.set_result(None)
+        waiting, self._waiting = self._waiting, {}
+        for future in waiting:
+            if not future.done():
+                future.set_exception(TargetFailed("the other process of this node has ended"))
+
+    def _send(self, arrive: Callable[[SimLine], object]) -> None:
+        there = self.other
+        if there is None:
+            self._early.append(arrive)
+        elif self.life.alive and not self.lost.done():
+            there.life.after(_HOP_S, lambda: None if there.lost.done() else arrive(there))
+
+    def _asked(
+        self, subject: int, payload: bytes, asker: SimLine, future: asyncio.Future[bytes]
+    ) -> None:
+        def answered(found: bytes | HoldfastError) -> None:
+            self._send(lambda there: there._settle(future, found))
+
+        async def later(answer: Any) -> None:
+            try:
+                answered(await answer)
+            except Exception as error:
+                answered(_told(error))
+
+        try:
+            answer = self._handlers[subject](payload)
+        except Exception as error:
+            answered(_told(error))
+            return
+        if inspect.isawaitable(answer):
+            self.life.spawn(later(answer))
+        else:
+            answered(answer)
+
+    def _settle(self, future: asyncio.Future[bytes], found: bytes | HoldfastError) -> None:
+        self._waiting.pop(future, None)
+        if future.done():
+            return
+        if isinstance(found, bytes):
+            future.set_result(found)
+        else:
+            future.set_exception(found)
+
+
+def _told(error: BaseException) -> HoldfastError:
+    """As it comes over a socket."""
+    return decode_error("this node", *encode_error(error))
+
+
+class SimSharedDrive:
+    """node.store.drive_gate.DriveService of a worker."""
+
+    def __init__(self, node: SimDriveProcess, life: Life, number: int, arena: Arena) -> None:
+        self.on_change: Callable[[bool], None] | None = None
+        self.on_failed: Callable[[bytes], None] | None = None
+        self._node, self._life, self._number, self._arena = node, life, number, arena
+
+    @property
+    def running(self) -> bool:
+        return self._node.running
+
+    def start(self) -> None:
+        self._node.shared[self._number] = self
+        if self.running:
+            self.changed(True)
+
+    def stop(self) -> None:
+        self._node.shared.pop(self._number, None)
+
+    def restart(self) -> None:
+        """Its node does that."""
+
+    def changed(self, up: bool) -> None:
+        """The drive has another process, or none."""
+        if self.on_change is not None:
+            self._life.soon(self.on_change, up)
+
+    @property
+    def arena(self) -> memoryview:
+        return self._arena.memory
+
+    def send(self, frame: bytes, answered: Answered) -> None:
+        def back(answer: bytes | HoldfastError) -> None:
+            self._life.after(_HOP_S, answered, answer)
+
+        self._node.send(frame, back)
+
+    def submit(self, frame: bytes) -> asyncio.Future[bytes]:
+        future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+
+        def settle(answer: bytes | HoldfastError) -> None:
+            if future.done():
+                return
+            if isinstance(answer, bytes):
+                future.set_result(answer)
+            else:
+                future.set_exception(answer)
+
+        self.send(frame, settle)
+        return future
+
+
+class SimHired:
+    """node.app.crew.workplace.Hired."""
+
+    def __init__(self, line: SimLine, life: Life) -> None:
+        self.line, self.life = line, life
+
+    def kill(self, _pid: int) -> None:
+        self.life.end()
+        self.line.drop()
+
+    def close(self) -> None:
+        self.life.end()
+
+
+class SimWorkplace:
+    """node.app.crew.workplace.Workplace of one life of a node."""
+
+    def __init__(self, world: World, box: Box, life: Life, drives: list[SimDriveProcess]) -> None:
+        self._world, self._box, self._life, self._drives = world, box, life, drives
+
+    async def listen(self, _host: str, _port: int, _places: int) -> None:
+        pass
+
+    async def give_way(self, _place: int) -> None:
+        pass
+
+    def close(self) -> None:
+        pass
+
+    async def hire(self, start: letters.Start, handlers: Mapping[int, Any]) -> SimHired:
+        box = self._box
+        life = Life(f"{box.name}/{start.place}")
+        self._world.lives.append(life)
+        here = SimLine(self._life, handlers)
+        box.workers[life] = here
+        life.after(_FORK_S, lambda: life.spawn(self._work(life, start, here), "worker"))
+        return SimHired(here, life)
+
+    async def _work(self, life: Life, start: letters.Start, there: SimLine) -> None:
+        world, box = self._world, self._box
+        arena = Arena(start.arena_bytes, owner=start.number)
+        shared = [SimSharedDrive(drive, life, start.number, arena) for drive in self._drives]
+        by_path = {drive.path: each for drive, each in zip(box.drives, shared, strict=True)}
+        machine = replace(
+            world.machine(box, life),
+            pulse=Silent(),
+            drive=lambda path, _arena, _settings: by_path[path],
+            peer_server=lambda _accept, _beat: NoPeers(),
+            arena=lambda _size: arena,
+        )
+
+        async def connect(handlers: Mapping[int, Any]) -> SimLine:
+            here = SimLine(life, handlers)
+            here.link(there)
+            there.link(here)
+            return here
+
+        worker = Worker(world.settings(box), machine, start, connect, 0)
+        await worker.start()
+        ends = [worker.until_lost(), worker.until_failed(), worker.stopping.wait()]
+        tasks = [asyncio.ensure_future(each) for each in ends]
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        if tasks[2].done():
+            await worker.stop()
+        there.life.after(_HOP_S, there.drop)
+        life.end()

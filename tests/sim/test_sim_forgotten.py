@@ -1,0 +1,108 @@
+"""Drives that come back as older copies of themselves, while everything else goes on."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from tests.sim.test_sim_world import got, put
+from tests.sim.watch import collect_tombstones
+from tests.sim.world import World, simulate
+
+LARGE = bytes(range(256)) * 8192
+
+
+async def keys(world: World, number: int) -> list[str]:
+    answer = await world.client.request(number, "GET", "/bucket", query=[("list-type", "2")])
+    assert answer.status == 200, answer
+    return [part.split(b"<")[0].decode() for part in answer.body.split(b"<Key>")[1:]]
+
+
+@pytest.mark.parametrize("drives", [1, 4, 8])
+@pytest.mark.parametrize("collected", [False, True])
+def test_an_older_copy_of_drives_brings_nothing_back(drives: int, collected: bool) -> None:
+    async def scenario(world: World) -> None:
+        await world.start()
+        assert (await world.client.request(1, "PUT", "/bucket")).status == 200
+        await put(world, 1, "kept", LARGE)
+        for number in range(6):
+            await put(world, 1, f"deleted{number}", b"old")
+            await put(world, 1, f"replaced{number}", b"old")
+        await world.settled(60)
+        chosen = (world.boxes[2].drives + world.boxes[3].drives)[:drives]
+        images = [drive.image() for drive in chosen]
+        for number in range(6):
+            assert (
+                await world.client.request(3, "DELETE", f"/bucket/deleted{number}")
+            ).status == 204
+            await put(world, 3, f"replaced{number}", b"new")
+        await world.settled(60)
+        if collected:
+            collecting = asyncio.ensure_future(collect_tombstones(world))
+            await asyncio.sleep(2.0)
+            collecting.cancel()
+            assert world.faults["tombstone collected"] >= 6
+        await asyncio.sleep(2.0)
+        gone = (2, 3) if drives > 4 else (2,)
+        for number in gone:
+            world.power_off(number)
+        for drive, image in zip(chosen, images, strict=True):
+            drive.put_back(image)
+        for number in gone:
+            world.power_on(number)
+        left = ["kept", *(f"replaced{number}" for number in range(6))]
+        for _ in range(20):
+            await asyncio.sleep(0.5)
+            for number in (1, 4):
+                assert await keys(world, number) == left
+                assert await got(world, number, "replaced5") == b"new"
+        await world.settled(240)
+        census = await world.on(1, world.engine(1).census.take(deadline=world.now + 60))
+        assert census.whole and census.objects >= len(left)
+        world.power_off(3)
+        world.power_off(4)
+        assert await got(world, 2, "kept") == LARGE
+        assert await keys(world, 2) == left
+        assert await got(world, 1, "replaced0") == b"new"
+
+    world = simulate(scenario, seed=11 + drives)
+    assert world.anomalies == []
+    assert sum("is made a new one" in line for line in world.story) == drives
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_half_of_all_drives_forget_in_the_middle_of_writes(seed: int) -> None:
+    """What was acknowledged long before is there; the cluster takes writes again, whatever was under way."""
+
+    async def scenario(world: World) -> None:
+        await world.start()
+        assert (await world.client.request(1, "PUT", "/bucket")).status == 200
+        for number in range(6):
+            await put(world, 1, f"key{number}", b"first")
+        await world.settled(60)
+        chosen = world.boxes[2].drives + world.boxes[3].drives
+        images = [drive.image() for drive in chosen]
+
+        async def write(key: int) -> None:
+            for turn in range(40):
+                body = b"%d" % turn
+                await world.client.request(1 + turn % 4, "PUT", f"/bucket/key{key}", body=body)
+
+        writing = [asyncio.ensure_future(write(key)) for key in range(3)]
+        await asyncio.sleep(0.3 + seed / 50)
+        for number in (2, 3):
+            world.power_off(number)
+        for drive, image in zip(chosen, images, strict=True):
+            drive.put_back(image)
+        for number in (2, 3):
+            world.power_on(number)
+        await asyncio.gather(*writing)
+        await world.settled(240)
+        for number in range(3, 6):
+            assert await got(world, 2, f"key{number}") == b"first"
+        for number in range(6):
+            await put(world, 3, f"key{number}", b"last")
+            assert await got(world, 1, f"key{number}") == b"last"
+
+    assert simulate(scenario, seed=seed).anomalies == []

@@ -1,0 +1,268 @@
+"""What users and programs of Holdfast rely on by its name, as one readable file: tests/golden/surface.txt.
+
+A line is a name and its parts. `!` marks one that has to be given:
+
+    holdfast node replace: --console --endpoint OLD! NEW!
+
+`python -m tests.surface` prints what today's program has. With `--write` it adds to the file what is new, which is
+done for a release; it takes nothing out. A name that really has to go is taken out by hand, and CHANGELOG.md says so.
+"""
+
+from __future__ import annotations
+
+import ast
+import importlib
+import inspect
+import pkgutil
+import sys
+from collections.abc import Iterator, Mapping
+from enum import Enum
+from pathlib import Path
+from typing import Any
+
+import typer.main
+import yaml
+from fastapi.routing import APIRoute
+from prometheus_client import CollectorRegistry
+from prometheus_client.registry import Collector
+
+from node.cli.app import app
+from node.config.options import VARIABLES
+from node.observe.metrics import Metrics
+from node.query.actions import ACTIONS
+from node.s3.operations.table import CONTROL, IMPLEMENTED
+from tests.fakes.console_world import Console
+from tests.fakes.s3_world import World
+
+ROOT = Path(__file__).resolve().parents[1]
+FILE = ROOT / "tests" / "golden" / "surface.txt"
+LIBRARIES = ("erasure", "iam", "locks")
+
+Parts = tuple[str, ...]  # in the order of the program where that matters, else sorted
+Section = dict[str, Parts]
+Surface = dict[str, Section]
+
+
+def surface() -> Surface:
+    """Of today's program, each part out of the program's own table."""
+    return {
+        "commands": dict(_commands(typer.main.get_command(app), "holdfast")),
+        "settings": dict.fromkeys(VARIABLES, ()),
+        "S3 operations": {
+            row.name: (
+                row.method,
+                str(row.level),
+                *([row.action] if row.action else []),
+                *_marked(dict.fromkeys((*row.query, *row.headers), True)),
+                *sorted(row.optional),
+            )
+            for row in (*IMPLEMENTED, *CONTROL)
+        },
+        "IAM and STS actions": {
+            f"{row.service}:{row.name}": _marked(dict(sorted(row.parameters.items())))
+            for row in ACTIONS.values()
+        },
+        "admin API": dict(_admin(Console().app.openapi())),
+        "pages without a signature": {
+            route.path: tuple(sorted(route.methods))
+            for route in World().app.routes
+            if isinstance(route, APIRoute)
+        },
+        "metrics": dict(_metrics()),
+        "alerts": dict(_alerts()),
+        "importable names": dict(_names()),
+    }
+
+
+def _marked(names: Mapping[str, bool]) -> Parts:
+    return tuple(f"{name}!" if required else name for name, required in names.items())
+
+
+def _commands(command: Any, path: str) -> Iterator[tuple[str, Parts]]:
+    flags, places = {}, {}
+    for parameter in command.params:
+        if parameter.param_type_name == "argument":
+            places[parameter.name.upper()] = parameter.required
+        else:
+            names = (*parameter.opts, *parameter.secondary_opts)
+            flags |= dict.fromkeys(names, parameter.required)
+    inner = getattr(command, "commands", {})
+    if flags or places or not inner:
+        yield path, _marked(dict(sorted(flags.items())) | places)
+    for name, each in inner.items():
+        yield from _commands(each, f"{path} {name}")
+
+
+def _admin(schema: dict[str, Any]) -> Iterator[tuple[str, Parts]]:
+    """Parameters, fields of the body (>) and fields of the answer (<)."""
+    models = schema["components"]["schemas"]
+
+    def fields(of: dict[str, Any], path: str, seen: tuple[str, ...]) -> Iterator[tuple[str, bool]]:
+        for choice in (*of.get("anyOf", ()), *of.get("allOf", ())):
+            yield from fields(choice, path, seen)
+        if "items" in of:
+            yield from fields(of["items"], f"{path}[]", seen)
+        if isinstance(of.get("additionalProperties"), dict):
+            yield from fields(of["additionalProperties"], f"{path}.*", seen)
+        name = of.get("$ref", "").rpartition("/")[2]
+        if name in seen:
+            return
+        if name:
+            yield from fields(models[name], path, (*seen, name))
+        for inner, value in of.get("properties", {}).items():
+            inside = f"{path}.{inner}".lstrip(".")
+            yield inside, inner in of.get("required", ())
+            yield from fields(value, inside, seen)
+
+    def body(of: dict[str, Any]) -> Iterator[tuple[str, bool]]:
+        for content in of.get("content", {}).values():
+            yield from fields(content.get("schema", {}), "", ())
+
+    for path, methods in schema["paths"].items():
+        if not path.startswith("/admin/v1"):  # the rest belongs to the console's own pages
+            continue
+        for method, operation in methods.items():
+            parts = {each["name"]: each["required"] for each in operation.get("parameters", ())}
+            parts |= {f">{name}": given for name, given in body(operation.get("requestBody", {}))}
+            for status, answer in operation["responses"].items():
+                if status.startswith("2"):
+                    parts |= {f"<{name}": False for name, _ in body(answer)}
+            yield f"{method.upper()} {path}", _marked(dict(sorted(parts.items())))
+
+
+def _metrics() -> Iterator[tuple[str, Parts]]:
+    class Book(CollectorRegistry):
+        def register(self, collector: Collector) -> None:
+            found.append(collector)
+
+    found: list[Any] = []
+    Metrics(Book())
+    for family in found:
+        [described] = family.describe()
+        suffix = "_total" if described.type == "counter" else ""
+        yield family.name + suffix, (described.type, *sorted(family.labels))
+
+
+def _alerts() -> Iterator[tuple[str, Parts]]:
+    groups = yaml.safe_load((ROOT / "alerts.yml").read_text())["groups"]
+    for rule in (rule for group in groups for rule in group["rules"]):
+        yield rule["alert"], tuple(sorted(rule["labels"].values()))
+
+
+def _names() -> Iterator[tuple[str, Parts]]:
+    """What each module of the libraries defines, or offers by its __all__."""
+    for library in LIBRARIES:
+        package = importlib.import_module(library)
+        for found in pkgutil.walk_packages(package.__path__, f"{library}."):
+            module = importlib.import_module(found.name)
+            defined = {
+                *_defined(ast.parse(inspect.getsource(module))),
+                *vars(module).get("__all__", ()),
+            }
+            for name in defined:
+                if not name.startswith("_"):
+                    yield f"{found.name}.{name}", _parts(getattr(module, name))
+
+
+def _defined(module: ast.Module) -> Iterator[str]:
+    for statement in module.body:
+        match statement:
+            case (
+                ast.FunctionDef(name=name)
+                | ast.AsyncFunctionDef(name=name)
+                | ast.ClassDef(name=name)
+            ):
+                yield name
+            case ast.Assign(targets=[ast.Name(id=name)]) | ast.AnnAssign(target=ast.Name(id=name)):
+                yield name
+
+
+def _parts(value: Any) -> Parts:
+    """Parameters of a function or a class, and what else can be asked of the class."""
+    if not inspect.isclass(value):
+        return _parameters(value) if inspect.isfunction(value) else ()
+    members = (
+        f".{name}"
+        for name, member in sorted(vars(value).items())
+        if not name.startswith("_") and not inspect.ismemberdescriptor(member)
+    )
+    return (*(() if issubclass(value, Enum) else _parameters(value)), *members)
+
+
+def _parameters(of: Any) -> Parts:
+    """Those with a place in their order, then those with a name alone."""
+    try:
+        parameters = inspect.signature(of).parameters.values()
+    except ValueError:  # errors that take a text, as Python's own
+        return ()
+    required = {each.name: each.default is each.empty for each in parameters}
+    placed = [
+        each.name
+        for each in parameters
+        if each.kind in (each.POSITIONAL_ONLY, each.POSITIONAL_OR_KEYWORD)
+    ]
+    named = sorted(each.name for each in parameters if each.kind is each.KEYWORD_ONLY)
+    return _marked({name: required[name] for name in (*placed, *named)})
+
+
+# ---- the file ----------------------------------------------------------------------------------------
+def write(surface: Surface) -> str:
+    lines = []
+    for title, names in surface.items():
+        lines += [f"[{title}]"]
+        lines += [f"{name}: {' '.join(names[name])}".removesuffix(": ") for name in sorted(names)]
+        lines += [""]
+    return "\n".join(lines)
+
+
+def read(text: str) -> Surface:
+    found: Surface = {}
+    section: Section = {}
+    for line in filter(None, text.splitlines()):
+        if line.startswith("["):
+            section = found.setdefault(line.strip("[]"), {})
+        else:
+            name, _, parts = line.partition(": ")
+            section[name] = tuple(parts.split())
+    return found
+
+
+def broken(then: Surface, now: Surface) -> list[str]:
+    """What somebody who uses `then` would miss, or has to do in another way."""
+    found = []
+    for title, names in then.items():
+        for name, parts in names.items():
+            what, has = f"{title}: {name}", now.get(title, {}).get(name)
+            if has is None:
+                found.append(f"{what} is gone")
+                continue
+            before, after = _unmarked(parts), _unmarked(has)
+            found += [f"{what} lacks {part}" for part in before if part not in after]
+            if [p for p in before if p in after] != [p for p in after if p in before]:
+                found.append(f"{what} has another order: {' '.join(has)}")
+            wanted = [part for part in has if part.endswith("!") and part not in parts]
+            found += [f"{what} cannot do without {part}" for part in wanted]
+    return found
+
+
+def joined(then: Surface, now: Surface) -> Surface:
+    """`now`, and of `then` what it lacks: a file that is written anew forgets nothing."""
+    result = {title: dict(names) for title, names in then.items()}
+    for title, names in now.items():
+        section = result.setdefault(title, {})
+        for name, parts in names.items():
+            gone = [p for p in section.get(name, ()) if p.rstrip("!") not in _unmarked(parts)]
+            section[name] = (*parts, *gone)
+    return result
+
+
+def _unmarked(parts: Parts) -> list[str]:
+    return [part.rstrip("!") for part in parts]
+
+
+if __name__ == "__main__":
+    today = surface()
+    if sys.argv[1:] == ["--write"]:
+        FILE.write_text(write(joined(read(FILE.read_text()), today)))
+    else:
+        print(write(today), end="")

@@ -1,0 +1,218 @@
+"""The audit log's places and its way out: what is lost when a disk is full, a target silent, or the power gone."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+from collections.abc import Callable
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from node.app.audited import Audited
+from node.config.settings import WrongConfig, load
+from node.errors import Unavailable
+from node.features.audit_log import AuditLog, Outbox, PlainFile, to_syslog
+from node.limits import AUDIT_BATCH_BYTES, AUDIT_WAITING_BYTES
+from node.observe import audit as present
+from node.runtime.system import SystemClock
+
+
+class Watch:
+    """Observer and Log."""
+
+    def __init__(self) -> None:
+        self.dropped, self.said = 0, list[str]()
+
+    def audit_dropped(self, n: int) -> None:
+        self.dropped += n
+
+    def audit_waiting(self, size_bytes: int) -> None:
+        pass
+
+    def warning(self, event: str, **fields: object) -> None:
+        self.said.append(event)
+
+    info = warning
+
+
+def audit(place: Any, send: Any = None, *, refuses: bool = False) -> tuple[AuditLog, Watch]:
+    watch = Watch()
+    log = AuditLog(place, send, refuses=refuses, clock=SystemClock(), observer=watch, log=watch)
+    return log, watch
+
+
+async def until(condition: Callable[[], object]) -> None:
+    async with asyncio.timeout(30):
+        while not condition():  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+
+
+async def test_lines_go_to_a_file_that_may_be_renamed(tmp_path: Path) -> None:
+    path = tmp_path / "audit.jsonl"
+    log, _ = audit(PlainFile(path))
+    running = asyncio.ensure_future(log.run())
+    log.note(b"1\n")
+    await until(path.exists)
+    path.rename(tmp_path / "old")
+    log.note(b"2\n")
+    await until(path.exists)
+    running.cancel()
+    log.note(b"3\n")
+    await log.stop()
+    assert (tmp_path / "old").read_bytes() + path.read_bytes() == b"1\n2\n3\n"
+
+
+async def test_what_waits_outlives_the_node_and_arrives_in_order(tmp_path: Path) -> None:
+    log, watch = audit(Outbox(tmp_path), silent)
+    running = asyncio.ensure_future(log.run())
+    log.note(b"1\n")
+    await until(lambda: watch.said)
+    log.note(b"2\n")
+    running.cancel()
+    await log.stop()
+    assert watch.said == ["the audit log waits"] and not watch.dropped
+    newest = tmp_path / max(os.listdir(tmp_path))
+    newest.write_bytes(newest.read_bytes() + b"half a li")  # the power went
+
+    taken: list[bytes] = []
+
+    async def take(lines: bytes) -> None:
+        taken.append(lines)
+
+    log, _ = audit(Outbox(tmp_path), take)
+    log.note(b"3\n")
+    running = asyncio.ensure_future(log.run())
+    await until(lambda: b"3" in b"".join(taken))
+    running.cancel()
+    await log.stop()
+    assert b"".join(taken).split() == [b"1", b"2", b"3"]
+
+
+async def silent(_lines: bytes) -> None:
+    raise Unavailable("nobody is there")
+
+
+def test_the_outbox_has_a_bound_and_gives_room_when_it_is_emptied(tmp_path: Path) -> None:
+    outbox = Outbox(tmp_path, most_bytes=3 * AUDIT_BATCH_BYTES)
+    piece = b"x" * (AUDIT_BATCH_BYTES - 1) + b"\n"
+    for _ in range(3):
+        outbox.append(piece)
+    with pytest.raises(OSError, match="full"):
+        outbox.append(b"1\n")
+    assert Outbox(tmp_path, most_bytes=1).waiting_bytes == 3 * AUDIT_BATCH_BYTES
+    assert outbox.take() == piece
+    outbox.forget()
+    outbox.append(b"1\n")
+
+
+async def test_a_disk_that_takes_nothing_keeps_lines_up_to_a_bound(tmp_path: Path) -> None:
+    log, watch = audit(PlainFile(tmp_path / "missing/audit.jsonl"))
+    running = asyncio.ensure_future(log.run())
+    line = b"x" * (AUDIT_WAITING_BYTES // 4)
+    for _ in range(4):
+        log.note(line)
+    await until(lambda: watch.said)
+    assert log.full
+    log.note(b"one too many")
+    assert watch.dropped == 1
+    (tmp_path / "missing").mkdir()
+    await until(lambda: not log.full)
+    running.cancel()
+    await log.stop()
+    assert (tmp_path / "missing/audit.jsonl").read_bytes() == 4 * line
+    assert watch.said == ["the audit log waits", "the audit log goes on"]
+
+
+async def test_syslog_gets_messages_with_their_length(tmp_path: Path) -> None:
+    got = asyncio.get_running_loop().create_future()
+
+    async def listen(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        got.set_result(await reader.read())
+        writer.close()
+
+    server = await asyncio.start_server(listen, "127.0.0.1", 0)
+    port = server.sockets[0].getsockname()[1]
+    await to_syslog(f"syslog://127.0.0.1:{port}")(b'{"a":1}\n{"b":2}\n')
+    data, found = await got, []
+    while data:
+        length, _, rest = data.partition(b" ")
+        found.append(rest[: int(length)])
+        data = rest[int(length) :]
+    server.close()
+    assert [json.loads(each.split(b" - ")[-1]) for each in found] == [{"a": 1}, {"b": 2}]
+    assert all(each.startswith(b"<110>1 ") for each in found)
+
+
+def test_a_target_that_may_be_silent_needs_an_outbox() -> None:
+    given = {
+        "HOLDFAST_VOLUMES": "/data/disk1",
+        "HOLDFAST_ROOT_USER": "admin",
+        "HOLDFAST_ROOT_PASSWORD": "long-enough",
+        "HOLDFAST_AUDIT": "https://me:password@example.com/log",
+    }
+    with pytest.raises(WrongConfig, match="HOLDFAST_AUDIT_OUTBOX is not set"):
+        load({}, given)
+    settings = load({}, {**given, "HOLDFAST_AUDIT_OUTBOX": "/var/lib/holdfast/audit"})
+    assert "me:password" not in str(settings)
+    for wrong in ("audit.jsonl", "syslog://", "ftp://host/"):
+        with pytest.raises(WrongConfig, match="an audit log goes to"):
+            load({}, {**given, "HOLDFAST_AUDIT": wrong})
+
+
+class Log:
+    """Of node.features.audit_log.AuditLog what requests see."""
+
+    refuses = True
+
+    def __init__(self) -> None:
+        self.full, self.lines = False, list[Any]()
+
+    def note(self, line: bytes) -> None:
+        self.lines.append(json.loads(line))
+
+
+async def test_a_deed_whose_client_has_gone_has_its_line_and_a_full_log_refuses() -> None:
+    class App:
+        own_paths = frozenset({"/health/live"})
+        answered = 0
+
+        async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
+            self.answered += 1
+            if scope["path"] == "/":
+                present.by("arn:aws:iam::1:user/alice", "ALICE")
+                present.does("iam:CreateUser", {"UserName": "bob", "Password": "hidden"})
+                raise ConnectionError
+
+    async def ask(path: str) -> list[Any]:
+        sent: list[Any] = []
+
+        async def send(message: Any) -> None:
+            sent.append(message)
+
+        scope = {"type": "http", "method": "POST", "path": path, "raw_path": path.encode()}
+        scope |= {
+            "headers": [],
+            "query_string": b"secret=1",
+            "client": ("10.0.0.1", 5),
+            "scheme": "http",
+        }
+        with contextlib.suppress(ConnectionError):
+            await audited(scope, None, send)  # type: ignore[arg-type]
+        return sent
+
+    log, app = Log(), App()
+    settings = SimpleNamespace(node="node1:9002", trusted_proxies=())
+    audited = Audited(app, log, SystemClock(), settings)  # type: ignore[arg-type]
+    await ask("/")
+    await ask("/health/live")
+    (line,) = log.lines
+    assert (line["who"], line["on"]) == ("arn:aws:iam::1:user/alice", {"UserName": "bob"})
+    assert "secret" not in str(line) and "hidden" not in str(line)
+    log.full = True
+    assert (await ask("/"))[0]["status"] == 503 and app.answered == 2
+    assert not await ask("/health/live") and app.answered == 3

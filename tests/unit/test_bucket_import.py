@@ -1,0 +1,146 @@
+"""Buckets get the settings that MinIO exported, by S3's own calls: judged, checked first, and each bucket at once."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from typing import Any
+
+import httpx
+import pytest
+
+from node import limits
+from node.buckets.quota import quota_of
+from node.model.protection import OBJECT_LOCK
+from node.model.versions import VERSIONING
+from tests.fakes.console_world import Console
+from tests.fakes.foreign_archives import allow, bucket, bucket_archive, iam_archive
+
+LIFECYCLE = (
+    "<LifecycleConfiguration><Rule><ID>a</ID><Status>Enabled</Status><Filter><Prefix>tmp/</Prefix></Filter>"
+    "<Expiration><Days>30</Days></Expiration></Rule>"
+    "<ExpiryUpdatedAt>2026-05-04T10:43:54.106116014Z</ExpiryUpdatedAt></LifecycleConfiguration>"
+)
+RETENTION = (
+    "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>"
+    "<Mode>GOVERNANCE</Mode><Days>3</Days></DefaultRetention></Rule></ObjectLockConfiguration>"
+)
+OPEN = allow("s3:GetObject", resource="arn:aws:s3:::photos/*")
+OPEN["Statement"][0]["Principal"] = {"AWS": ["*"]}
+TAGS = "<Tagging><TagSet><Tag><Key>team</Key><Value>press</Value></Tag></TagSet></Tagging>"
+WHOLE = bucket_archive(
+    photos=bucket(policy__json=json.dumps(OPEN), tagging__xml=TAGS, quota__json='{"quota":1024}'),
+    docs=bucket(lifecycle__xml=LIFECYCLE),
+    vault=bucket(**{"object-lock.xml": RETENTION}),
+)
+
+
+@pytest.fixture(autouse=True)
+def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A loaded machine is no cluster that cannot answer."""
+    monkeypatch.setattr(limits, "CONSOLE_ANSWER_S", 60.0)
+
+
+async def sent(
+    console: Console, archive: bytes, who: tuple[str, str] | None = None, **query: str
+) -> httpx.Response:
+    access: dict[str, Any] = {} if who is None else {"access_key": who[0], "secret": who[1]}
+    return await console.signed(
+        "POST",
+        "/admin/v1/buckets/import",
+        query=tuple(query.items()),
+        payload=hashlib.sha256(archive).hexdigest(),
+        sends=archive,
+        **access,
+    )
+
+
+async def settings(console: Console) -> dict[str, dict[str, str]]:
+    return {each.name: each.settings for each in await console.store.list_buckets(deadline=1e9)}
+
+
+async def test_buckets_come_with_what_was_set_there_and_no_more() -> None:
+    console = Console()
+    dry = await sent(console, WHOLE, dry_run="true")
+    assert dry.json() == {
+        "done": [
+            "bucket docs",
+            "lifecycle rules of docs",
+            "bucket photos",
+            "policy of photos",
+            "tags of photos",
+            "quota of photos",
+            "bucket vault",
+            "versions of vault",
+            "object lock of vault",
+        ],
+        "lost": [],
+        "conflicts": [],
+    }
+    assert await settings(console) == {}
+    assert (await sent(console, WHOLE)).json() == dry.json()
+    found = await settings(console)
+    assert quota_of(found["photos"]).size_bytes == 1024
+    assert "ExpiryUpdatedAt" not in found["docs"]["lifecycle"]
+    assert found["vault"][OBJECT_LOCK] and found["vault"][VERSIONING] == "Enabled"
+    # The archive says "Enabled" of these as well, and it was not so.
+    assert not {VERSIONING, OBJECT_LOCK} & (found["photos"].keys() | found["docs"].keys())
+    assert (await sent(console, WHOLE)).json()["done"] == []
+
+
+async def test_nothing_changes_where_something_cannot_be_carried_over() -> None:
+    console = Console()
+    moves = LIFECYCLE.replace("Expiration>", "Transition>").replace(
+        "</Days>", "</Days><StorageClass>COLD</StorageClass>"
+    )
+    archive = bucket_archive(
+        docs=bucket(lifecycle__xml=moves, tagging__xml=TAGS, replication__xml="<a/>"),
+        photos=bucket(quota__json='{"quota":1024,"rate":5}'),
+    )
+    refused = await sent(console, archive)
+    assert (refused.status_code, refused.json()["code"]) == (409, "ImportRefused")
+    for each in ("lifecycle rules of docs", "replication of docs", "quota of photos"):
+        assert each in refused.json()["message"]
+    assert await settings(console) == {}
+    done = (await sent(console, archive, partial="true")).json()["done"]
+    assert done == ["bucket docs", "tags of docs", "bucket photos"]
+
+
+async def test_rustfs_writes_more_files_and_quotas_that_are_none() -> None:
+    console = Console()
+    root = "PublicAccessBlockConfiguration"
+    blocked = f"<{root}><BlockPublicPolicy>true</BlockPublicPolicy></{root}>"
+    none = '{"quota":null,"quota_type":"Hard","created_at":null}'
+    files = bucket(
+        quota__json=none, **{"bucket-acl.json": "{}", "public-access-block.xml": blocked}
+    )
+    answer = (await sent(console, bucket_archive(docs=files))).json()
+    assert (answer["done"], answer["lost"]) == (["bucket docs", "public access block of docs"], [])
+    newer = bucket_archive(photos=bucket(**{"tables.json": "{}"}))
+    refused = (await sent(console, newer)).json()
+    assert "tables.json of photos" in refused["message"]
+
+
+async def test_a_file_without_content_is_no_bucket_without_a_policy() -> None:
+    refused = (await sent(Console(), bucket_archive(photos=bucket(policy__json="\n")))).json()
+    assert "policy of photos: policy.json is empty" in refused["message"]
+
+
+async def test_who_imports_may_do_each_call() -> None:
+    console = Console()
+    users = iam_archive()
+    path, digest = "/admin/v1/identities/import", hashlib.sha256(users).hexdigest()
+    assert (await console.signed("POST", path, payload=digest, sends=users)).status_code == 200
+    await console.store.create_bucket("photos", "root", deadline=1e9)
+    refused = await sent(console, WHOLE, ("carla", "carla-secret"), dry_run="true")
+    assert refused.status_code == 403
+    assert (await settings(console)) == {"photos": {}}
+
+
+@pytest.mark.parametrize(
+    ("archive", "said"),
+    [(WHOLE[:-50], "no whole zip archive"), (iam_archive(), "no settings of buckets")],
+)
+async def test_another_archive_is_refused(archive: bytes, said: str) -> None:
+    answer = await sent(Console(), archive)
+    assert answer.status_code == 400 and said in answer.json()["message"]

@@ -1,0 +1,332 @@
+"""Lifecycle rules move data to another endpoint: read as before, never lost, and nothing is left there for good."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+
+from node.errors import CodedError, NoSuchKey, Unavailable
+from node.features import cold as cold_storage
+from node.limits import MIB
+from node.model import cold
+from node.model.lifecycle_rules import rules_of
+from node.model.objects import ByteRange
+from node.objects import cold as cold_reading
+from node.runtime.http import Answer
+from tests.fakes.cluster_world import simulate_with
+from tests.unit.test_objects_everyday import content
+from tests.unit.test_objects_moving import move
+from tests.unit.test_objects_replication import Mirrored
+
+DAY_S, GRACE_S = 400.0, 300.0
+THERE = "archive"
+RULES = (
+    "<LifecycleConfiguration><Rule><ID>r</ID><Filter/><Status>Enabled</Status>"
+    "<Transition><Days>0</Days><StorageClass>COLD</StorageClass></Transition>"
+    "<NoncurrentVersionTransition><NoncurrentDays>0</NoncurrentDays><StorageClass>COLD</StorageClass>"
+    "</NoncurrentVersionTransition></Rule></LifecycleConfiguration>"
+)
+BLOCK = MIB // 2
+LARGE = content(2 * MIB + 17)
+
+
+class Archiving(Mirrored):
+    """A cluster that is its own archive."""
+
+    day_s = DAY_S
+    storage_classes = {"COLD": f"default/{THERE}"}
+
+    async def begin(self, **settings: str) -> None:
+        await self.make(THERE)
+        await self.make("bucket", lifecycle=RULES, **settings)
+
+    async def midnight(self) -> None:
+        await asyncio.sleep(DAY_S - self.clock.now() % DAY_S + 1)
+
+    async def work(self, turns: int = 3) -> None:
+        """Of both jobs, at every node that is up."""
+        for _ in range(turns):
+            for node in self.up():
+                for turn in (node.engine.lifecycle.turn, node.engine.cold.turn):
+                    await asyncio.wait({self.spawn(node.life, turn())})
+            await asyncio.sleep(DAY_S / 15)
+
+    async def record(self, key: str = "k", version: str = "") -> Any:
+        return await self.on(2, lambda o, d: o.head("bucket", key, version=version, deadline=d))
+
+
+@pytest.fixture(autouse=True)
+def small_and_quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cold_storage, "COLD_GRACE_S", GRACE_S)
+    for module in (cold_storage, cold_reading):
+        monkeypatch.setattr(module, "COLD_BLOCK_BYTES", BLOCK)
+
+
+def run(story: Callable[[Archiving], Awaitable[None]]) -> None:
+    simulate_with(Archiving, story)  # type: ignore[arg-type]
+
+
+def test_moved_objects_are_read_as_before_and_leave_no_shards_here() -> None:
+    async def story(world: Archiving) -> None:
+        await world.begin()
+        await world.write("k", LARGE, metadata={"a": "b"})
+        await world.write("small", b"1")
+        before = await world.record()
+        await world.midnight()
+        await world.work()
+        record = await world.record()
+        assert cold.storage_class(record) == "COLD" and cold.place_of(record) is not None
+        assert (record.etag, record.size, record.metadata) == (before.etag, before.size, {"a": "b"})
+        assert cold.storage_class(await world.record("small")) == "STANDARD"
+        page = await world.on(1, lambda o, d: o.list_objects("bucket", deadline=d))
+        assert [one.storage_class for one in page.objects] == ["COLD", ""]
+        assert await world.get("k") == LARGE
+
+        async def middle(objects: Any, deadline: float) -> bytes:
+            byte_range = ByteRange(first=BLOCK - 5, last=BLOCK + 4)
+            reading = await objects.get("bucket", "k", byte_range=byte_range, deadline=deadline)
+            return b"".join([bytes(chunk) async for chunk in reading.chunks()])
+
+        assert await world.on(3, middle) == LARGE[BLOCK - 5 : BLOCK + 5]
+        await world.on(1, lambda o, d: o.copy("bucket", "k", "bucket", "copy", deadline=d))
+        assert cold.storage_class(await world.record("copy")) == "STANDARD"
+        assert await world.get("copy") == LARGE
+
+    run(story)
+
+
+def test_the_endpoint_is_down_and_nobody_says_that_the_object_is_not_there() -> None:
+    async def story(world: Archiving) -> None:
+        await world.begin()
+        await world.write("k", LARGE)
+        await world.midnight()
+        world.fault = lambda method, url: Answer(503, {}, b"")
+        await world.work()
+        assert await world.get("k") == LARGE, "it has not left"
+        world.fault = lambda method, url: None
+        await world.midnight()
+        await world.work()
+        assert cold.storage_class(await world.record()) == "COLD"
+        world.fault = lambda method, url: Answer(404, {}, b"<Code>NoSuchKey</Code>")
+        with pytest.raises(Unavailable):
+            await world.get("k")
+        world.fault = lambda method, url: None
+        assert await world.get("k") == LARGE
+
+    run(story)
+
+
+@pytest.mark.parametrize("moment", [40, 75, 98, 110, 130])  # before, during and after the upload
+def test_a_node_that_loses_power_over_it_loses_nothing_and_leaves_nothing(moment: int) -> None:
+    async def story(world: Archiving) -> None:
+        await world.begin()
+        await world.write("k", LARGE)
+        await world.midnight()
+        await world.cut_short(1, moment, world.node(1).engine.lifecycle.turn())
+        assert not world.node(1).life.alive, "it was done before"
+        assert await world.get("k", at=2) == LARGE
+        await world.power_on(1)
+        await world.midnight()
+        await world.work()
+        assert cold.storage_class(await world.record()) == "COLD"
+        await asyncio.sleep(GRACE_S)
+        await world.midnight()
+        await world.work()
+        assert await world.get("k") == LARGE
+        assert len(await world.keys(bucket=THERE)) == 1, "what no record names is gone there"
+        assert {node.engine.cold.status.objects for node in world.up()} >= {1}
+
+    run(story)
+
+
+class Apart(Archiving):
+    """Its archive is another machine, and the first node has power for a second after it was told of the data there.
+
+    What that node commits by then reaches no other one.
+    """
+
+    kept: dict[str, bytes] | None = None
+    told = False
+
+    async def request(
+        self, method: str, url: str, headers: Any, body: Any, *, max_bytes: int
+    ) -> Answer:
+        kept = self.kept = self.kept or {}
+        if method == "PUT":
+            if self.told:
+                return Answer(507, {}, b"")
+            kept[url] = b"".join([bytes(chunk) async for chunk in body])
+        elif method == "DELETE":
+            kept.pop(url, None)
+        elif url not in kept:
+            return Answer(404, {}, b"<Code>NoSuchKey</Code>")
+        elif method == "GET":
+            first, last = headers["range"].removeprefix("bytes=").split("-")
+            return Answer(206, {}, kept[url][int(first) : int(last) + 1])
+        elif not self.told:
+            self.told = True
+            asyncio.get_running_loop().call_later(1, self.power_off, 1)
+            self.lose = lambda sender, target, what: (
+                sender == self.names[0] != target and what in ("COMMIT", "FINISH")
+            )
+        return Answer(200, {"content-length": str(len(kept.get(url, b"")))}, b"")
+
+
+@pytest.mark.parametrize("nodes", [2, 4])
+def test_a_record_that_only_dark_drives_have_names_nothing_that_was_deleted(nodes: int) -> None:
+    async def story(world: Apart) -> None:
+        await world.begin()
+        await world.write("k", LARGE)
+        await world.midnight()
+        await asyncio.wait({world.spawn(world.node(1).life, world.node(1).engine.lifecycle.turn())})
+        assert world.told
+        world.lose = lambda sender, target, what: False
+        await world.notice()
+        await asyncio.sleep(GRACE_S)
+        await world.midnight()
+        await world.work()
+        await world.power_on(1)
+        assert await world.get("k") == LARGE
+        await world.midnight()
+        await world.work()
+        assert await world.get("k") == LARGE
+        assert len(world.kept or {}) == (cold.storage_class(await world.record()) == "COLD")
+
+    simulate_with(Apart, story, nodes=nodes)  # type: ignore[arg-type]
+
+
+def test_an_endpoint_that_loses_power_before_it_answers_keeps_nothing_for_good() -> None:
+    """It has the data, and nobody here was told."""
+
+    class Deaf(Archiving):
+        taken = 0
+
+        async def request(self, method: str, url: str, *what: Any, **how: Any) -> Answer:
+            answer = await super().request(method, url, *what, **how)
+            if method == "PUT" and f"{THERE}/holdfast/" in url:
+                self.taken += 1
+                if self.taken == 1:
+                    raise Unavailable("cannot be reached (ReadError)")
+            return answer
+
+    async def story(world: Deaf) -> None:
+        await world.begin()
+        await world.write("k", LARGE)
+        await world.midnight()
+        await world.work()
+        assert cold.storage_class(await world.record()) == "STANDARD"
+        assert len(await world.keys(bucket=THERE)) == 1
+        for _ in range(2):
+            await world.midnight()
+            await world.work()
+        assert cold.storage_class(await world.record()) == "COLD"
+        assert len(await world.keys(bucket=THERE)) == 1 and world.taken == 2
+        assert await world.get("k") == LARGE
+
+    simulate_with(Deaf, story)
+
+
+def test_what_is_deleted_or_overwritten_here_goes_there() -> None:
+    async def story(world: Archiving) -> None:
+        await world.begin(versioning="Enabled")
+        for number in range(2):
+            await world.write("k", LARGE[number:])
+        await world.write("gone", LARGE)
+        await world.midnight()
+        await world.work()
+        assert len(await world.keys(bucket=THERE)) == 3
+        page = await world.on(1, lambda o, d: o.list_versions("bucket", deadline=d))
+        by_key = {(one.key, one.is_latest): one.version_id for one in page.versions}
+        for key, latest in (("gone", True), ("k", False)):
+            version = by_key[key, latest]
+            await world.on(
+                1, lambda o, d, k=key, v=version: o.delete("bucket", k, version=v, deadline=d)
+            )
+        await asyncio.sleep(GRACE_S)
+        await world.midnight()
+        await world.work()
+        assert len(await world.keys(bucket=THERE)) == 1
+        assert await world.get("k") == LARGE[1:]
+        with pytest.raises(NoSuchKey):
+            await world.get("gone")
+
+    run(story)
+
+
+def test_what_a_deleted_bucket_had_there_goes() -> None:
+    async def story(world: Archiving) -> None:
+        await world.begin()
+        await world.write("k", LARGE)
+        await world.midnight()
+        await world.work()
+        assert len(await world.keys(bucket=THERE)) == 1
+        await world.delete("k")
+        await world.on(1, lambda o, d: o.delete_bucket("bucket", deadline=d))
+        await asyncio.sleep(GRACE_S)
+        await world.midnight()
+        await world.work()
+        assert await world.keys(bucket=THERE) == []
+        assert all(node.engine.cold.status.problem == "" for node in world.up())
+
+    run(story)
+
+
+def test_a_restored_object_is_here_for_its_days() -> None:
+    async def story(world: Archiving) -> None:
+        await world.begin()
+        await world.write("k", LARGE)
+        with pytest.raises(CodedError, match="storage class"):
+            await world.on(1, lambda o, d: o.restore("bucket", "k", "null", 1e12, deadline=d))
+        await world.midnight()
+        await world.work()
+        until_s = world.clock.now() + DAY_S
+        is_here = await world.on(
+            1, lambda o, d: o.restore("bucket", "k", "null", until_s, deadline=d)
+        )
+        assert not is_here
+        await asyncio.sleep(60)
+        record = await world.record()
+        assert 'ongoing-request="false"' in record.headers[cold.RESTORE_HEADER]
+        world.fault = lambda method, url: Answer(503, {}, b"")
+        assert await world.get("k") == LARGE, "from here"
+        world.fault = lambda method, url: None
+        await world.midnight()
+        await world.midnight()
+        await world.work()
+        record = await world.record()
+        assert cold.RESTORE_HEADER not in record.headers and cold.storage_class(record) == "COLD"
+        assert await world.get("k") == LARGE
+
+    run(story)
+
+
+def test_pools_that_come_take_cold_objects_along() -> None:
+    async def story(world: Archiving) -> None:
+        await world.begin()
+        keys = [f"k{number}" for number in range(4)]
+        for key in keys:
+            await world.write(key, LARGE)
+        await world.midnight()
+        await world.work()
+        assert await world.get("k0") == LARGE
+        world.place(0, 1)
+        await move(world)
+        await asyncio.sleep(GRACE_S)
+        await world.midnight()
+        await world.work()
+        for key in keys:
+            assert cold.storage_class(await world.record(key)) == "COLD"
+            assert await world.get(key) == LARGE
+
+    simulate_with(Archiving, story, nodes=4, drives=2, pools=(2, 2))  # type: ignore[arg-type]
+
+
+def test_rules_name_the_class_of_a_transition() -> None:
+    (rule,) = rules_of(RULES)
+    assert [(each.storage_class, each.is_old) for each in rule.transitions] == [
+        ("COLD", False),
+        ("COLD", True),
+    ]

@@ -1,0 +1,208 @@
+"""What the console's pages of objects ask: S3's operations by name, signed URLs, parts, previews and archives."""
+
+from __future__ import annotations
+
+import io
+import zipfile
+from typing import Any
+from urllib.parse import urlsplit
+
+import httpx
+import pytest
+
+from node.console.archive import names_in_archive
+from tests.fakes.console_world import HOST, Console
+from tests.unit.test_console_doors import allow, user
+
+PHOTOS = "/api/buckets/photos"
+OBJECT = f"{PHOTOS}/object"
+ORIGIN = f"http://{HOST}"
+
+
+@pytest.fixture
+async def console() -> Console:
+    found = Console()
+    root = await found.logged_in()
+    await root.post("/api/buckets", json={"name": "photos"})
+    return found
+
+
+async def put(client: httpx.AsyncClient, key: str, data: bytes, kind: str = "") -> None:
+    headers = {"content-type": kind} if kind else {}
+    answer = await client.put(OBJECT, params={"key": key}, content=data, headers=headers)
+    assert answer.status_code == 201, answer.text
+
+
+def s3_of(console: Console) -> httpx.AsyncClient:
+    """The S3 port, as a browser reaches it."""
+    return httpx.AsyncClient(transport=httpx.ASGITransport(console.s3, client=("192.0.2.1", 1)))
+
+
+# ---- operations by name -------------------------------------------------------------------------------------
+async def test_operations_are_done_with_their_queries_headers_and_documents(
+    console: Console,
+) -> None:
+    client = await console.logged_in()
+    await put(client, "a", b"x", "text/plain")
+    operations = f"{PHOTOS}/operations"
+    tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>ü</Value></Tag></TagSet></Tagging>"
+    stored = await client.post(f"{operations}/PutObjectTagging?key=a", content=tags.encode())
+    assert stored.status_code == 200
+    assert "<Value>ü</Value>" in (await client.post(f"{operations}/GetObjectTagging?key=a")).text
+    headers = {
+        b"x-amz-copy-source": b"/photos/a",
+        b"x-amz-metadata-directive": b"REPLACE",
+        b"x-amz-meta-who": "Zoë".encode(),
+    }
+    copied = await client.post(f"{operations}/CopyObject?key=b", headers=headers)
+    assert copied.status_code == 200, copied.text
+    head = (await client.post(f"{operations}/HeadObject?key=b")).json()
+    assert (head["x-amz-meta-who"], head["content-length"]) == ("Zoë", "1")
+
+
+@pytest.mark.parametrize(
+    ("path", "status", "code"),
+    [
+        ("GetObject?key=a", 400, "InvalidRequest"),  # it has a body
+        ("ListBuckets", 400, "InvalidRequest"),
+        ("Nonsense", 400, "InvalidRequest"),
+        ("GetObjectTagging", 400, "InvalidRequest"),  # of what?
+        ("GetBucketCors?key=a", 400, "InvalidRequest"),
+        ("DeleteObject?key=a&versionid=1", 400, "InvalidRequest"),  # must not be passed over
+        ("GetBucketCors", 404, "NoSuchCORSConfiguration"),
+        ("PutBucketCors", 400, "MalformedXML"),
+    ],
+)
+async def test_what_cannot_be_done_is_refused(
+    console: Console, path: str, status: int, code: str
+) -> None:
+    client = await console.logged_in()
+    await put(client, "a", b"x")
+    answer = await client.post(f"{PHOTOS}/operations/{path}")
+    assert (answer.status_code, answer.json()["code"]) == (status, code)
+    assert (await client.get(OBJECT, params={"key": "a"})).status_code == 200
+
+
+# ---- signed URLs ------------------------------------------------------------------------------------------------
+async def link(client: httpx.AsyncClient, **wanted: Any) -> str:
+    answer = await client.post(f"{PHOTOS}/links", json=wanted, headers={"origin": ORIGIN})
+    assert answer.status_code == 200, answer.text
+    return str(answer.json()["url"])
+
+
+async def test_a_signed_url_lets_the_consoles_page_in_and_no_other(console: Console) -> None:
+    url = await link(await console.logged_in(), key="in/ein Bild.png", method="PUT")
+    assert urlsplit(url).netloc == "node1:9000"
+    asks = {"access-control-request-method": "PUT", "access-control-request-headers": "content-type"}  # fmt: skip
+    async with s3_of(console) as s3:
+        let_in = await s3.options(url, headers={"origin": ORIGIN, **asks})
+        assert let_in.headers["access-control-allow-origin"] == ORIGIN
+        assert let_in.headers["access-control-allow-headers"] == "content-type"
+        evil = "http://evil.example"
+        for forged in (url, url.replace("node1%3A9001", "evil.example")):
+            refused = await s3.options(forged, headers={"origin": evil, **asks})
+            assert refused.status_code == 403
+            assert "access-control-allow-origin" not in refused.headers
+        stored = await s3.put(url, content=b"x", headers={"origin": ORIGIN})
+        assert stored.status_code == 200 and "ETag" in stored.headers["access-control-expose-headers"]  # fmt: skip
+        unsigned = url.partition("?")[0] + f"?X-Holdfast-Origin={evil}"
+        answer = await s3.get(unsigned, headers={"origin": evil})
+        assert answer.status_code == 403 and "access-control-allow-origin" not in answer.headers
+
+
+async def test_who_may_not_read_an_object_cannot_share_it(console: Console) -> None:
+    client = await console.logged_in()
+    await put(client, "a", b"x")
+    url = await link(client, key="a", expires_s=60, save=True)
+    async with s3_of(console) as s3:
+        answer = await s3.get(url)
+        assert answer.status_code == 200 and answer.headers["content-length"] == "1"
+        assert "attachment" in answer.headers["content-disposition"]
+    lister = await user(console, "lister", allow("s3:ListBucket"))
+    refused = await lister.post(f"{PHOTOS}/links", json={"key": "a"})
+    assert refused.status_code == 403
+    long = await client.post(f"{PHOTOS}/links", json={"key": "a", "expires_s": 8 * 86_400})
+    assert long.status_code == 400
+
+
+async def test_parts_pass_through_the_console_as_well(console: Console) -> None:
+    client = await console.logged_in()
+    made = await client.post(f"{PHOTOS}/operations/CreateMultipartUpload?key=a")
+    upload_id = made.text.partition("<UploadId>")[2].partition("</")[0]
+    part = {"key": "a", "upload_id": upload_id, "part": 1}
+    etag = (await client.put(OBJECT, params=part, content=b"part")).json()["etag"]
+    sent = f"<Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part>"
+    document = f"<CompleteMultipartUpload>{sent}</CompleteMultipartUpload>"
+    done = f"{PHOTOS}/operations/CompleteMultipartUpload?key=a&uploadId={upload_id}"
+    assert (await client.post(done, content=document)).status_code == 200
+    assert (await client.get(OBJECT, params={"key": "a"})).content == b"part"
+
+
+# ---- previews and archives ------------------------------------------------------------------------------------------
+@pytest.mark.parametrize(
+    ("key", "stored", "shown"),
+    [
+        ("a.html", "text/html", "text/plain; charset=utf-8"),
+        ("a.svg", "image/svg+xml", "image/svg+xml"),
+        ("a.png", "", "image/png"),
+        ("a", "application/javascript", "text/plain; charset=utf-8"),
+        ("a.mp4", "video/mp4", "video/mp4"),
+    ],
+)
+async def test_what_is_shown_runs_nowhere(
+    console: Console, key: str, stored: str, shown: str
+) -> None:
+    client = await console.logged_in()
+    await put(client, key, b"0123456789", stored)
+    answer = await client.get(
+        OBJECT, params={"key": key, "show": "1"}, headers={"range": "bytes=2-4"}
+    )
+    assert (answer.status_code, answer.content) == (206, b"234")
+    assert answer.headers["content-range"] == "bytes 2-4/10"
+    assert answer.headers["content-type"] == shown
+    assert answer.headers["content-security-policy"].startswith("sandbox; default-src 'none'")
+    assert answer.headers["x-content-type-options"] == "nosniff"
+
+
+async def test_an_archive_has_folders_and_stays_below_itself(console: Console) -> None:
+    client = await console.logged_in()
+    for key in ("in/a", "in/b/c", "in/b/", "in/../../etc/x"):
+        await put(client, key, key.encode())
+    chosen = '{"prefix": "in/", "keys": ["in/a"], "folders": ["in/b/", "in/../"]}'
+    answer = await client.post(f"{PHOTOS}/zip", data={"chosen": chosen})
+    archive = zipfile.ZipFile(io.BytesIO(answer.content))
+    assert archive.namelist() == ["a", "b/c", "_/_/etc/x"]
+    assert archive.read("b/c") == b"in/b/c"
+    asked = await client.post(f"{PHOTOS}/zip", data={"chosen": chosen, "check": "1"})
+    assert (asked.status_code, asked.content) == (204, b"")
+    missing = await client.post(f"{PHOTOS}/zip", data={"chosen": '{"keys": ["none"]}'})
+    assert (missing.status_code, missing.json()["code"]) == (404, "NoSuchKey")
+    assert (await client.post(f"{PHOTOS}/zip", data={"chosen": "{}"})).status_code == 400
+
+
+def test_no_two_names_of_an_archive_are_the_same() -> None:
+    keys = ["a/b", "a//b", "a\\b", "a_b", "/", ".."]
+    names = names_in_archive(keys, "")
+    assert list(names) == keys and len(set(names.values())) == len(keys)
+    assert not any(name.startswith("/") or ".." in name for name in names.values())
+
+
+# ---- temporary credentials -----------------------------------------------------------------------------------------
+async def test_a_session_of_temporary_credentials_works_and_signs(console: Console) -> None:
+    """As after a login by an identity provider."""
+    await console.identities.new_key("ann")
+    identity = console.identities.identity()
+    root = await identity.credential("root-user", deadline=console.identities.by(5))
+    session, token = await identity.sessions.of_caller(
+        root.caller, 900, deadline=console.identities.by(5)
+    )
+    found = await identity.sessions.credential(
+        session.access_key_id, token, deadline=console.identities.by(5)
+    )
+    cookie, csrf, _ = console.app.access.begin(found.caller, session.secret, token)
+    client = console.client()
+    client.cookies.set("holdfast_session", cookie)
+    client.headers["X-CSRF-Token"] = csrf
+    await put(client, "a", b"x")
+    async with s3_of(console) as s3:
+        assert (await s3.get(await link(client, key="a"))).headers["content-length"] == "1"

@@ -1,0 +1,204 @@
+"""Whom policies with principals speak of: by name, by id, and who is left out by NotPrincipal."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from iam import accounts, ids, stored
+from iam import directory as ops
+from iam.decide import authorize, lookup, may_assume
+from iam.document import PolicyKind, parse
+from iam.errors import MalformedPolicy
+from iam.evaluate import CompiledPolicy, Decision, Request, compiled
+from iam.model import (
+    ACCOUNT_ID,
+    AccessKey,
+    Directory,
+    Principal,
+    PrincipalKind,
+    Role,
+    canonical_id,
+    owner_shown,
+)
+from iam.session import Session
+
+GET = Request("s3:GetObject", "arn:aws:s3:::b/k")
+ALLOW, DENY, NOTHING = Decision.ALLOW, Decision.EXPLICIT_DENY, Decision.IMPLICIT_DENY
+HOME = f"arn:aws:iam::{ACCOUNT_ID}"
+
+
+def text(effect: str, element: str, principal: object) -> str:
+    statement = {
+        "Effect": effect, element: principal, "Action": "s3:GetObject", "Resource": "arn:aws:s3:::b/*"
+    }  # fmt: skip
+    return json.dumps({"Version": "2012-10-17", "Statement": statement})
+
+
+def with_users(*names: str, now_s: float = 1.0) -> Directory:
+    directory = Directory()
+    for name in names:
+        directory = ops.add_user(directory, name, now_s=now_s)
+        key = AccessKey(id=f"HF{name}", secret="s" * 40, created_s=now_s)
+        directory = ops.add_access_key(directory, name, key)
+    return directory
+
+
+def who(directory: Directory, name: str) -> Principal:
+    found = lookup(directory, f"HF{name}")
+    assert found is not None
+    return found.principal
+
+
+def by_id(directory: Directory, document: str) -> CompiledPolicy:
+    parsed = parse(document, PolicyKind.RESOURCE)
+    return compiled(ids.with_ids(parsed, ids.named_in(directory, parsed).ids))
+
+
+def session_of(role: Role, name: str) -> Principal:
+    session = Session(
+        access_key_id=f"HT{name}", secret="s" * 40, issued_s=1.0, expires_s=9e9,
+        account=ACCOUNT_ID, role=role.name, role_created_s=role.created_s, name=name,
+    )  # fmt: skip
+    arn = f"arn:aws:sts::{ACCOUNT_ID}:assumed-role/{role.name}/{name}"
+    return Principal(kind=PrincipalKind.ROLE, name=f"{role.name}/{name}", arn=arn, session=session)
+
+
+# ---- NotPrincipal -----------------------------------------------------------------------------------
+@pytest.mark.parametrize("root", [f"{HOME}:root", ACCOUNT_ID])
+def test_not_principal_of_a_user_and_his_account_leaves_out_that_user_alone(root: str) -> None:
+    directory = with_users("ann", "bob")
+    for named in (by_id, lambda _, found: compiled(parse(found, PolicyKind.RESOURCE))):
+        denied = named(directory, text("Deny", "NotPrincipal", {"AWS": [f"{HOME}:user/ann", root]}))
+        assert authorize(directory, who(directory, "ann"), GET, resource_policy=denied) is NOTHING
+        assert authorize(directory, who(directory, "bob"), GET, resource_policy=denied) is DENY
+        whole = named(directory, text("Deny", "NotPrincipal", {"AWS": root}))
+        assert authorize(directory, who(directory, "bob"), GET, resource_policy=whole) is NOTHING
+
+
+def test_not_principal_of_a_session_leaves_out_no_other_session_of_its_role() -> None:
+    role = Role(name="audit", trust=text("Allow", "Principal", "*"), created_s=1.0)
+    directory = msg_with(role)
+    session = f"arn:aws:sts::{ACCOUNT_ID}:assumed-role/audit/app"
+    above = [f"{HOME}:role/audit", f"{HOME}:root"]
+    one = by_id(directory, text("Deny", "NotPrincipal", {"AWS": [session, *above]}))
+    every = by_id(directory, text("Deny", "NotPrincipal", {"AWS": above}))
+    app, other = session_of(role, "app"), session_of(role, "other")
+    assert authorize(directory, app, GET, resource_policy=one) is NOTHING
+    assert authorize(directory, other, GET, resource_policy=one) is DENY
+    assert authorize(directory, other, GET, resource_policy=every) is NOTHING
+
+
+def msg_with(role: Role) -> Directory:
+    return ops.changed(with_users("ann", "bob"), roles=(role,))
+
+
+# ---- ids --------------------------------------------------------------------------------------------
+def test_who_is_made_anew_has_nothing_of_the_one_before() -> None:
+    before = with_users("ann")
+    after = with_users("ann", now_s=2.0)
+    for principal in ({"AWS": f"{HOME}:user/ann"}, {"CanonicalUser": canonical_id("ann")}):
+        allowed = by_id(before, text("Allow", "Principal", principal))
+        assert authorize(before, who(before, "ann"), GET, resource_policy=allowed) is ALLOW
+        assert authorize(after, who(after, "ann"), GET, resource_policy=allowed) is NOTHING
+
+
+def test_who_is_renamed_or_moved_stays_who_he_was() -> None:
+    directory = with_users("ann", "bob")
+    document = text("Allow", "Principal", {"AWS": f"{HOME}:user/ann"})
+    allowed = by_id(directory, document)
+    renamed = ops.rename_user(ops.move_user(directory, "ann", "/staff/"), "ann", "eve")
+    assert authorize(renamed, who(renamed, "ann"), GET, resource_policy=allowed) is ALLOW
+    assert authorize(renamed, who(renamed, "bob"), GET, resource_policy=allowed) is NOTHING
+    found = ids.named_in(directory, parse(document, PolicyKind.RESOURCE)).ids
+    assert ids.shown(directory, document, found) == document
+    shown = json.loads(ids.shown(renamed, document, found))
+    assert shown["Statement"]["Principal"] == {"AWS": f"{HOME}:user/staff/eve"}
+    gone = json.loads(ids.shown(ops.remove_user(renamed, "eve"), document, found))
+    assert gone["Statement"]["Principal"]["AWS"].startswith("AIDA")
+
+
+def trusting(name: str) -> str:
+    statement = {
+        "Effect": "Allow", "Principal": {"AWS": f"{HOME}:user/{name}"}, "Action": "sts:AssumeRole"
+    }  # fmt: skip
+    return json.dumps({"Version": "2012-10-17", "Statement": statement})
+
+
+def test_a_trust_policy_that_is_stored_by_name_means_who_has_it_when_it_is_read() -> None:
+    role = Role(name="backup", trust=trusting("ann"), created_s=1.0)
+    raw = stored.encode(msg_with(role))  # as the version before wrote it
+    read = ids.roles_by_id(stored.decode(raw))
+    assert may_assume(read, who(read, "ann"), ACCOUNT_ID, read.role_index["backup"], {})
+    assert ids.roles_by_id(read) is read
+    again = ops.add_user(ops.remove_user(read, "ann"), "ann", now_s=2.0)
+    again = ops.add_access_key(again, "ann", AccessKey(id="HFann", secret="s" * 40, created_s=2.0))
+    again = ids.roles_by_id(stored.decode(stored.encode(again)))
+    assert not may_assume(again, who(again, "ann"), ACCOUNT_ID, again.role_index["backup"], {})
+
+
+def test_new_trust_policies_name_nobody_who_is_not_there() -> None:
+    directory = with_users("ann")
+
+    def add(name: str) -> Directory:
+        role = Role(name="backup", trust=trusting(name), created_s=1.0)
+        return accounts.within(directory, ACCOUNT_ID, lambda inside: ops.add_role(inside, role))
+
+    assert add("ann").role_index["backup"].principals
+    with pytest.raises(MalformedPolicy, match="Invalid principal"):
+        add("eve")
+
+
+# ---- owners -----------------------------------------------------------------------------------------
+def test_who_is_made_anew_owns_nothing_of_the_one_before() -> None:
+    stored_before = with_users("ann", "bob")  # users of the version before own by their names
+    moved = ops.move_user(stored_before, "ann", "/staff/")
+    assert ids.owners_apart(stored_before, moved) == moved
+    owners = {who(stored_before, "ann").owner}
+    directory = stored_before
+    for now_s in (2.0, 3.0):
+        gone = ids.owners_apart(directory, ops.remove_user(directory, "ann"))
+        made = ids.owners_apart(gone, ops.add_user(gone, "ann", now_s=now_s))
+        key = AccessKey(id="HFann", secret="s" * 40, created_s=now_s)
+        directory = ids.owners_apart(made, ops.add_access_key(made, "ann", key))
+        owner = who(directory, "ann").owner
+        assert owner not in owners and owner_shown(owner) == "ann"
+        assert directory.account_of(owner) == ACCOUNT_ID
+        assert directory.canonical_index[canonical_id(owner)] == "ann"
+        assert not directory.canonical_index.keys() & {canonical_id(each) for each in owners}
+        owners.add(owner)
+    assert who(directory, "bob").owner == "bob"
+
+
+def test_an_owner_stays_the_same_through_renames_and_storage() -> None:
+    old = with_users("bob")
+    directory = ids.owners_apart(old, ops.add_user(old, "ann", now_s=2.0))
+    owner = directory.user_index["ann"].first_name
+    for name, new in (("ann", "eve"), ("eve", "ann")):
+        renamed = ids.owners_apart(directory, ops.rename_user(directory, name, new))
+        directory = stored.decode(stored.encode(renamed))
+        assert directory.user_index[new].first_name == owner
+        assert directory.canonical_index[canonical_id(owner)] == new
+    # The name of who was renamed is free, and what he made is still his.
+    renamed = ops.rename_user(directory, "ann", "eve")
+    again = ids.owners_apart(renamed, ops.add_user(renamed, "ann", now_s=3.0))
+    assert again.user_index["eve"].first_name == owner != again.user_index["ann"].first_name
+
+
+# ---- temporary credentials --------------------------------------------------------------------------
+def test_sessions_of_a_key_reach_identities_only_with_a_second_factor() -> None:
+    directory = with_users("ann")
+    session = Session(
+        access_key_id="HT1", secret="s" * 40, issued_s=1.0, expires_s=9e9, parent="HFann"
+    )
+    everything = by_id(directory, text("Allow", "Principal", "*"))
+    for kind in (PrincipalKind.ROOT, PrincipalKind.USER):
+        person = Principal(
+            kind=kind, name="ann", arn=f"{HOME}:user/ann", owner="ann", session=session
+        )
+        asked = Request("iam:CreateAccessKey", f"{HOME}:user/ann")
+        assert authorize(directory, person, asked) is DENY
+        assert authorize(directory, person, GET, resource_policy=everything) is ALLOW
+    proved = Principal(kind=PrincipalKind.ROOT, name="root", session=session, mfa_s=5.0)
+    assert authorize(directory, proved, asked) is ALLOW

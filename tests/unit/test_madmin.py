@@ -1,0 +1,376 @@
+"""MinIO's administration protocol, as its clients speak it. `tests/compat/test_madmin.py` has one of them."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from node.console import models
+from node.errors import CodedError, Unavailable
+from node.madmin.restarting import Restarts
+from node.madmin.sealing import Unopened, seal, unseal
+from node.madmin.table import ROUTES
+from tests.fakes.console_world import FakeView
+from tests.fakes.foreign_archives import allow, iam_archive, identities
+from tests.fakes.madmin_world import Madmin, code_of
+from tests.fakes.virtual_time import LoopClock
+
+ANN = ("ann", "ann-secret")
+READ = allow("s3:GetObject", resource="arn:aws:s3:::docs/*")
+
+
+async def with_ann(world: Madmin, **wanted: str) -> None:
+    body = {"secretKey": ANN[1], "status": "enabled", **wanted}
+    answer = await world.ask("PUT", "add-user", body, sealed=True, accessKey=ANN[0])
+    assert answer.status_code == 200, answer.text
+
+
+# ---- users, groups, policies ---------------------------------------------------------------------------
+async def test_a_user_from_his_secret_to_his_end() -> None:
+    world = Madmin()
+    assert await world.told("GET", "list-users") == {}
+    await with_ann(world, policy="consoleAdmin")
+    user = (await world.ask("GET", "user-info", accessKey="ann")).json()
+    assert (user["policyName"], user["status"], user["memberOf"]) == ("consoleAdmin", "enabled", [])
+    assert list(await world.told("GET", "list-users", who=ANN)) == ["ann"]  # he may all
+    new = ("ann", "another-secret")
+    body = {"secretKey": new[1], "status": "enabled"}
+    assert (
+        await world.ask("PUT", "add-user", body, sealed=True, accessKey="ann")
+    ).status_code == 200
+    assert code_of(await world.ask("GET", "list-users", who=ANN))[1] == "SignatureDoesNotMatch"
+    assert list(await world.told("GET", "list-users", who=new)) == ["ann"]
+    answer = await world.ask("PUT", "set-user-status", accessKey="ann", status="disabled")
+    assert answer.status_code == 200
+    assert code_of(await world.ask("GET", "list-users", who=new))[1] == "InvalidAccessKeyId"
+    assert (await world.ask("DELETE", "remove-user", accessKey="ann")).status_code == 200
+    gone = await world.ask("GET", "user-info", accessKey="ann")
+    assert code_of(gone) == (404, "XMinioAdminNoSuchUser")
+
+
+async def test_groups_come_with_their_first_members_and_go_without_the_last() -> None:
+    world = Madmin()
+    await with_ann(world)
+    members = {"group": "press", "members": ["ann"], "groupStatus": "enabled", "isRemove": False}
+    for _ in range(2):
+        assert (await world.ask("PUT", "update-group-members", members)).status_code == 200
+    assert (await world.ask("GET", "groups")).json() == ["press"]
+    attached = await world.told(
+        "POST",
+        "idp/builtin/policy/attach",
+        {"policies": ["readwrite"], "group": "press"},
+        sealed=True,
+    )
+    assert attached["policiesAttached"] == ["readwrite"]
+    group = (await world.ask("GET", "group", group="press")).json()
+    assert (group["members"], group["policy"], group["status"]) == (["ann"], "readwrite", "enabled")
+    nobody = {**members, "members": [], "isRemove": True}
+    full = await world.ask("PUT", "update-group-members", nobody)
+    assert code_of(full) == (400, "XMinioAdminGroupNotEmpty")
+    off = await world.ask("PUT", "set-group-status", group="press", status="disabled")
+    assert code_of(off) == (501, "NotImplemented")
+    for body in ({**members, "isRemove": True}, nobody):
+        assert (await world.ask("PUT", "update-group-members", body)).status_code == 200
+    assert code_of(await world.ask("GET", "group", group="press")) == (
+        404,
+        "XMinioAdminNoSuchGroup",
+    )
+
+
+async def test_terraforms_provider_finds_its_words() -> None:
+    """It takes a resource out of its state by the message, and sends a policy without statements for none."""
+    world = Madmin()
+    await with_ann(world)
+    gone = await world.ask("GET", "group", group="press")
+    assert "group does not exist" in gone.json()["Message"]
+    empty = {"Version": "", "Statement": None}
+    made = await world.told(
+        "PUT", "add-service-account", {"targetUser": "ann", "policy": empty}, sealed=True
+    )
+    key = made["credentials"]["accessKey"]
+    change = {"newStatus": "off", "newPolicy": empty}
+    changed = await world.ask("POST", "update-service-account", change, sealed=True, accessKey=key)
+    assert changed.status_code == 204, changed.text
+    found = await world.told("GET", "info-service-account", accessKey=key)
+    assert (found["impliedPolicy"], found["accountStatus"]) == (True, "off")
+
+
+async def test_policies_are_taken_in_their_language_and_kept_as_they_came() -> None:
+    world = Madmin()
+    await with_ann(world)
+    text = json.dumps(READ, indent=4).encode()
+    assert (await world.ask("PUT", "add-canned-policy", text, name="docs")).status_code == 200
+    assert (await world.ask("GET", "info-canned-policy", name="docs")).content == text
+    told = (await world.ask("GET", "info-canned-policy", name="docs", v="2")).json()
+    assert (told["PolicyName"], told["Policy"]) == ("docs", READ)
+    listed = (await world.ask("GET", "list-canned-policies")).json()
+    assert {"docs", "consoleAdmin", "readwrite"} <= listed.keys() and "admin" not in listed
+    lost = await world.ask("PUT", "add-canned-policy", allow("admin:SetTier"), name="tiers")
+    assert code_of(lost) == (400, "XMinioMalformedIAMPolicy") and "SetTier" in lost.text
+    answer = await world.ask(
+        "PUT",
+        "set-user-or-group-policy",
+        policyName="docs,readonly",
+        userOrGroup="ann",
+        isGroup="false",
+    )
+    assert answer.status_code == 200
+    again = await world.ask(
+        "POST", "idp/builtin/policy/attach", {"policies": ["docs"], "user": "ann"}, sealed=True
+    )
+    assert code_of(again) == (400, "XMinioAdminPolicyChangeAlreadyApplied")
+    in_use = await world.ask("DELETE", "remove-canned-policy", name="docs")
+    assert code_of(in_use) == (400, "XMinioIAMPolicyInUse")
+    found = await world.told("GET", "idp/builtin/policy-entities", policy=["docs"])
+    assert found["policyMappings"] == [{"policy": "docs", "users": ["ann"], "groups": []}]
+    assert (await world.told("GET", "idp/builtin/policy-entities"))["userMappings"] == [
+        {"user": "ann", "policies": ["docs", "readonly"], "memberOfMappings": []}
+    ]
+    detached = await world.told(
+        "POST", "idp/builtin/policy/detach", {"policies": ["docs"], "user": "ann"}, sealed=True
+    )
+    assert detached["policiesDetached"] == ["docs"]
+    assert (await world.ask("DELETE", "remove-canned-policy", name="docs")).status_code == 200
+    gone = await world.ask("GET", "info-canned-policy", name="docs")
+    assert code_of(gone) == (404, "XMinioAdminNoSuchPolicy")
+
+
+# ---- access keys ---------------------------------------------------------------------------------------
+async def test_an_access_key_of_a_user() -> None:
+    world = Madmin()
+    await with_ann(world, policy="consoleAdmin")
+    wanted = {"policy": READ, "accessKey": "LESS", "secretKey": "less-secret", "name": "backup"}
+    made = await world.told("PUT", "add-service-account", wanted, sealed=True, who=ANN)
+    assert made["credentials"]["secretKey"] == "less-secret"
+    less = ("LESS", "less-secret")
+    assert code_of(await world.ask("GET", "list-users", who=less)) == (403, "AccessDenied")
+    facts = await world.told("GET", "info-service-account", accessKey="LESS")
+    assert (facts["parentUser"], facts["impliedPolicy"], facts["name"]) == ("ann", False, "backup")
+    assert json.loads(facts["policy"]) == READ
+    change = {"newPolicy": None, "newStatus": "off", "newDescription": "nightly"}
+    path = "update-service-account"
+    answer = await world.ask("POST", path, change, sealed=True, accessKey="LESS")
+    assert (answer.status_code, answer.content) == (204, b"")
+    [listed] = (await world.told("GET", "list-service-accounts", user="ann"))["accounts"]
+    assert (listed["accountStatus"], listed["description"]) == ("off", "nightly")
+    bulk = await world.told("GET", "list-access-keys-bulk", all="true", listType="all")
+    assert [key["accessKey"] for key in bulk["ann"]["serviceAccounts"]] == ["LESS"]
+    assert (
+        await world.ask("DELETE", "delete-service-account", accessKey="LESS")
+    ).status_code == 204
+    for identifier in ("LESS", "ann"):  # the user's own is no service account
+        gone = await world.ask("GET", "info-access-key", accessKey=identifier)
+        assert code_of(gone) == (404, "XMinioInvalidIAMCredentials")
+    none = await world.ask("PUT", "add-service-account", {"name": "x"}, sealed=True)
+    assert code_of(none) == (501, "NotImplemented") and "name a user" in none.text
+
+
+# ---- the cluster ---------------------------------------------------------------------------------------
+async def test_the_cluster_in_their_words() -> None:
+    world = Madmin()
+    info = (await world.ask("GET", "info", metrics="false")).json()
+    assert (info["mode"], info["backend"]["onlineDisks"], len(info["servers"])) == ("online", 16, 4)
+    assert info["servers"][0]["drives"][0]["state"] == "ok"
+    assert len((await world.ask("GET", "storageinfo")).json()["Disks"]) == 16
+    assert (await world.ask("GET", "datausageinfo", capacity="true")).json()["bucketsCount"] == 0
+    heal = (await world.ask("POST", "background-heal/status")).json()
+    assert heal["offline_nodes"] == [] and len(heal["sets"]) == 1
+    path, restart = "service", {"action": "restart", "type": "2"}
+    dry = await world.ask("POST", path, **restart, **{"dry-run": "true"})
+    assert dry.json()["dryRun"] and world.restarts.names == ()
+    done = (await world.ask("POST", path, **restart)).json()
+    assert [each["host"] for each in done["results"]] == list(world.restarts.names)
+    assert world.restarts.names[-1] == world.view.facts.node  # the one that was asked comes last
+    assert code_of(await world.ask("POST", path, action="stop"))[1] == "NotImplemented"
+
+
+async def test_quotas_of_buckets() -> None:
+    world = Madmin()
+    await world.store.create_bucket("docs", "root", deadline=1e9)
+    wanted = {"quota": 0, "size": 5 << 30, "rate": 0, "requests": 0, "quotatype": "hard"}
+    assert (await world.ask("PUT", "set-bucket-quota", wanted, bucket="docs")).status_code == 200
+    assert (await world.ask("GET", "get-bucket-quota", bucket="docs")).json()["size"] == 5 << 30
+    assert code_of(await world.ask("GET", "get-bucket-quota", bucket="none")) == (
+        404,
+        "NoSuchBucket",
+    )
+    rate = await world.ask("PUT", "set-bucket-quota", {"rate": 5}, bucket="docs")
+    assert code_of(rate) == (501, "NotImplemented")
+
+
+async def test_all_identities_go_in_and_out() -> None:
+    world = Madmin()
+    done = (await world.ask("PUT", "import-iam-v2", iam_archive())).json()
+    assert done["added"] == {
+        "policies": ["minio-readonly", "reports"],
+        "users": ["carla", "dora"],
+        "serviceAccounts": ["CARLAKEY"],
+        "groups": ["press"],
+    }
+    archive = await world.ask("GET", "export-iam")
+    assert archive.headers["content-type"] == "application/octet-stream"
+    other = Madmin()
+    assert (await other.ask("PUT", "import-iam", archive.content)).status_code == 200
+    assert (await other.told("GET", "list-users")).keys() == {"carla", "dora"}
+    lossy = identities() | {"stsuser_mappings": {"uid=eva": {"policy": "readwrite"}}}
+    refused = await world.ask("PUT", "import-iam", iam_archive(lossy))
+    assert code_of(refused) == (409, "ImportRefused") and "uid=eva" in refused.text
+
+
+# ---- who may, and what is refused ----------------------------------------------------------------------
+READS = [
+    ("GET", "info", {}),
+    ("GET", "storageinfo", {}),
+    ("GET", "datausageinfo", {}),
+    ("POST", "background-heal/status", {}),
+    ("POST", "service", {"action": "restart"}),
+    ("GET", "get-bucket-quota", {"bucket": "b"}),
+    ("PUT", "set-bucket-quota", {"bucket": "b"}),
+    ("GET", "list-users", {}),
+    ("GET", "user-info", {"accessKey": "ann"}),
+    ("DELETE", "remove-user", {"accessKey": "ann"}),
+    ("PUT", "set-user-status", {"accessKey": "ann", "status": "enabled"}),
+    ("GET", "groups", {}),
+    ("GET", "group", {"group": "g"}),
+    ("PUT", "set-group-status", {"group": "g", "status": "enabled"}),
+    ("GET", "list-canned-policies", {}),
+    ("GET", "info-canned-policy", {"name": "readonly"}),
+    ("DELETE", "remove-canned-policy", {"name": "x"}),
+    ("PUT", "set-user-or-group-policy", {"userOrGroup": "ann", "policyName": "admin"}),
+    ("GET", "idp/builtin/policy-entities", {}),
+    ("DELETE", "delete-service-account", {"accessKey": "x"}),
+    ("GET", "list-service-accounts", {"user": "ann"}),
+    ("GET", "list-access-keys-bulk", {"all": "true"}),
+    ("GET", "info-service-account", {"accessKey": "x"}),
+    ("GET", "info-access-key", {"accessKey": "x"}),
+    ("GET", "export-iam", {}),
+]
+
+
+async def test_who_has_no_rights_gets_nothing_by_this_door() -> None:
+    world = Madmin()
+    await with_ann(world)
+    for method, path, query in READS:
+        answer = await world.ask(method, path, who=ANN, **query)
+        assert code_of(answer) == (403, "AccessDenied"), path
+    bodies: list[tuple[str, str, Any, bool, dict[str, str]]] = [
+        ("PUT", "add-user", {"secretKey": "x" * 9}, True, {"accessKey": "bob"}),
+        ("PUT", "add-user", {"secretKey": "x" * 9}, True, {"accessKey": "ann"}),
+        ("PUT", "update-group-members", {"group": "g", "members": ["ann"]}, False, {}),
+        ("PUT", "update-group-members", {"group": "g", "isRemove": True}, False, {}),
+        ("PUT", "add-canned-policy", READ, False, {"name": "p"}),
+        ("POST", "idp/builtin/policy/attach", {"policies": ["admin"], "user": "ann"}, True, {}),
+        ("POST", "idp/builtin/policy/detach", {"policies": ["admin"], "user": "ann"}, True, {}),
+        ("PUT", "add-service-account", {}, True, {}),
+        ("POST", "update-service-account", {}, True, {"accessKey": "ann"}),
+        ("PUT", "import-iam", iam_archive(), False, {}),
+        ("PUT", "import-iam-v2", iam_archive(), False, {}),
+    ]
+    for method, path, body, sealed, query in bodies:
+        answer = await world.ask(method, path, body, who=ANN, sealed=sealed, **query)
+        assert code_of(answer) == (403, "AccessDenied"), path
+    asked = {(method, path) for method, path, _ in READS} | {(b[0], b[1]) for b in bodies}
+    assert asked == ROUTES.keys()
+
+
+async def test_what_a_bad_client_sends_is_refused_by_what_is_wrong() -> None:
+    world = Madmin()
+    plain = await world.ask("PUT", "add-user", {"secretKey": "x" * 9}, accessKey="bob")
+    assert code_of(plain) == (400, "XMinioAdminInvalidArgument")
+    assert "not encrypted" in plain.text
+    missing = await world.ask("GET", "user-info")
+    assert "accessKey is missing" in missing.text
+    short = await world.ask("PUT", "add-user", {"secretKey": "x"}, sealed=True, accessKey="bob")
+    assert "8 to 128" in short.text
+    assert code_of(await world.ask("GET", "speedtest")) == (501, "NotImplemented")
+    large = await world.ask("PUT", "add-canned-policy", b" " * 70_000, name="p")
+    assert "bytes at the most" in large.text
+
+
+async def test_a_bucket_may_be_called_minio() -> None:
+    """S3's clients sign for a region, those of this protocol for none."""
+    world = Madmin()
+    door = world.s3.madmin
+    assert door is not None
+    path = b"/minio/admin/v3/info"
+
+    def scope(credential: bytes) -> dict[str, Any]:
+        value = b"AWS4-HMAC-SHA256 Credential=k/20260101/" + credential + b"/aws4_request, x"
+        return {"raw_path": path, "headers": [(b"authorization", value)]}
+
+    assert door.takes(scope(b"/s3"))
+    assert not door.takes(scope(b"us-east-1/s3"))
+    assert not door.takes({"raw_path": path, "headers": []})
+
+
+# ---- encryption ----------------------------------------------------------------------------------------
+def test_bodies_open_with_their_secret_alone() -> None:
+    head = bytes(32) + b"\x02" + bytes(8)
+    for size in (0, 1, 16 * 1024, 16 * 1024 + 1, 40_000):
+        data = seal("secret", head, bytes(size))
+        assert unseal("secret", data) == bytes(size)
+        for broken in (data[:-1], data[:41], data[:20], data + b"x", b"\1" + data[1:]):
+            with pytest.raises(Unopened):
+                unseal("secret", broken)
+        with pytest.raises(Unopened):
+            unseal("Secret", data)
+
+
+@pytest.mark.parametrize("algorithm", [0, 1])
+def test_bodies_of_todays_clients_open(algorithm: int) -> None:
+    """Their keys take 64 MiB to derive, so these are few."""
+    data = seal("secret", bytes(32) + bytes([algorithm]) + bytes(8), b"users")
+    assert unseal("secret", data) == b"users"
+
+
+# ---- restarting ----------------------------------------------------------------------------------------
+class Restarting(FakeView):
+    """Nodes that are away for a moment, and cannot be spared at first."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.refusals = 1
+        self.starts = {"a": 1, "b": 1}
+        self.silent = 0
+
+    async def end_node(
+        self, node: str, *, anew: bool, force: bool, deadline: float
+    ) -> models.Standing:
+        assert anew and not force
+        if self.refusals:
+            self.refusals -= 1
+            raise CodedError("NodeNeeded", "set 0 misses 1 drives for writes")
+        self.asked.append(("restart", node))
+        before = models.Standing(node=node, incarnation=self.starts[node], takes_writes=True)
+        self.starts[node] += 1
+        self.silent = 2
+        return before
+
+    async def standing(self, node: str, *, deadline: float) -> models.Standing:
+        if self.silent:
+            self.silent -= 1
+            raise Unavailable
+        return models.Standing(node=node, incarnation=self.starts[node], takes_writes=True)
+
+
+async def test_nodes_restart_one_after_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.limits.NODE_LOOK_S", 0.001)
+    monkeypatch.setattr("node.limits.REPAIR_SEEN_S", 0.002)
+    view = Restarting()
+    restarts = Restarts(view, LoopClock(), _Silent())
+    with pytest.raises(CodedError, match="misses"):
+        await restarts.begin(("a", "b"), deadline=9.0)
+    await restarts.begin(("a", "b"), deadline=9.0)
+    view.refusals = 1
+    with pytest.raises(CodedError, match="already"):
+        await restarts.begin(("a", "b"), deadline=9.0)
+    assert restarts.work is not None
+    await restarts.work
+    assert view.asked == [("restart", "a"), ("restart", "b")]
+
+
+class _Silent:
+    def info(self, *_: object, **__: object) -> None: ...
+    def error(self, *_: object, **__: object) -> None: ...

@@ -1,0 +1,355 @@
+"""Buckets migrate: all versions in their order, once, whatever loses power; and what clients do here counts."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from types import SimpleNamespace
+from typing import Any
+
+import msgspec
+import pytest
+
+from node import limits
+from node.errors import Unavailable
+from node.migration.job import Task, asked, clean
+from node.migration.source_versions import SourceVersion, placed
+from node.runtime.http import Answer
+from tests.fakes.cluster_world import simulate_with
+from tests.fakes.moving_world import HERE, SOURCE, Moving, copied
+from tests.unit.test_objects_everyday import content
+
+PLAIN = {"content-type": "binary/octet-stream"}  # as the S3 face gives it
+
+
+def run(story: Callable[[Moving], Awaitable[None]]) -> None:
+    simulate_with(Moving, story)  # type: ignore[arg-type]
+
+
+def test_all_versions_come_in_their_order_with_their_ids() -> None:
+    async def story(world: Moving) -> None:
+        await world.source(versioning="Enabled")
+        await world.begin(versioning="Enabled")
+        for number in range(3):
+            await world.write("a", content(100 + number), to=SOURCE, metadata={"n": str(number)})
+        await world.remove("a", of=SOURCE)
+        await world.write("b", content(3_000_000), to=SOURCE, tags={"x": "1"})
+        job = await world.work(copied)
+        assert await world.versions(HERE) == await world.versions(SOURCE)
+        tally = job.reports[Task.COPY].tally
+        assert (tally.versions, tally.copied, tally.failed, tally.etags) == (5, 5, 0, 0)
+        assert await world.get("b", bucket=HERE) == content(3_000_000)
+        job = await world.task(Task.CONTENT)
+        assert clean(job) == "", job.reports
+
+    run(story)
+
+
+def test_a_bucket_without_versions_keeps_times_and_what_clients_did_here() -> None:
+    async def story(world: Moving) -> None:
+        await world.source()
+        for key in ("deleted", "old", "same"):
+            await world.write(key, key.encode(), to=SOURCE)
+        await world.begin()
+        await world.write("old", b"new", to=HERE)
+        importer = world.node(1).engine.migration.importer
+        await importer.hide(HERE, "deleted", deadline=world.clock.monotonic() + 10)
+        await world.work(copied)
+        assert await world.keys(bucket=HERE) == ["old", "same"]
+        assert await world.get("old", bucket=HERE) == b"new"
+        assert (await world.versions(HERE))[-1] == (await world.versions(SOURCE))[-1]
+        assert clean(await world.task(Task.VERIFY)) == ""
+
+    run(story)
+
+
+def test_nothing_is_lost_or_doubled_when_nodes_lose_power() -> None:
+    async def story(world: Moving) -> None:
+        await world.source(versioning="Enabled")
+        for number in range(12):
+            await world.write(f"k{number % 4}", content(50 + number), to=SOURCE)
+        await world.remove("k1", of=SOURCE)
+        await world.begin(versioning="Enabled")
+        for moment in (40, 160):
+            turn = world.node(1).engine.migration.worker.turn()
+            await world.cut_short(1, moment, turn)
+            assert not world.node(1).life.alive, "it was done before"
+            await world.power_on(1)
+        job = await world.work(copied)
+        assert await world.versions(HERE) == await world.versions(SOURCE)
+        assert job.reports[Task.COPY].tally.versions == 13
+        assert clean(await world.task(Task.VERIFY)) == ""
+
+    run(story)
+
+
+def test_a_source_that_is_down_or_slows_us_down_is_waited_for() -> None:
+    async def story(world: Moving) -> None:
+        await world.source()
+        await world.write("a", to=SOURCE)
+        await world.begin()
+        slow = b"<Error><Code>SlowDown</Code></Error>"
+        world.fault = lambda method, url: Answer(503, {}, slow)
+        job = await world.work(lambda job: bool(job.waits))
+        assert "default/there answered 503 SlowDown" in job.waits
+        world.fault = lambda method, url: None
+        job = await world.work(copied)
+        assert not job.waits and await world.get("a", bucket=HERE) == b"1"
+
+    run(story)
+
+
+def test_a_source_that_takes_too_long_is_asked_again_and_said_so() -> None:
+    class Slow(Moving):
+        lag_s = 0.0
+
+        async def request(self, *what: Any, **how: Any) -> Answer:
+            await asyncio.sleep(self.lag_s)
+            return await super().request(*what, **how)
+
+    async def story(world: Slow) -> None:
+        await world.source()
+        await world.write("a", to=SOURCE)
+        await world.begin()
+        world.lag_s = 3600.0
+        job = await world.work(lambda job: bool(job.waits))
+        assert job.waits == "default/there did not answer within 30 s"
+        world.lag_s = 5.0
+        job = await world.work(copied)
+        assert not job.waits and await world.get("a", bucket=HERE) == b"1"
+
+    simulate_with(Slow, story)
+
+
+def test_an_object_that_changes_while_it_is_read_comes_in_the_next_round() -> None:
+    async def story(world: Moving) -> None:
+        await world.source()
+        for key in ("a", "b"):
+            await world.write(key, to=SOURCE)
+        await world.begin()
+        changed = Answer(412, {}, b"<Error><Code>PreconditionFailed</Code></Error>")
+        world.fault = lambda method, url: changed if url.endswith("/a") else None
+        job = await world.work(copied)
+        assert job.reports[Task.COPY].named == ("a: changes there; the next round looks again",)
+        assert not job.whole, "clients still find it there"
+        world.fault = lambda method, url: None
+        assert await world.read("a") == b"1"
+        job = await world.task(Task.COPY)
+        assert job.whole and await world.keys(bucket=HERE) == ["a", "b"]
+
+    run(story)
+
+
+def test_a_last_round_follows_what_was_deleted_and_overwritten_there() -> None:
+    async def story(world: Moving) -> None:
+        await world.source()
+        for key in ("deleted", "changed", "mine"):
+            await world.write(key, to=SOURCE)
+        await world.begin()
+        await world.work(copied)
+        await world.remove("deleted", of=SOURCE)
+        await world.write("changed", b"later", to=SOURCE)
+        await world.write("mine", b"here", to=HERE)
+        job = await world.task(Task.COPY)
+        assert "deleted" in await world.keys(bucket=HERE), "only the last round deletes"
+        job = await world.task(Task.VERIFY)
+        assert job.reports[Task.VERIFY].named == ("deleted: is here and no more there",)
+        await world.task(Task.SWITCH)
+        assert await world.keys(bucket=HERE) == ["changed", "mine"]
+        assert await world.get("changed", bucket=HERE) == b"later"
+        assert await world.get("mine", bucket=HERE) == b"here"
+        assert clean(await world.task(Task.VERIFY)) == ""
+
+    run(story)
+
+
+def test_a_bucket_whose_versioning_is_suspended_keeps_its_null_version() -> None:
+    async def story(world: Moving) -> None:
+        await world.source(versioning="Enabled")
+        for number in range(2):
+            await world.write("a", content(10 + number), to=SOURCE)
+        suspend = {"versioning": "Suspended"}
+        await world.on(
+            1, lambda o, d: o.configure_bucket(SOURCE, lambda s: s.update(suspend), deadline=d)
+        )
+        await world.write("a", b"null", to=SOURCE)
+        await world.begin(**suspend)
+        await world.work(copied)
+        found = await world.versions(HERE)
+        assert found == await world.versions(SOURCE) and found[0][1] == "null"
+        await world.write("a", b"newer", to=HERE)
+        assert [one[1] for one in await world.versions(HERE)] == [one[1] for one in found]
+        await world.task(Task.COPY)
+        assert await world.get("a", bucket=HERE) == b"newer"
+
+    run(story)
+
+
+@pytest.mark.parametrize("settings", [{}, {"versioning": "Enabled"}])
+def test_after_the_way_back_the_source_counts_again(settings: dict[str, str]) -> None:
+    """Clients go to the cluster, back to the source, and come again."""
+
+    async def story(world: Moving) -> None:
+        await world.source(**settings)
+        for key in ("mine", "old", "removed"):
+            await world.write(key, key.encode(), to=SOURCE)
+        await world.begin(**settings)
+        await world.work(copied)
+        await world.client(lambda store, d: store.delete(HERE, "removed", deadline=d))
+        for key in ("mine", "deleted there"):
+            await world.write(key, b"here", to=HERE, headers=PLAIN)
+        await world.task(Task.BACK)
+        assert await world.get("mine", bucket=SOURCE) == b"here"
+        assert await world.keys(bucket=SOURCE) == ["deleted there", "mine", "old"]
+        for key in ("mine", "removed"):
+            await world.write(key, b"there again", to=SOURCE)
+        await world.remove("deleted there", of=SOURCE)
+        job = await world.task(Task.SWITCH)
+        assert not job.reports[Task.SWITCH].tally.failed, job.reports
+        assert await world.keys(bucket=HERE) == ["mine", "old", "removed"]
+        for key in ("mine", "removed"):
+            assert await world.get(key, bucket=HERE) == b"there again", key
+        job = await world.task(Task.CONTENT)
+        assert clean(job) == "", job.reports[Task.CONTENT].named
+
+    run(story)
+
+
+def test_a_way_back_that_is_cut_short_is_gone_again_to_the_end() -> None:
+    async def story(world: Moving) -> None:
+        await world.source()
+        await world.write("old", to=SOURCE)
+        await world.begin()
+        await world.work(copied)
+        for number in range(6):
+            await world.write(f"k{number}", content(40 + number), to=HERE)
+        book = world.node(2).engine.migration.job_store
+        await book.change(HERE, lambda job: asked(job, Task.BACK), deadline=1e9)
+        for moment in (30, 90):
+            await asyncio.sleep(limits.MIGRATION_LOOK_S)
+            await world.cut_short(1, moment, world.node(1).engine.migration.worker.turn())
+            assert not world.node(1).life.alive, "it was done before"
+            await world.power_on(1)
+        job = await world.work(lambda job: Task.BACK in job.reports)
+        assert job.paused and not job.whole, "clients write there again"
+        assert await world.keys(bucket=SOURCE) == [*(f"k{n}" for n in range(6)), "old"]
+        await world.write("k1", b"there again", to=SOURCE)
+        await world.task(Task.COPY)
+        assert await world.get("k1", bucket=HERE) == b"there again"
+
+    run(story)
+
+
+def test_what_clients_write_while_a_migration_ends_stays() -> None:
+    """In a bucket without versions, a key that they had deleted has a marker until then."""
+
+    async def story(world: Moving) -> None:
+        await world.source()
+        for key in ("a", "b"):
+            await world.write(key, to=SOURCE)
+        await world.begin()
+        await world.work(copied)
+        for key in ("a", "b"):
+            await world.client(lambda store, d, key=key: store.delete(HERE, key, deadline=d))
+        migration = world.node(1).engine.migration
+        entries = migration.worker._cleanup._lister.entries
+
+        async def listed(bucket: str, **how: Any) -> Any:
+            found = await entries(bucket, **how)
+            if bucket == HERE:
+                await world.write("a", b"new", to=HERE)
+            return found
+
+        migration.worker._cleanup._lister = SimpleNamespace(entries=listed)
+        await world.finish()
+        assert await world.keys(bucket=HERE) == ["a"]
+        assert await world.get("a", bucket=HERE) == b"new"
+
+    run(story)
+
+
+def test_a_source_that_lists_nothing_any_more_takes_nothing_along() -> None:
+    """A drive that is not mounted there looks like that."""
+
+    async def story(world: Moving) -> None:
+        await world.source()
+        await world.write("a", to=SOURCE)
+        await world.begin()
+        await world.work(copied)
+        await world.remove("a", of=SOURCE)
+        book = world.node(2).engine.migration.job_store
+        await book.change(HERE, lambda job: asked(job, Task.SWITCH), deadline=1e9)
+        job = await world.work(lambda job: bool(job.waits))
+        assert "lists no objects any more" in job.waits
+        assert await world.keys(bucket=HERE) == ["a"]
+
+    run(story)
+
+
+def test_a_start_that_was_cut_short_leaves_nothing_and_hides_nothing() -> None:
+    async def story(world: Moving) -> None:
+        await world.source()
+        await world.write("a", to=SOURCE)
+        await world.begin()
+        book = world.node(1).engine.migration.job_store
+        job = await book.read(HERE, deadline=1e9)
+        assert job is not None
+        await book.forget(
+            HERE, deadline=1e9
+        )  # the bucket alone: nobody may say that "a" is not there
+        with pytest.raises(Unavailable, match="cut short"):
+            await world.read("a")
+        with pytest.raises(Unavailable, match="cut short"):
+            await world.client(lambda store, d: store.list_objects(HERE, deadline=d))
+        await book.begin(job, deadline=1e9)
+        assert await world.read("a") == b"1"
+        # The job alone: nobody made the bucket, so it is forgotten.
+        await book.begin(msgspec.structs.replace(job, bucket="never-made"), deadline=1e9)
+        end = world.clock.monotonic() + limits.MIGRATION_BEGIN_S + 60
+        while "never-made" in await book.buckets(deadline=1e9):
+            assert world.clock.monotonic() < end
+            for node in world.up():
+                await asyncio.wait({world.spawn(node.life, node.engine.migration.worker.turn())})
+            await asyncio.sleep(limits.MIGRATION_LOOK_S)
+
+    run(story)
+
+
+def test_a_source_that_breaks_off_costs_no_count_and_no_second_copy() -> None:
+    async def story(world: Moving) -> None:
+        await world.source()
+        for number in range(5):
+            await world.write(f"k{number}", to=SOURCE)
+        await world.begin()
+        read: list[str] = []
+
+        def fault(method: str, url: str) -> Answer | None:
+            """Down from the third object on, until somebody has waited."""
+            if method == "GET" and "/k" in url:
+                read.append(url)
+                return Answer(503, {}, b"") if len(read) > 2 and not waited else None
+            return None
+
+        waited: list[bool] = []
+        world.fault = fault
+        await world.work(lambda job: bool(job.waits))
+        waited.append(True)
+        job = await world.work(copied)
+        tally = job.reports[Task.COPY].tally
+        assert (tally.versions, tally.copied, tally.failed) == (5, 5, 0)
+
+    run(story)
+
+
+def test_versions_of_one_moment_keep_their_order_whoever_places_them() -> None:
+    ids = [f"{number:08x}-0000-4000-8000-000000000000" for number in range(4)]
+    listed = [
+        SourceVersion(
+            key="k", version=one, etag="e", size=1, mtime_ns=10**18, is_latest=one == ids[0]
+        )
+        for one in ids
+    ]
+    found = placed(listed)
+    assert [one.version for one in found] == ids
+    assert [one.place for one in found] == sorted({one.place for one in found})
+    assert found == placed(listed) and found[1].place.endswith("00000001000040008000000000000000")

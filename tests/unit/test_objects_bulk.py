@@ -1,0 +1,392 @@
+"""Many deletes in one request: few messages, and for each key the outcome that it would have had alone."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Sequence
+
+import pytest
+
+from locks.messages import Acquire, LockMode, Owner
+from node.errors import HoldfastError, NoSuchKey, PreconditionFailed
+from node.limits import DEAD_AFTER_S, DELETED_TOGETHER, MIB
+from node.model.objects import Conditions, Deletion, Gone
+from node.model.protection import Protected
+from node.protocol.record import Kind, Record
+from node.store.drive_gate import operation_of
+from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
+from tests.unit.test_objects_everyday import content
+from tests.unit.test_objects_lock import hold, locked_bucket
+from tests.unit.test_objects_versions import get, put, versioned, versions
+
+
+def names(count: int) -> list[str]:
+    return [f"k{number:04}" for number in range(count)]
+
+
+async def fill(world: ClusterWorld, keys: Sequence[str], size: int = 100) -> None:
+    for number, key in enumerate(keys):
+        await world.put(key, content(size, number), at=1 + number % 4)
+
+
+async def delete_all(world: ClusterWorld, deletions: Sequence[Deletion], at: int = 2) -> list[Gone]:
+    return await world.on(at, lambda o, d: o.delete_all("bucket", deletions, deadline=d))
+
+
+def by_name(keys: Sequence[str]) -> list[Deletion]:
+    return [Deletion(key=key) for key in keys]
+
+
+def kinds(outcomes: Sequence[Gone]) -> Counter[object]:
+    """How often there was which record, nothing, or which error."""
+    return Counter(o.kind if isinstance(o, Record) else o and type(o) for o in outcomes)
+
+
+async def everywhere_gone(world: ClusterWorld) -> None:
+    for node in world.up():
+        assert await world.keys(at=world.names.index(node.name) + 1) == []
+
+
+def test_keys_go_together_in_a_few_messages_that_every_release_knows() -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        keys = names(DELETED_TOGETHER + 50)
+        await fill(world, keys)
+        sent: Counter[str] = Counter()
+        said: set[str | None] = set()
+        world.on_send = lambda sender, target, what: sent.update((what,))
+        for node in world.up():
+            member = node.engine.cluster.member
+            heard = member.verbs
+
+            def verbs(items, made, *, deadline, heard=heard):  # type: ignore[no-untyped-def]
+                said.update(operation_of(verb) for _, verb in items)
+                return heard(items, made, deadline=deadline)
+
+            member.verbs = verbs  # type: ignore[method-assign]
+        outcomes = await delete_all(world, by_name([*reversed(keys), "absent"]))
+        assert kinds(outcomes) == {Kind.TOMBSTONE: len(keys), None: 1}
+        assert outcomes[-1] is None, "in the order of the request"
+        assert said == {"Read", "Commit", "Decided"}
+        # Two groups of three peers each: lock, read, commit, decided, unlock, and their answers.
+        assert sum(n for what, n in sent.items() if what != "verb") < 100
+        await everywhere_gone(world)
+        await world.repair()
+        assert (await world.census()).sets[0].objects == 1, "the bucket's document"
+
+    simulate(story)
+
+
+@pytest.mark.parametrize("size", [100, MIB + 1])
+def test_versions_stay_behind_their_markers_and_go_by_their_ids(size: int) -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        await versioned(world)
+        keys = names(12)
+        await fill(world, keys, size)
+        await fill(world, keys[::2], size)
+        assert kinds(await delete_all(world, by_name([*keys, "new"]))) == {Kind.MARKER: 13}
+        await everywhere_gone(world)
+        there = await versions(world)
+        assert len(there) == 12 + 6 + 13
+        data = {v.key: v.version_id for v in reversed(there) if not v.is_marker}
+        for number, key in enumerate(keys):
+            if number % 2:  # written once
+                reading = await world.on(
+                    4, lambda o, d, k=key: o.get("bucket", k, version=data[k], deadline=d)
+                )
+                got = b"".join([bytes(chunk) async for chunk in reading.chunks()])
+                await reading.close()
+                assert got == content(size, number)
+        # The markers alone: what they hid is current again.
+        markers = [Deletion(key=v.key, version=v.version_id) for v in there if v.is_marker]
+        assert kinds(await delete_all(world, markers, at=3)) == {Kind.MARKER: 13}
+        assert await world.keys(at=1) == keys
+        left = await versions(world)
+        gone = [Deletion(key=v.key, version=v.version_id) for v in left]
+        assert kinds(await delete_all(world, [*gone, gone[0]], at=4)) == {Kind.OBJECT: 18, None: 1}
+        assert await versions(world) == []
+        await world.on(1, lambda o, d: o.delete_bucket("bucket", deadline=d))
+        await world.repair()
+        assert not any(disk.files for disks in world.disks.values() for disk in disks)
+
+    simulate(story)
+
+
+def calls(world: ClusterWorld) -> Counter[str]:
+    """Counts what nodes say to each other from now on."""
+    sent: Counter[str] = Counter()
+    world.on_send = lambda sender, target, what: sent.update((what,))
+    return sent
+
+
+@pytest.mark.parametrize("size", [100, MIB + 1])
+def test_older_versions_take_the_places_of_current_ones_together(size: int) -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        await versioned(world)
+        keys = names(25)
+        await fill(world, keys, size)
+        first = {v.key: v.version_id for v in await versions(world)}
+        for key in keys:
+            await put(world, key, b"second")
+        await world.delete(keys[0])
+        newest = {v.key: v.version_id for v in reversed(await versions(world))}
+        await asyncio.sleep(3)
+        sent = calls(world)
+        wanted = [Deletion(key=key, version=version) for key, version in newest.items()]
+        assert kinds(await delete_all(world, wanted)) == {Kind.OBJECT: 24, Kind.MARKER: 1}
+        assert sum(n for what, n in sent.items() if what != "verb") < 150, sent
+        assert await get(world, keys[0]) == b"second"
+        for number, key in enumerate(keys[1:], start=1):
+            assert await get(world, key) == await get(world, key, first[key])
+            assert await get(world, key) == content(size, number)
+        assert len(await versions(world)) == 26
+        await world.repair()
+        assert not (await world.census()).short
+
+    simulate(story)
+
+
+def test_null_versions_give_way_to_markers_where_versioning_is_suspended() -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        await put(world, "null below", b"null")
+        await versioned(world)
+        kept = [await put(world, key, b"kept") for key in ("a", "b", "null below")]
+        await versioned(world, "Suspended")
+        assert await put(world, "b", b"null") == "null"
+        assert await put(world, "c", b"null") == "null"
+        keys = ["a", "b", "c", "null below", "new"]
+        for _twice in range(2):
+            assert kinds(await delete_all(world, by_name(keys))) == {Kind.MARKER: 5}
+            there = [(v.key, v.version_id, v.is_marker) for v in await versions(world)]
+            assert there == [
+                ("a", "null", True),
+                ("a", kept[0], False),
+                ("b", "null", True),
+                ("b", kept[1], False),
+                ("c", "null", True),
+                ("new", "null", True),
+                ("null below", "null", True),
+                ("null below", kept[2], False),
+            ]
+
+    simulate(story)
+
+
+@pytest.mark.parametrize("with_versions", [False, True])
+def test_clients_that_delete_the_same_at_once_are_all_told_that_it_is_gone(
+    with_versions: bool,
+) -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        if with_versions:
+            await versioned(world)
+        keys = names(15)
+        await fill(world, keys)
+        wanted = by_name(keys)
+        if with_versions:
+            wanted = [Deletion(key=v.key, version=v.version_id) for v in await versions(world)]
+        began = world.clock.monotonic()
+        every = await asyncio.gather(*(delete_all(world, wanted, at=1 + n % 4) for n in range(5)))
+        assert world.clock.monotonic() - began < 2
+        for outcomes in every:
+            assert not [one for one in outcomes if isinstance(one, HoldfastError)]
+        assert await versions(world) == []
+
+    simulate(story)
+
+
+def test_conditions_are_judged_for_each_key() -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        etags = {key: await world.put(key, key.encode()) for key in ("a", "b", "c")}
+        outcomes = await delete_all(
+            world,
+            [
+                Deletion(key="a", conditions=Conditions(if_match=(etags["a"],))),
+                Deletion(key="b", conditions=Conditions(if_match=("0" * 32,))),
+                Deletion(key="c"),
+                Deletion(key="d", conditions=Conditions(if_match=("0" * 32,))),
+            ],
+        )
+        assert kinds(outcomes) == {Kind.TOMBSTONE: 2, PreconditionFailed: 1, NoSuchKey: 1}
+        assert isinstance(outcomes[1], PreconditionFailed)
+        assert await world.keys() == ["b"]
+
+    simulate(story)
+
+
+def test_ids_of_versions_in_a_bucket_that_has_none() -> None:
+    """As alone: only the null version is there."""
+
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        await fill(world, ["a", "b"])
+        wanted = [Deletion(key="a", version="f" * 48), Deletion(key="b", version="null")]
+        assert await delete_all(world, wanted[:1]) == [None]
+        assert kinds(await delete_all(world, wanted)) == {None: 1, Kind.TOMBSTONE: 1}
+        assert await world.keys() == ["a"]
+
+    simulate(story)
+
+
+def test_lock_servers_that_cannot_answer_yet_are_waited_for() -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        await fill(world, names(3))
+        silent = {world.names[2], world.names[3]}
+        world.lose = lambda _sender, target, what: what == "LOCK" and target in silent
+        deleting = asyncio.create_task(delete_all(world, by_name(names(3))))
+        await asyncio.sleep(3)
+        world.lose = lambda sender, target, what: False
+        assert kinds(await deleting) == {Kind.TOMBSTONE: 3}
+
+    simulate(story)
+
+
+def test_a_protected_version_stays_and_the_others_go() -> None:
+    async def story(world: ClusterWorld) -> None:
+        await locked_bucket(world)
+        await put(world, "k", b"older")
+        held = await put(world, "k", b"held")
+        await fill(world, ["a", "z"])
+        await hold(world, held)
+        there = [Deletion(key=v.key, version=v.version_id) for v in await versions(world)]
+        outcomes = await delete_all(world, there)
+        assert kinds(outcomes) == {Kind.OBJECT: 3, Protected: 1}
+        assert [v.version_id for v in await versions(world)] == [held]
+
+    simulate(story)
+
+
+def test_a_key_that_somebody_holds_keeps_no_other() -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        keys = names(8)
+        await fill(world, keys)
+        owner = Owner(world.names[3], world.node(4).life.incarnation, 99)
+        for node in world.up():
+            asked = Acquire((f"object:bucket/{keys[5]}",), LockMode.WRITE, owner, 1.0)
+            node.engine.locks.table.acquire(asked, asyncio.get_running_loop().time())
+        deleting = asyncio.create_task(delete_all(world, by_name(keys)))
+        await asyncio.sleep(8)
+        assert await world.keys(at=3) == [keys[5]]
+        await deleting
+        assert set(await world.keys(at=3)) <= {keys[5]}
+
+    simulate(story)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_writers_of_the_same_keys_lose_nothing(seed: int) -> None:
+    """What was acknowledged after the deletes had ended is there, and every key shows one of the values or none."""
+
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        keys = names(20)
+        await fill(world, keys)
+
+        async def write(key: str, number: int) -> None:
+            await asyncio.sleep(number * 0.001)
+            await world.put(key, b"new", at=1 + number % 4)
+
+        writing = [asyncio.create_task(write(key, n)) for n, key in enumerate(keys)]
+        outcomes = await delete_all(world, by_name(keys), at=3)
+        assert not [one for one in outcomes if isinstance(one, HoldfastError)]
+        await asyncio.gather(*writing)
+        await world.put(keys[0], b"last")
+        seen = {at: await world.keys(at=at) for at in (1, 2, 3, 4)}
+        assert seen[1] == seen[2] == seen[3] == seen[4]
+        assert keys[0] in seen[1]
+        for key in seen[1]:
+            assert await world.get(key, at=2) in (b"new", b"last")
+        await world.repair()
+        assert not (await world.census()).short
+
+    simulate(story, seed=seed)
+
+
+@pytest.mark.parametrize("with_versions", [False, True])
+@pytest.mark.parametrize("message", range(4, 40, 4))
+def test_a_member_that_goes_dark_in_the_middle(message: int, with_versions: bool) -> None:
+    """The others are enough, and each outcome that is told is true."""
+
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        if with_versions:
+            await versioned(world)
+        keys = names(30)
+        await fill(world, keys)
+        await asyncio.sleep(3)
+        sent = 0
+
+        def count(_sender: str, _target: str, _what: str) -> None:
+            nonlocal sent
+            sent += 1
+            if sent == message and world.node(4).life.alive:
+                world.power_off(4)
+
+        world.on_send = count
+        began = world.clock.monotonic()
+        outcomes = await delete_all(world, by_name(keys))
+        world.on_send = lambda sender, target, what: None
+        assert world.clock.monotonic() - began < DEAD_AFTER_S + 3
+        assert not [one for one in outcomes if isinstance(one, HoldfastError)]
+        await everywhere_gone(world)
+        if not world.node(4).life.alive:
+            await world.power_on(4)
+        await world.repair()
+        await everywhere_gone(world)
+        assert len(await versions(world)) == (2 * len(keys) if with_versions else 0)
+        assert not (await world.census()).short
+
+    simulate(story)
+
+
+@pytest.mark.parametrize("message", range(2, 60, 6))
+def test_a_coordinator_that_goes_dark_in_the_middle(message: int) -> None:
+    """Every key is there, whole, or gone, and the same at every node; the request can be repeated."""
+
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        await versioned(world)
+        keys = names(20)
+        await fill(world, keys)
+        await asyncio.sleep(3)
+        wanted = by_name(keys)
+        await world.cut_short(
+            2, message, world.node(2).objects.delete_all("bucket", wanted, deadline=1e9)
+        )
+        seen = {at: await world.keys(at=at) for at in (1, 3, 4)}
+        assert seen[1] == seen[3] == seen[4]
+        if not world.node(2).life.alive:
+            await world.power_on(2)
+        await world.repair()
+        assert await world.keys(at=2) == seen[1]
+        for key in seen[1]:
+            assert await world.get(key, at=3) == content(100, keys.index(key))
+        there = await versions(world)
+        assert {v.key for v in there if not v.is_marker} == set(keys), "no version was lost"
+        assert kinds(await delete_all(world, wanted, at=3)) == {Kind.MARKER: len(keys)}
+        await everywhere_gone(world)
+
+    simulate(story)
+
+
+def test_a_request_that_is_too_late_for_a_dark_half_says_so_for_each_key() -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        keys = names(5)
+        await fill(world, keys)
+        world.power_off(3)
+        world.power_off(4)
+        await world.notice()
+        outcomes = await delete_all(world, by_name(keys))
+        assert all(isinstance(one, HoldfastError) for one in outcomes)
+        with pytest.raises(Dark):
+            await world.on(3, lambda o, d: o.list_objects("bucket", deadline=d))
+
+    simulate(story)

@@ -1,0 +1,64 @@
+"""Objects in a cluster that has nodes of an older program: nothing is kept that they would misread."""
+
+from __future__ import annotations
+
+import pytest
+
+from node.cluster.pools import LEVEL
+from node.config.levels import CHECKSUMS
+from node.errors import CodedError
+from node.model.checksums import ALGORITHMS
+from node.model.objects import NewObject
+from node.shards.bodies import BytesBody
+from tests.fakes.cluster_world import ClusterWorld
+from tests.fakes.memory_store import checksum
+from tests.fakes.virtual_time import run_virtual
+
+DATA = b"123456789"
+NEW = tuple(name for name, algorithm in ALGORITHMS.items() if algorithm.level == CHECKSUMS)
+
+
+class Summed(BytesBody):
+    """With a checksum that its client chose."""
+
+    def __init__(self, algorithm: str) -> None:
+        super().__init__(DATA)
+        self.checksum = algorithm
+
+
+def test_new_checksums_are_kept_once_every_node_knows_them() -> None:
+    """An older node ends a copy of an object that has one, and each part of such an upload, with an error."""
+
+    async def kept(world: ClusterWorld, algorithm: str) -> dict[str, str]:
+        new = NewObject()
+        record = await world.on(
+            1, lambda o, d: o.put("bucket", "k", Summed(algorithm), new, deadline=d)
+        )
+        return record.checksums
+
+    async def begin(world: ClusterWorld, algorithm: str) -> str:
+        new = NewObject(checksum_algorithm=algorithm, checksum_type="COMPOSITE")
+        upload = await world.on(1, lambda o, d: o.create_upload("bucket", "k", new, deadline=d))
+        return upload.checksum_algorithm
+
+    async def story() -> None:
+        async with ClusterWorld() as world:
+            await world.on(1, lambda o, d: o.create_bucket("bucket", "me", deadline=d))
+            world.node(3).membership.publish(LEVEL, CHECKSUMS - 1)
+            await world.until(lambda: not world.node(1).engine.cluster.supports(CHECKSUMS))
+            for algorithm in NEW:
+                default = {"CRC64NVME": checksum("CRC64NVME", DATA)}
+                assert await kept(world, algorithm) == default
+                with pytest.raises(CodedError) as refused:
+                    await begin(world, algorithm)
+                assert refused.value.code == "NotImplemented"
+            assert await kept(world, "SHA1") == {"SHA1": checksum("SHA1", DATA)}
+            assert await begin(world, "SHA1") == "SHA1"
+
+            world.node(3).membership.publish(LEVEL, CHECKSUMS)
+            await world.until(lambda: world.node(1).engine.cluster.supports(CHECKSUMS))
+            for algorithm in NEW:
+                assert await kept(world, algorithm) == {algorithm: checksum(algorithm, DATA)}
+                assert await begin(world, algorithm) == algorithm
+
+    run_virtual(story())

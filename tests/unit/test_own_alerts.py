@@ -1,0 +1,149 @@
+"""The rules that a node judges by itself: the same as alerts.yml, on the cases that promtool proves those by."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from typing import Any
+
+import pytest
+import yaml
+
+from node.observe.alerts import LONG, READ, RULES, Alerts, Judge
+from node.observe.metrics import Metrics
+from node.observe.samples import Samples, Window, quantile
+from tests.unit.rules import ROOT, metric_names, read_rules
+
+CASES: list[dict[str, Any]] = yaml.safe_load((ROOT / "monitoring/alerts_test.yml").read_text())["tests"]  # fmt: skip
+SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+
+
+def seconds(text: str) -> float:
+    return sum(int(n) * SECONDS[unit] for n, unit in re.findall(r"(\d+)([smhd])", text))
+
+
+def test_they_are_those_of_the_file() -> None:
+    """In its order, with its severities, times and summaries."""
+
+    def summary(text: str) -> str:
+        return re.sub(r"{{ \$(?:labels\.)?(\w+) }}", r"{\1}", text)
+
+    there = [
+        (rule.name, rule.labels["severity"], seconds(rule.hold), summary(rule.annotations["summary"]))
+        for rule in read_rules()
+    ]  # fmt: skip
+    assert [(rule.name, rule.severity, rule.hold_s, rule.summary) for rule in RULES] == there
+    assert set().union(*(metric_names(rule.expr) for rule in read_rules())) == set(READ)
+
+
+def expanded(notation: str) -> list[float | None]:
+    """Prometheus' notation of series: `1x3` is four times 1, `0+2x3` is 0 2 4 6, `_` is nothing."""
+    values: list[float | None] = []
+    for part in notation.split():
+        found = re.fullmatch(r"(_|-?[\d.]+)(?:([+-][\d.]+))?(?:x(\d+))?", part)
+        assert found is not None, part
+        begin, step, times = found.groups()
+        if begin == "_":
+            values += [None] * int(times or 1)
+        else:
+            values += [float(begin) + float(step or 0) * n for n in range(int(times or 0) + 1)]
+    return values
+
+
+def firing(case: dict[str, Any], name: str, severity: str | None, at_s: float) -> int:
+    """How many alerts of this name are active, as each instance would say, or the cluster where a rule adds up."""
+    rules = {rule.name: rule for rule in read_rules()}
+    together = "by (job" in rules[name].expr
+    step_s = seconds(case["interval"])
+    series = []
+    for each in case["input_series"]:
+        metric, labels = re.fullmatch(r"(\w+)(?:{(.*)})?", each["series"]).groups()  # type: ignore[union-attr]
+        has = dict(re.findall(r'(\w+)="([^"]*)"', labels or ""))
+        instance = "" if together else has.pop("instance", "")
+        series.append((instance, metric, tuple(sorted(has.items())), expanded(each["values"])))
+    active: set[tuple[str, str]] = set()
+    for instance in {each[0] for each in series}:
+        window, judge = Window(LONG), Judge(instance)
+        for number in range(int(at_s // step_s) + 1):
+            samples: dict[str, dict[Any, float]] = {}
+            for belongs, metric, has, values in series:
+                value = values[number] if number < len(values) else None
+                if belongs == instance and value is not None:
+                    samples.setdefault(metric, {})[has] = value
+            now = number * step_s
+            window.take(now, now, samples)
+            found = judge.look(now, window)
+        active |= {
+            (alert.summary, alert.severity)
+            for alert in found
+            if alert.name == name and severity in (None, alert.severity)
+        }
+    return len(active)
+
+
+@pytest.mark.parametrize("case", CASES, ids=[case["name"].split(":")[0] for case in CASES])
+def test_what_fires_there_fires_here(case: dict[str, Any]) -> None:
+    for asked in case["promql_expr_test"]:
+        name = re.search(r'alertname="(\w+)"', asked["expr"])[1]  # type: ignore[index]
+        severity = re.search(r'severity="(\w+)"', asked["expr"])
+        count = firing(case, name, severity[1] if severity else None, seconds(asked["eval_time"]))
+        assert bool(count) is bool(asked["exp_samples"]), (asked["expr"], asked["eval_time"], count)
+
+
+def test_every_rule_has_its_cases() -> None:
+    assert Counter(case["name"].split()[0] for case in CASES).keys() == {r.name for r in RULES}
+
+
+class Clock:
+    now_s = 1_700_000_000.0
+
+    def monotonic(self) -> float:
+        return self.now_s - 1_600_000_000.0
+
+    def now(self) -> float:
+        return self.now_s
+
+
+def test_a_node_reads_its_own_metrics() -> None:
+    clock = Clock()
+    metrics = Metrics(clock=clock)  # type: ignore[arg-type]
+    alerts = Alerts("node1:9002", metrics, clock)  # type: ignore[arg-type]
+    metrics.drive_state("/data/disk1", 0)
+    metrics.drive_state("/data/disk2", 7)
+    for _ in range(6):
+        alerts.turn(clock.now)
+        clock.now_s += 15
+    (found,) = alerts.active
+    assert (found.name, found.summary) == (
+        "DriveOffline",
+        "/data/disk2 of node1:9002 is not in use",
+    )
+    assert found.since_s == 1_700_000_000.0
+    metrics.drive_state("/data/disk2", 0)
+    alerts.turn(clock.now)
+    assert alerts.active == ()
+
+
+def test_a_wrong_clock_is_seen_by_those_of_the_others() -> None:
+    clock = Clock()
+    alerts = Alerts("node1:9002", Metrics(clock=clock), clock)  # type: ignore[arg-type]
+    for _ in range(22):
+        alerts.turn(lambda: clock.now_s + 60)
+        clock.now_s += 15
+    assert [alert.name for alert in alerts.active] == ["ClockSkew"]
+
+
+def test_quantiles_lie_within_their_bucket() -> None:
+    rows = [(1.0, 0.0), (2.0, 10.0), (float("inf"), 10.0)]
+    assert quantile(rows, 0.5) == 1.5
+    assert quantile([(1.0, 0.0), (float("inf"), 3.0)], 0.9) == 1.0
+    assert quantile([], 0.5) == quantile([(1.0, 0.0)], 0.5) == 0.0
+
+
+def test_old_samples_go() -> None:
+    window, samples = Window(LONG), Samples
+    assert samples is not None
+    for second in range(0, 20_000, 15):
+        window.take(second, second, {LONG[0]: {(): second}})
+    assert window.growth(LONG[0], 900) == {(): pytest.approx(900, abs=300)}
+    assert len(window._taken) <= 21 and len(window._older) <= 13

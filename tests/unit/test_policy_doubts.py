@@ -1,0 +1,114 @@
+"""Policies with actions that no request asks for are stored, and told."""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+
+import boto3
+import pytest
+from structlog.testing import capture_logs
+
+from iam import aliases
+from iam.actions import KNOWN, doubts_of, new_doubts
+from iam.model import Directory
+from iam.policies import put_policy
+from node.query.actions import ACTIONS
+from node.s3.operations.table import OPERATIONS
+from tests.fakes.s3_world import ROOT as ACCESS
+from tests.fakes.s3_world import ROOT_SECRET as SECRET
+from tests.fakes.s3_world import World as S3World
+from tests.fakes.s3_world import listening
+from tests.fakes.virtual_time import run_virtual
+from tests.unit.identity_world import World
+from tests.unit.test_cli import ROOT, Node, node, run
+
+assert node  # a fixture
+
+PACKAGES = Path(__file__).resolve().parents[2]
+
+
+def policy(*actions: str) -> str:
+    return json.dumps({"Statement": {"Effect": "Deny", "Action": actions, "Resource": "*"}})
+
+
+@pytest.mark.parametrize(
+    ("action", "meant"),
+    [
+        ("s3:GetObjekt", "s3:GetObject"),
+        ("s3:getobjects", "s3:GetObject"),
+        ("s3:GetObjekt*", "s3:GetObject"),
+        ("iam:CreatUser", "iam:CreateUser"),
+        ("admin:ListLock", "admin:ListLocks"),
+    ],
+)
+def test_a_misspelt_action_names_the_nearest(action: str, meant: str) -> None:
+    (doubt,) = doubts_of(policy("s3:PutObject", action))
+    assert doubt == f"no request asks for the action {action}: did you mean {meant}?"
+
+
+def test_nothing_is_said_of_actions_that_exist() -> None:
+    fine = ("*", "s3:*", "s3:Get*", "S3:GETOBJECT", "s3:?etObject", "ec2:RunInstances", "*:*")
+    assert doubts_of(policy(*fine)) == ()
+    assert doubts_of("no policy") == ()
+    assert doubts_of(policy("s3:Frobnicate")) == ("no request asks for the action s3:Frobnicate",)
+
+
+def test_every_action_that_is_asked_for_is_known() -> None:
+    asked = {operation.action for operation in OPERATIONS if operation.action}
+    asked |= {f"{row.service}:{row.name}" for row in ACTIONS.values()}
+    stands_for = {action for actions in aliases.STANDS_FOR.values() for action in actions}
+    asked |= {action for action in stands_for if action.startswith("iam:")}
+    for file in (PACKAGES / "node").rglob("*.py"):
+        text = file.read_text()
+        asked |= {f"admin:{name}" for name in re.findall(r'\badmin\("(\w+)"\)', text)}
+        asked |= set(re.findall(r'"(admin:[A-Z]\w+)"', text))
+    assert not sorted(action for action in asked if action.lower() not in KNOWN)
+
+
+def test_only_what_is_new_is_told_of() -> None:
+    before = put_policy(Directory(), "old", policy("s3:GetObjekt"))
+    after = put_policy(before, "new", policy("s3:PutObjekt"))
+    assert new_doubts(before, after).keys() == {"new"}
+    assert new_doubts(after, after) == {}
+
+
+def test_the_node_that_stores_it_logs_it() -> None:
+    async def story() -> None:
+        world = World(1)
+        changes = world.identity(1).changes
+        with capture_logs() as logs:
+            await changes.put_policy("reads", policy("s3:GetObject"), deadline=world.by(5))
+            assert not logs
+            await changes.put_policy("typo", policy("s3:GetObjekt"), deadline=world.by(5))
+        (line,) = logs
+        assert line["policy"] == "typo" and "did you mean s3:GetObject?" in line["doubts"][0]
+
+    run_virtual(story())
+
+
+def test_so_is_the_policy_of_a_bucket() -> None:
+    statement = {
+        "Effect": "Deny", "Principal": "*", "Action": "s3:GetObjekt", "Resource": "arn:aws:s3:::docs-1/*",
+    }  # fmt: skip
+    with listening(S3World()) as world, capture_logs() as logs:
+        s3 = boto3.client(
+            "s3", endpoint_url=f"http://127.0.0.1:{world.port}", region_name="us-east-1",
+            aws_access_key_id=ACCESS, aws_secret_access_key=SECRET,
+        )  # fmt: skip
+        s3.create_bucket(Bucket="docs-1")
+        s3.put_bucket_policy(Bucket="docs-1", Policy=json.dumps({"Statement": [statement]}))
+        assert "s3:GetObjekt" in s3.get_bucket_policy(Bucket="docs-1")["Policy"]
+    (line,) = [each for each in logs if "doubts" in each]
+    assert line["bucket"] == "docs-1" and "did you mean s3:GetObject?" in line["doubts"][0]
+
+
+def test_the_command_stores_it_and_warns(tmp_path: Path, node: str) -> None:
+    Node.answers = {"/admin/v1/policies": (201, {"name": "p"})}
+    file = tmp_path / "policy.json"
+    file.write_text(policy("s3:GetObjekt"))
+    done = run("policy", "put", "p", str(file), "--console", node, **ROOT)
+    assert done.exit_code == 0
+    assert "stored policy p" in done.output
+    assert "warning: no request asks for the action s3:GetObjekt: did you mean" in done.output

@@ -1,0 +1,62 @@
+"""What proxies say of a client, and who is believed."""
+
+from __future__ import annotations
+
+import pytest
+
+from node.http.proxies import sender
+
+TRUSTED = ("10.0.0.0/8", "fd00::/8")
+
+
+@pytest.mark.parametrize(
+    ("client", "forwarded", "address"),
+    [
+        ("203.0.113.9", "1.2.3.4", "203.0.113.9"),
+        ("10.0.0.1", "1.2.3.4", "1.2.3.4"),
+        ("fd00::1", "2001:db8::7", "2001:db8::7"),
+        ("10.0.0.1", "6.6.6.6, 1.2.3.4, 10.0.0.2", "1.2.3.4"),
+        ("10.0.0.1", "nonsense", "10.0.0.1"),
+        ("10.0.0.1", "", "10.0.0.1"),
+    ],
+)
+def test_only_a_trusted_proxy_names_the_client(client: str, forwarded: str, address: str) -> None:
+    headers = [(b"x-forwarded-for", forwarded.encode())] if forwarded else []
+    scope = {"client": (client, 1), "headers": headers, "scheme": "http"}
+    assert sender(scope, TRUSTED) == (address, "http")
+    assert sender(scope, ()) == (client, "http")
+
+
+@pytest.mark.parametrize(
+    ("client", "arrived", "forwarded", "told", "scheme"),
+    [
+        ("10.0.0.1", "http", "1.2.3.4", "https", "https"),
+        ("10.0.0.1", "http", "1.2.3.4", "HTTPS", "https"),
+        ("10.0.0.1", "http", "", "https", "https"),
+        (
+            "10.0.0.1",
+            "https",
+            "1.2.3.4",
+            "http",
+            "http",
+        ),  # the proxy speaks TLS, its client did not
+        ("10.0.0.1", "https", "1.2.3.4", "", "https"),
+        ("10.0.0.1", "http", "1.2.3.4", "", "http"),
+        ("203.0.113.9", "http", "1.2.3.4", "https", "http"),  # a stranger's claim
+        ("203.0.113.9", "https", "1.2.3.4", "http", "https"),
+        # A proxy that appends vouches for its own connection alone: what stands before is the client's claim.
+        ("10.0.0.1", "http", "1.2.3.4", "https, http", "http"),
+        # Two that are trusted: the outer one saw the client.
+        ("10.0.0.1", "http", "1.2.3.4, 10.0.0.2", "https, http", "https"),
+        ("10.0.0.1", "http", "1.2.3.4, 10.0.0.2", "https", "https"),
+        ("10.0.0.1", "http", "1.2.3.4", "gopher", "http"),
+    ],
+)
+def test_only_a_trusted_proxy_says_how_the_client_came(
+    client: str, arrived: str, forwarded: str, told: str, scheme: str
+) -> None:
+    given = ((b"x-forwarded-for", forwarded), (b"x-forwarded-proto", told))
+    headers = [(name, value.encode()) for name, value in given if value]
+    scope = {"client": (client, 1), "headers": headers, "scheme": arrived}
+    assert sender(scope, TRUSTED).scheme == scheme
+    assert sender(scope, ()).scheme == arrived

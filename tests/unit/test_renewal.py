@@ -1,0 +1,47 @@
+"""Which drives that have forgotten are made new ones by themselves, and when their operator hears of one that waits."""
+
+from types import SimpleNamespace
+
+from node.limits import RENEWAL_PATIENCE_S
+from node.protocol.verbs import DriveFault
+from node.repair.renewal import Renewer
+from tests.fakes.virtual_time import LoopClock, run_virtual
+
+FORGETFUL = SimpleNamespace(path="/a", drive_id=b"a", fault=DriveFault.FORGETFUL)
+SOUND = SimpleNamespace(path="/b", drive_id=b"b", fault=None)
+
+
+class Log:
+    def warning(self, event, **fields):
+        pass
+
+
+def test_a_drive_that_waits_is_named_only_when_the_others_had_their_time():
+    online = {1, 2, 3}
+    renewed = []
+
+    async def renew(path):
+        renewed.append(path)
+
+    cluster = SimpleNamespace(
+        view_of_drive=lambda _drive: SimpleNamespace(read_quorum=4),
+        online=lambda _view: frozenset(online),
+        filling=lambda _view: frozenset(),
+    )
+    gate = SimpleNamespace(local_drives=lambda: [FORGETFUL, SOUND])
+
+    async def story():
+        clock = LoopClock()
+        renewer = Renewer(cluster, gate, renew, clock, Log())
+        await renewer.turn()
+        assert not renewer.stuck and not renewed
+        await clock.sleep(RENEWAL_PATIENCE_S)
+        await renewer.turn()
+        assert list(renewer.stuck) == ["/a"]
+        assert "only 3 drives" in renewer.stuck["/a"]
+        assert "`holdfast drive accept`" in renewer.stuck["/a"]
+        online.add(4)
+        await renewer.turn()
+        assert not renewer.stuck and renewed == ["/a"]
+
+    run_virtual(story())

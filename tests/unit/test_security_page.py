@@ -1,0 +1,27 @@
+"""What docs/SECURITY.md says in its tables is what the program does."""
+
+from __future__ import annotations
+
+import re
+
+from iam.aliases import SAME_POLICY, STANDS_FOR
+from iam.model import BUILT_IN_POLICIES
+from tests.unit import documents
+
+PAGE = documents.read("docs/SECURITY.md")
+
+
+def test_the_names_that_stand_for_others() -> None:
+    assert documents.table_below(PAGE, "| name | stands for |") == [
+        f"| `{name}` | {', '.join(f'`{action}`' for action in actions)} |"
+        for name, actions in STANDS_FOR.items()
+    ]
+
+
+def test_every_built_in_policy_has_a_row_with_its_other_name() -> None:
+    rows = documents.table_below(PAGE, "| policy | gives |")
+    named = [re.findall(r"`(\w+)`", documents.cells(row)[0]) for row in rows]
+    assert sorted(name for row in named for name in row) == sorted(BUILT_IN_POLICIES)
+    assert {tuple(row) for row in named if len(row) > 1} == {
+        (full, short) for short, full in SAME_POLICY.items()
+    }

@@ -1,0 +1,40 @@
+"""Files that `holdfast export` prints are the ones of the repository, and every package has them."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from node.cli import node_commands
+from node.cli.node_commands import Shipped
+from tests.unit.test_cli import run
+
+ROOT = Path(__file__).resolve().parents[2]
+SOURCES = {
+    Shipped.ALERTS: "alerts.yml",
+    Shipped.DASHBOARD: "monitoring/grafana/holdfast.json",
+    Shipped.CONSTRAINTS: "constraints.txt",
+}
+
+
+@pytest.mark.parametrize("what", Shipped)
+def test_what_is_printed_is_what_is_tested(what: Shipped) -> None:
+    done = run("export", what.value)
+    assert done.exit_code == 0
+    assert done.stdout_bytes == (ROOT / SOURCES[what]).read_bytes()
+
+
+def test_wheel_source_distribution_and_image_have_them() -> None:
+    """In the packages they are links to the highest epoch: whatever builds a wheel needs what they point to."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    assert "static/*" in project["tool"]["setuptools"]["package-data"]["*"]
+    copied = " ".join(
+        re.findall(r"^COPY (.*) \S+$", (ROOT / "Dockerfile").read_text(), re.M)
+    ).split()
+    sent = {line.removeprefix("!") for line in (ROOT / ".dockerignore").read_text().splitlines()}
+    for name in node_commands._FILES.values():
+        source = (ROOT / "node/cli/static" / name).resolve().relative_to(ROOT)
+        assert source.parts[0] in copied and source.parts[0] in sent

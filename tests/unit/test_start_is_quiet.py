@@ -1,0 +1,41 @@
+"""What a healthy start logs: nothing that looks like a fault."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+from structlog.testing import capture_logs
+
+from node.app.compose import Node
+from node.cluster.membership import Status
+from node.observe.log import get_logger
+from node.store.drive_gate import DriveState, LocalDrive
+
+
+def drive(state: DriveState) -> LocalDrive:
+    return LocalDrive(
+        index=0, path="/d", label="0-0", drive_id=b"", state=state, detail="", usage=None, checked_at=0.0
+    )  # fmt: skip
+
+
+def node(**parts: Any) -> Node:
+    inbound = SimpleNamespace(drop=lambda peer: None, superseded=lambda peer: None)
+    return cast(Node, SimpleNamespace(log=get_logger("test"), inbound=inbound, **parts))
+
+
+def test_drives_are_not_called_unformatted_before_the_cluster_is_known() -> None:
+    with capture_logs() as logs:
+        Node._on_drive(node(engine=None), drive(DriveState.UNFORMATTED))
+        assert not logs
+        Node._on_drive(node(engine=object()), drive(DriveState.UNFORMATTED))
+        Node._on_drive(node(engine=None), drive(DriveState.CORRUPT))
+    assert [line["now"] for line in logs] == ["unformatted", "corrupt"]
+
+
+@pytest.mark.parametrize(("new", "level"), [(Status.UP, "info"), (Status.DEAD, "warning")])
+def test_a_peer_that_comes_is_no_warning(new: Status, level: str) -> None:
+    with capture_logs() as logs:
+        Node._on_member(node(), "n2:9002", Status.UNKNOWN, new)
+    assert [line["log_level"] for line in logs] == [level]

@@ -1,0 +1,75 @@
+"""What the node's HTTP server takes from uvicorn without a promise of it.
+
+Where another version lacks something of it, or asks more of a connection, these tests name that. Then mend
+node/http/server.py, and raise the bound in pyproject.toml with the version that was tested.
+"""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import textwrap
+import tomllib
+from importlib.metadata import version
+from pathlib import Path
+from typing import Any
+
+import pytest
+from packaging.requirements import Requirement
+from uvicorn import Config, Server
+from uvicorn.server import ServerState
+
+from node.http import server
+from node.http.connection import HttpConnection, Register
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+def assigned(owner: type) -> set[str]:
+    """Whatever methods of a class assign."""
+    return {
+        node.attr
+        for node in ast.walk(ast.parse(inspect.getsource(owner)))
+        if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)
+    }
+
+
+def used(where: Any, *paths: str) -> set[str]:
+    """Names that a module or function reads behind any of the paths: "self._server" finds `startup`."""
+    tree = ast.parse(textwrap.dedent(inspect.getsource(where)))
+    return {
+        node.attr
+        for node in ast.walk(tree)
+        if isinstance(node, ast.Attribute) and ast.unparse(node.value) in paths
+    }
+
+
+@pytest.mark.parametrize(
+    ("owner", "names"),
+    [
+        (Server, used(server, "self._server")),
+        (Config, used(server, "config", "self._server.config")),
+        (ServerState, set(Register.__annotations__)),
+    ],
+)
+def test_uvicorn_has_what_the_server_uses(owner: type, names: set[str]) -> None:
+    assert names, "the modules have changed: say here where they use it"
+    lacking = sorted(names - set(dir(owner)) - assigned(owner))
+    assert not lacking, f"uvicorn {version('uvicorn')}: {owner.__name__} lacks {lacking}"
+
+
+def test_connections_have_what_uvicorn_asks_of_them() -> None:
+    asked = used(Server.shutdown, "connection")
+    assert "shutdown" in asked, "uvicorn ends connections in another way"
+    asked.discard("retire")  # of servers with a time as a lame duck, which ours have not
+    lacking = sorted(asked - set(dir(HttpConnection)))
+    assert not lacking, f"uvicorn {version('uvicorn')} asks connections for {lacking}"
+
+
+def test_only_tested_versions_are_installed() -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    found = next(r for r in map(Requirement, project["dependencies"]) if r.name == "uvicorn")
+    assert any(bound.operator == "<" for bound in found.specifier), "no upper bound"
+    assert found.specifier.contains(version("uvicorn"))
+    pinned = (ROOT / "constraints.txt").read_text().splitlines()
+    assert f"uvicorn=={version('uvicorn')}" in pinned

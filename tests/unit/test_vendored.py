@@ -1,0 +1,22 @@
+"""Libraries of others that the console carries: each is what its source gave out, with its licence beside it."""
+
+from __future__ import annotations
+
+import hashlib
+from pathlib import Path
+
+VENDOR = Path(__file__).resolve().parents[2] / "node/console/static/vendor"
+
+
+def test_each_vendored_file_is_the_one_that_is_named() -> None:
+    lines = (VENDOR / "SOURCES.txt").read_text("utf-8").splitlines()
+    named = {name: digest for digest, name, _ in map(str.split, lines[1:])}
+    there = {
+        path.name: hashlib.sha256(path.read_bytes()).hexdigest()
+        for path in VENDOR.iterdir()
+        if path.name != "SOURCES.txt"
+    }
+    assert named == there
+    sources = {source for *_, source in map(str.split, lines[1:])}
+    licences = [name for name in named if name.endswith(".LICENSE.txt")]
+    assert len(licences) == len(sources)

@@ -1,0 +1,250 @@
+"""Nodes tell each other how far their drives had come, and vouch for each other's; in virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from dataclasses import dataclass, field
+from types import SimpleNamespace
+from typing import Any
+
+import msgspec
+
+from node.cluster.membership import Status
+from node.cluster.vouching import Tell, Vouching
+from node.errors import ClientError, DriveFailed, TargetDown
+from node.limits import (
+    DEAD_AFTER_S,
+    WATERMARK_LOOK_S,
+    WATERMARK_PATIENCE_S,
+    WATERMARK_TURN_S,
+)
+from node.protocol import verbs
+from node.protocol.verbs import DriveFault, Watermark
+from node.protocol.watermarks import Watermarks
+from node.store.drive_gate import DriveState
+from tests.fakes.virtual_time import LoopClock, run_virtual
+
+
+class Drive:
+    """One drive: what node.runtime.drive.watermarks answers, in a few lines."""
+
+    def __init__(self, name: str) -> None:
+        self.drive_id = name.encode().ljust(16)
+        self.number, self.opening = 0, 1
+        self.ends: dict[int, int] = {}
+        self.kept = Watermarks()
+        self.vouched, self.forgot = True, False
+
+    def restarted(self) -> None:
+        self.ends[self.opening] = self.number
+        self.opening += 1
+        self.vouched = False
+
+    def rolled_back(self, number: int) -> None:
+        """An older copy, from its first opening."""
+        self.ends, self.opening, self.number = {1: number}, 99, number
+        self.kept = Watermarks()
+        self.vouched = False
+
+    def remember(self, verb: verbs.Remember) -> verbs.Reply:
+        for mark in verb.watermarks:
+            if mark.drive != self.drive_id:
+                self.kept.learn(mark)
+            elif mark.opening != self.opening and mark.number > self.ends.get(mark.opening, -1):
+                self.forgot = True
+        if self.forgot:
+            raise DriveFailed(DriveFault.CORRUPT, "it has forgotten")
+        self.vouched |= verb.vouch
+        mine = Watermark(self.drive_id, self.opening, self.number)
+        return verbs.Remembered(self.vouched, mine, tuple(self.kept) if verb.tell else ())
+
+
+@dataclass
+class Node:
+    name: str
+    drive: Drive
+    marks: Vouching | None = None
+    on: bool = True
+    old: bool = False  # a program that does not know the question
+    asked: int = 0
+    starts: int = 0
+    task: asyncio.Task[None] | None = None
+
+
+@dataclass
+class World:
+    nodes: dict[str, Node] = field(default_factory=dict)
+
+    def power_on(self, node: Node) -> None:
+        node.on = True
+        node.starts += 1
+        drive = node.drive
+
+        async def ask(_drive_id: bytes, verb: verbs.Remember, *, deadline: float) -> verbs.Reply:
+            return drive.remember(verb)
+
+        def local_drives() -> tuple[Any, ...]:
+            state = DriveState.ONLINE if drive.vouched else DriveState.STARTING
+            return (SimpleNamespace(drive_id=drive.drive_id, state=state),)
+
+        def state(peer: str) -> Any:
+            return SimpleNamespace(
+                status=Status.UP if self.nodes[peer].on else Status.DEAD,
+                incarnation=self.nodes[peer].starts,
+            )
+
+        gate: Any = SimpleNamespace(local_drives=local_drives, ask=ask, look=lambda _: None)
+        members: Any = SimpleNamespace(
+            alive=lambda: tuple(n.name for n in self.nodes.values() if n.on and n is not node),
+            state=state,
+        )
+        peers: Any = SimpleNamespace(call=lambda to, _, data, deadline: self.call(node, to, data))
+        node.marks = Vouching(node.name, gate, peers, members, LoopClock())
+        slots = {
+            n.drive.drive_id: SimpleNamespace(node=n.name, drive_id=n.drive.drive_id)
+            for n in self.nodes.values()
+        }
+        one = SimpleNamespace(nodes=tuple(self.nodes), slots=tuple(slots.values()))
+        node.marks.adopt(SimpleNamespace(sets=(one,), slot_of=slots.get))  # type: ignore[arg-type]
+        node.task = asyncio.get_running_loop().create_task(self.turns(node.marks))
+
+    async def turns(self, marks: Vouching) -> None:
+        while True:
+            if marks.is_due():
+                await marks.turn()
+            await asyncio.sleep(WATERMARK_LOOK_S)
+
+    async def call(self, asking: Node, to: str, payload: bytes) -> bytes:
+        await asyncio.sleep(0.001)
+        asked = self.nodes[to]
+        asked.asked += 1
+        if not asked.on or not asking.on:
+            raise TargetDown(f"{to} is dark")
+        if asked.old:
+            raise ClientError("no question of forming")
+        assert asked.marks is not None
+        told = msgspec.msgpack.decode(payload, type=Tell)
+        return msgspec.msgpack.encode(asked.marks.answer(asking.name, told))
+
+    def power_off(self, *names: str) -> None:
+        for name in names:
+            node = self.nodes[name]
+            node.on = False
+            assert node.task is not None
+            node.task.cancel()
+            node.drive.restarted()
+
+
+def in_virtual_time(story: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], None]:
+    def test() -> None:
+        run_virtual(story())
+
+    return test
+
+
+async def started(count: int = 4) -> World:
+    world = World()
+    for number in range(1, count + 1):
+        world.nodes[f"n{number}"] = Node(f"n{number}", Drive(f"d{number}"))
+    for node in world.nodes.values():
+        world.power_on(node)
+    await asyncio.sleep(1.0)
+    return world
+
+
+async def written(world: World, number: int) -> None:
+    for node in world.nodes.values():
+        if node.on:
+            node.drive.number = number
+    await asyncio.sleep(3 * WATERMARK_TURN_S)
+
+
+@in_virtual_time
+async def test_a_drive_that_lost_nothing_serves_within_a_moment() -> None:
+    world = await started()
+    await written(world, 100)
+    world.power_off("n1")
+    await asyncio.sleep(5.0)
+    world.power_on(world.nodes["n1"])
+    await asyncio.sleep(0.5)
+    assert world.nodes["n1"].drive.vouched
+
+
+@in_virtual_time
+async def test_an_older_copy_is_never_vouched_for() -> None:
+    world = await started()
+    await written(world, 100)
+    world.power_off("n1")
+    world.nodes["n1"].drive.rolled_back(99)
+    world.power_on(world.nodes["n1"])
+    await asyncio.sleep(20.0)
+    assert world.nodes["n1"].drive.forgot and not world.nodes["n1"].drive.vouched
+
+
+@in_virtual_time
+async def test_what_is_remembered_outlives_the_power_of_all_nodes() -> None:
+    world = await started()
+    await written(world, 100)
+    world.power_off(*world.nodes)
+    world.nodes["n1"].drive.rolled_back(50)
+    for node in world.nodes.values():
+        world.power_on(node)
+    await asyncio.sleep(1.0)
+    assert world.nodes["n1"].drive.forgot
+    assert all(n.drive.vouched for n in world.nodes.values() if n.name != "n1")
+
+
+@in_virtual_time
+async def test_alone_a_node_waits_for_a_read_quorum() -> None:
+    world = await started()
+    world.power_off(*world.nodes)
+    world.power_on(world.nodes["n1"])
+    await asyncio.sleep(60.0)
+    assert not world.nodes["n1"].drive.vouched
+    world.power_on(world.nodes["n2"])
+    await asyncio.sleep(1.0)
+    assert world.nodes["n1"].drive.vouched and world.nodes["n2"].drive.vouched
+
+
+@in_virtual_time
+async def test_who_comes_later_and_remembers_more_is_listened_to() -> None:
+    world = await started()
+    await written(world, 100)
+    world.power_off(*world.nodes)
+    for name in ("n1", "n2"):
+        world.nodes[name].drive.rolled_back(50)
+        world.power_on(world.nodes[name])
+    await asyncio.sleep(5.0)
+    assert world.nodes["n1"].drive.vouched, "nobody who lives knows better"
+    await written(world, 300)  # more than it ever had
+    world.power_on(world.nodes["n3"])
+    await asyncio.sleep(2.0)
+    assert world.nodes["n1"].drive.forgot and world.nodes["n2"].drive.forgot
+    assert world.nodes["n3"].drive.vouched
+
+
+@in_virtual_time
+async def test_an_older_program_and_one_that_is_never_ready_hold_nobody_up() -> None:
+    world = await started()
+    world.power_off("n1", "n3")
+    world.nodes["n2"].old = True
+    stuck = world.nodes["n3"]
+    world.power_on(stuck)
+    assert stuck.marks is not None and stuck.task is not None
+    stuck.task.cancel()  # alive, and it never gets to ask its drive
+    world.power_on(world.nodes["n1"])
+    await asyncio.sleep(WATERMARK_PATIENCE_S / 2)
+    assert not world.nodes["n1"].drive.vouched
+    await asyncio.sleep(WATERMARK_PATIENCE_S)
+    assert world.nodes["n1"].drive.vouched
+
+
+@in_virtual_time
+async def test_nobody_talks_where_nothing_is_written() -> None:
+    world = await started()
+    await written(world, 100)
+    before = sum(node.asked for node in world.nodes.values())
+    await asyncio.sleep(60.0)
+    assert sum(node.asked for node in world.nodes.values()) == before
+    assert DEAD_AFTER_S < 60.0
