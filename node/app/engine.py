@@ -118,7 +118,7 @@ from node.shards.streams import ShardSources
 from node.shards.writer import Intake
 from node.status import parts
 from node.status.facts import Facts
-from node.store.boot import Finding, Kind
+from node.store.boot import Finding
 
 _SHAPE = "cluster/shape"
 _ANSWER_S = 0.1  # for an answer to get back in time
@@ -564,7 +564,7 @@ class Engine:
             self.identity.resize(len(topology.lock_servers))
         self._bind(topology)
         for finding in drives:
-            if finding.kind is not Kind.OURS:
+            if finding.is_another:
                 self._node.gate.bind(finding.drive, b"")
 
     def _bind(self, topology: Topology) -> None:

@@ -39,6 +39,14 @@ class Finding:
     reason: str = ""
     format: Format | None = None
 
+    @property
+    def is_another(self) -> bool:
+        """Known not to be the drive that the cluster has in this place.
+
+        A silent one keeps its id, by which it is found again or replaced; a drive refuses what is meant for another.
+        """
+        return self.kind in (Kind.EMPTY, Kind.FOREIGN)
+
     def __str__(self) -> str:
         return f"{self.node}{self.path}: {self.reason or self.kind}"
 

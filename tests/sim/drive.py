@@ -541,7 +541,8 @@ def installed(room: DriveRoom) -> Iterator[DriveRoom]:
         stack.enter_context(mock.patch.object(files, "queue", SimpleNamespace(SimpleQueue=_Jobs)))
         stack.enter_context(mock.patch.object(store, "fcntl", lock))
         stack.enter_context(mock.patch.object(store, "print", room.say, create=True))
-        stack.enter_context(mock.patch.object(store, "Engine", SimEngine))
+        for module in (store, serve):
+            stack.enter_context(mock.patch.object(module, "Engine", SimEngine))
         stack.enter_context(mock.patch.object(store, "Syncer", SimSyncer))
         stack.enter_context(mock.patch.object(store, "Remains", kept))
         before, _room = _room, room

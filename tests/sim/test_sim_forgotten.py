@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from node.limits import FORMING_REPORT_S, WATERMARK_TURN_S
 from tests.sim.test_sim_world import got, put
 from tests.sim.watch import collect_tombstones
 from tests.sim.world import World, simulate
@@ -106,3 +107,47 @@ def test_half_of_all_drives_forget_in_the_middle_of_writes(seed: int) -> None:
             assert await got(world, 1, f"key{number}") == b"last"
 
     assert simulate(scenario, seed=seed).anomalies == []
+
+
+async def forget_while_too_few_know(world: World) -> None:
+    """Nodes 2 and 3 come back with older drives while node 4 is off, and have looked at them several times."""
+    await world.start()
+    assert (await world.client.request(1, "PUT", "/bucket")).status == 200
+    await put(world, 1, "kept", b"kept")
+    await world.settled(60)
+    chosen = world.boxes[2].drives + world.boxes[3].drives
+    images = [drive.image() for drive in chosen]
+    await put(world, 1, "later", b"later")
+    await asyncio.sleep(2 * WATERMARK_TURN_S)
+    for number in (2, 3, 4):
+        world.power_off(number)
+    for drive, image in zip(chosen, images, strict=True):
+        drive.put_back(image)
+    for number in (2, 3):
+        world.power_on(number)
+    await asyncio.sleep(3 * FORMING_REPORT_S)
+
+
+def test_drives_that_had_to_wait_are_made_new_when_enough_others_are_back() -> None:
+    async def scenario(world: World) -> None:
+        await forget_while_too_few_know(world)
+        assert not any("is made a new one" in line for line in world.story)
+        world.power_on(4)
+        await world.settled(60)
+        world.power_off(1)
+        world.power_off(4)
+        assert await got(world, 2, "later") == b"later"
+
+    assert simulate(scenario, seed=5).anomalies == []
+
+
+def test_drives_that_had_to_wait_serve_when_they_are_taken_as_they_are() -> None:
+    async def scenario(world: World) -> None:
+        await forget_while_too_few_know(world)
+        node = world.boxes[2].node
+        for path in node.settings.local_paths:
+            await world.on(2, node.facts.accept(path, rebuild=False))
+        await asyncio.sleep(2 * FORMING_REPORT_S)
+        assert await got(world, 1, "kept") == b"kept"
+
+    assert simulate(scenario, seed=5).anomalies == []

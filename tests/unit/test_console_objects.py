@@ -144,7 +144,7 @@ async def test_a_bucket_opens_by_its_name(console: Console) -> None:
 
 
 async def test_who_has_a_folder_of_a_bucket_finds_the_bucket(console: Console) -> None:
-    """As AWS's guide gives home folders: the highest epoch of the bucket is listed as the console asks for it."""
+    """As AWS's guide gives home folders: the top of the bucket is listed as the console asks for it."""
     highest = {"StringEquals": {"s3:prefix": ["", "home/"], "s3:delimiter": ["/"]}}
     client = await user(console, "ann", allow("s3:ListBucket", BUCKET_ARN, Condition=highest))
     assert "photos" in (await client.get("/buckets")).text

@@ -28,7 +28,7 @@ def test_what_is_printed_is_what_is_tested(what: Shipped) -> None:
 
 
 def test_wheel_source_distribution_and_image_have_them() -> None:
-    """In the packages they are links to the highest epoch: whatever builds a wheel needs what they point to."""
+    """In the packages they are symbolic links: whatever builds a wheel needs what they point to."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     assert "static/*" in project["tool"]["setuptools"]["package-data"]["*"]
     copied = " ".join(

@@ -49,7 +49,7 @@ from node.runtime.memory import shared_bytes
 from node.runtime.turns import in_company
 from node.s3.app import S3App
 from node.status import parts
-from node.store.boot import Finding, Kind
+from node.store.boot import Finding
 from node.store.format import Format, encode_format
 
 NOBODY = 1 << 62  # what workers go by where there are none: newer than everything
@@ -248,7 +248,7 @@ class Crew:
 
     def shaped(self, cluster: Format, drives: Sequence[Finding]) -> None:
         """The node knows its cluster, or it has changed."""
-        left_out = tuple(each.drive for each in drives if each.kind is not Kind.OURS)
+        left_out = tuple(each.drive for each in drives if each.is_another)
         self._shape = letters.encode(letters.Shape(encode_format(cluster), left_out))
         for line in self._lines():
             line.tell(Subject.SHAPE, self._shape)
