@@ -171,7 +171,7 @@ MAX_TAGS = 10
 MAX_BUCKET_TAGS = 50
 MAX_BUCKETS_LISTED = 10_000
 DELETED_TOGETHER = 250  # keys whose deletes travel in the same messages
-DELETED_TOGETHER_BYTES = 4 * MIB  # of small objects that are kept as older versions by that
+DELETED_TOGETHER_BYTES = 4 * MIB  # of inline shards that a drive copies to older versions for them
 SINGLES_AT_ONCE = 16  # keys of such a group that have to be written one by one
 GROUP_LOCK_S = 2.0  # how long a group waits for its locks before it is halved
 GROUPS_AT_ONCE = 2  # of a request: while one is on its way, the other is judged
@@ -234,7 +234,7 @@ DRIVE_RECALL_S = (
     20.0  # so long a drive remembers what it took and let go; one opened since may have forgotten
 )
 DRIVE_LET_GO_KEPT = 32_768  # such versions
-DRIVE_COMMITTED_KEPT = 1024  # keys whose last commit a drive remembers until it is decided
+DRIVE_REGISTERS_KEPT = 1024  # that a drive keeps decoded, since the next verb will be about them
 DRIVE_STAGED_KEEP_S = 24 * 3600.0  # a finished one that no record came for
 DRIVE_RETIRED_KEEP_S = (
     7 * 86400.0

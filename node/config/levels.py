@@ -15,4 +15,5 @@ KEYS = 3  # access keys that expire or may less than their users: format 3 of th
 CHECKSUMS = 3  # MD5, SHA512 and the XXHASH ones, in records of objects and uploads
 MIGRATIONS = 3  # buckets whose objects are partly at another endpoint still
 COLD = 3  # objects whose data lies at another endpoint
-NEWEST = max(POOLS, IDENTITIES, KEYS, CHECKSUMS, MIGRATIONS, COLD)
+COPIES = 3  # drives copy inline shards from one record to another themselves
+NEWEST = max(POOLS, IDENTITIES, KEYS, CHECKSUMS, MIGRATIONS, COLD, COPIES)

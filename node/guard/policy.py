@@ -99,6 +99,7 @@ DRIVE_OPERATIONS: dict[str, Call] = {
     "Read": Call(attempt_s=2.0, most=_DQ),
     "Fence": Call(attempt_s=3.0, most=_DQ),
     "Commit": Call(attempt_s=3.0, most=_DQ),
+    "CommitCopy": Call(attempt_s=3.0, most=_DQ),
     "Decided": Call(attempt_s=3.0, most=_DQ),
     "Discard": Call(attempt_s=3.0, most=_DQ),
     "Repair": Call(attempt_s=3.0, most=_DQ),

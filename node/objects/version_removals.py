@@ -12,7 +12,8 @@ from typing import Any
 
 from node.buckets.listing import Lister
 from node.buckets.registry import Buckets
-from node.errors import HoldfastError, QuorumLost
+from node.config import levels
+from node.errors import HoldfastError
 from node.limits import DELETED_TOGETHER_BYTES
 from node.model.buckets import BucketInfo
 from node.model.objects import Gone
@@ -32,10 +33,10 @@ from node.objects.versions import CLAIMED, is_null_place, kept_name, split_kept,
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
-from node.quorum.group_commit import Draft, Name, Outcome, Together, tombstone
+from node.quorum.coordinator import Make
+from node.quorum.group_commit import Draft, Outcome, Together, tombstone
 from node.quorum.lookup import Found, Lookup
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
-from node.repair.heal import Healer
 
 _PAGES = 4  # of older versions that are looked through for a group
 
@@ -73,12 +74,14 @@ class VersionRemovals:
     ) -> dict[int, Gone]:
         """Keeps the current versions, then puts a delete marker in the place of each."""
         keys = {n: records.catalog_key(info.name, one.key) for n, one in group.items()}
-        there = await self._lookup.find_many(view, list(keys.values()), deadline=deadline)
+        there = await self._lookup.find_many(
+            view, list(keys.values()), whole=True, deadline=deadline
+        )
         staying = {key: found for key, found in there.items() if _stays(info, found.record)}
         if info.settings.get(VERSIONING) != ENABLED:
             staying = await self._without_null(info.name, staying, deadline)
         there = {key: found for key, found in there.items() if not _stays(info, found.record)}
-        there |= await self._with_data(view, staying, deadline)
+        there |= self._copied_together(staying)
         now_ns = int(self._clock.now() * 1e9)
         done: dict[int, Gone] = {}
         kept: dict[int, Draft] = {}
@@ -92,10 +95,7 @@ class VersionRemovals:
                 done[number] = error
                 continue
             if version is not None and _stays(info, version):
-                try:
-                    kept[number] = _copy(info.name, one.key, found, version)
-                except QuorumLost:  # of its shards: alone it asks more drives
-                    continue
+                kept[number] = _copy(info.name, one.key, found, version)
             make = tombstone(now_ns, info.generation, one.system)
             markers[number] = Draft(
                 (info.name, one.key), successor(make, info, one.key, version), found.highest
@@ -120,23 +120,19 @@ class VersionRemovals:
             if (places := older[name]) is not None and not any(map(is_null_place, places))
         }
 
-    async def _with_data(
-        self, view: SetView, there: Mapping[bytes, Found], deadline: float
-    ) -> dict[bytes, Found]:
-        """Small objects with their shards; those are left out that have them not at hand, or would be too many."""
+    def _copied_together(self, there: Mapping[bytes, Found]) -> dict[bytes, Found]:
+        """As many as a drive may copy the inline shards of in one step."""
+        if not self._cluster.supports(levels.COPIES):
+            return {}
         room = DELETED_TOGETHER_BYTES
-        ready: dict[bytes, Found] = {}
-        small: list[bytes] = []
+        chosen: dict[bytes, Found] = {}
         for key, found in there.items():
             record = found.record
-            if record is None or not record.inline or not record.size:
-                ready[key] = found
-            elif record.size <= room:
-                room -= record.size
-                small.append(key)
-        if small:
-            ready |= await self._lookup.find_many(view, small, inline=True, deadline=deadline)
-        return ready
+            shard_bytes = record.size // record.k if record and record.inline else 0
+            if shard_bytes <= room:
+                room -= shard_bytes
+                chosen[key] = found
+        return chosen
 
     # ---- by their ids -----------------------------------------------------------------------------
     async def by_id(
@@ -202,30 +198,34 @@ class VersionRemovals:
     ) -> dict[int, Outcome]:
         """Puts the newest older version, kept under the name that is given, in the place of each current one."""
         keys = {n: records.catalog_key(SYSTEM_BUCKET, name) for n, (_, name) in leaving.items()}
-        there = await self._lookup.find_many(view, list(keys.values()), deadline=deadline)
-        there = await self._with_data(view, there, deadline)
+        there = await self._lookup.find_many(
+            view, list(keys.values()), whole=True, deadline=deadline
+        )
+        there = self._copied_together(there)
         claims: dict[int, Draft] = {}
-        heirs: dict[int, Draft] = {}
-        for number, (current, name) in leaving.items():
+        versions: dict[int, Record] = {}
+        for number, (_, name) in leaving.items():
             older = there.get(keys[number])
             if older is None or not is_version(older.record) or not is_settled_base(older):
                 continue
-            system = older.record.system
-            if CLAIMED in system:
-                continue
-            try:
-                shards = Healer.inline_shards(older, range(view.n))
-            except QuorumLost:  # alone it asks more drives
-                continue
-            kept_as, home = (SYSTEM_BUCKET, name), records.split_catalog_key(current.key)
-            claim = {**system, CLAIMED: ""}
-            claims[number] = _again(kept_as, older.record, older.highest, shards, system=claim)
-            heirs[number] = _again(
-                home, older.record, current.highest, shards, bucket_generation=info.generation
-            )
+            version = versions[number] = older.record
+            if CLAIMED not in version.system:
+                claim = _again(version, system={**version.system, CLAIMED: ""})
+                source = older.key, version.epoch
+                claims[number] = Draft((SYSTEM_BUCKET, name), claim, older.highest, source)
         claimed = await self._together.replace(view, claims, deadline=deadline)
         kept = {n: one for n, one in claimed.items() if isinstance(one, Record)}
-        gone = await self._together.replace(view, {n: heirs[n] for n in kept}, deadline=deadline)
+        heirs = {
+            number: Draft(
+                records.split_catalog_key(current.key),
+                _again(versions[number], bucket_generation=info.generation),
+                current.highest,
+                (keys[number], kept[number].epoch),
+            )
+            for number, (current, _) in leaving.items()
+            if number in kept
+        }
+        gone = await self._together.replace(view, heirs, deadline=deadline)
         forget = tombstone(int(self._clock.now() * 1e9), 0)
         twice = {
             number: Draft(claims[number].name, forget, kept[number].epoch)
@@ -319,25 +319,18 @@ def _stays(info: BucketInfo, there: Record | None) -> bool:
     return is_version(there) and (enabled or bool(there.version_id))
 
 
-def _again(
-    name: Name, version: Record, base: bytes, shards: Mapping[int, bytes], **changes: Any
-) -> Draft:
-    """A record for `name` over the data of a version; `shards`: its inline ones, if there are any."""
-
-    def make(epoch: bytes, base: bytes) -> Record:
-        return records.replace(version, epoch=epoch, base=base, **changes)
-
-    return Draft(name, make, base, shards or None)
+def _again(version: Record, **changes: Any) -> Make:
+    """Another record over the data of a version."""
+    return lambda epoch, base: records.replace(version, epoch=epoch, base=base, **changes)
 
 
 def _copy(bucket: str, key: str, found: Found, version: Record) -> Draft:
-    """A record of its own for the current version. QuorumLost where its shards are lost."""
+    """A record of its own for the current version."""
     floor = max(state.floor for state in found.answers.values())
     # Nothing was ever written there, or the drives refuse it (as in node.quorum.epochs).
     base = ep.make(ep.number(floor) + 1, bytes(ep.ATTEMPT_BYTES)) if floor != ep.ZERO else floor
     name = SYSTEM_BUCKET, kept_name(bucket, key, place_of(version))
-    shards = Healer.inline_shards(found, range(found.view.n))
-    return _again(name, version, base, shards, bucket_generation=0)
+    return Draft(name, _again(version, bucket_generation=0), base, (found.key, version.epoch))
 
 
 def _exists(found: Found) -> bool:

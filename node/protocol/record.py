@@ -157,7 +157,7 @@ class Measure(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 _measures = msgspec.msgpack.Decoder(Measure)
-_OBJECT = int(Kind.OBJECT)  # a member of an enum is slow to look up
+_OBJECT, _TOMBSTONE = int(Kind.OBJECT), int(Kind.TOMBSTONE)  # members of enums are slow to look up
 
 
 def measure_of(data: bytes) -> Record | Measure:
@@ -178,7 +178,7 @@ _KIND_AT = len(_HEAD) + 2 * (2 + ep.EPOCH_BYTES)
 def is_tombstone(data: bytes) -> bool:
     """Of an encoded record whose row was verified. RecordError."""
     kind = data[_KIND_AT] if data.startswith(_HEAD) else decode(data).kind
-    return kind == Kind.TOMBSTONE
+    return kind == _TOMBSTONE
 
 
 def names_files(data: bytes) -> bool:

@@ -10,7 +10,7 @@ do not travel here: they lie in the node's arena (shared memory), and verbs name
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import msgspec
 from xxhash import xxh3_128_digest
@@ -57,6 +57,18 @@ class Commit(msgspec.Struct, array_like=True, frozen=True, tag=3):
     key: bytes
     record: bytes
     shard: bytes = b""  # framed inline shard
+    view: int = 0
+
+
+class CommitCopy(msgspec.Struct, array_like=True, frozen=True, tag=45):
+    """A Commit of a record over the data of another version, whose inline shard the drive takes from its own copy.
+
+    `source`: that version's key and epoch. NOT_FOUND where its shard is needed and not here.
+    """
+
+    key: bytes
+    record: bytes
+    source: tuple[bytes, bytes]
     view: int = 0
 
 
@@ -402,7 +414,7 @@ Verb = (
     | StageOpen | StageWrite | StageSync | StageDrop | ShardRead | ShardCheck
     | ShardScan | ShardKeep | Scrub | ScrubMark
     | Check | FormatRead | FormatWrite | Filled | IdentityRead | IdentityWrite | Retire
-    | Tallies | Recount | Remember | Several | Believe
+    | Tallies | Recount | Remember | Several | Believe | CommitCopy
 )  # fmt: skip
 
 
@@ -626,23 +638,11 @@ Reply = (
     | ScrubPage | ShardScanned | Same | Tallied | Recounted | Remembered | Answers
 )  # fmt: skip
 
-_encoder = msgspec.msgpack.Encoder()
-_verb_decoder: msgspec.msgpack.Decoder[Verb] = msgspec.msgpack.Decoder(Verb)
-_reply_decoder: msgspec.msgpack.Decoder[Reply] = msgspec.msgpack.Decoder(Reply)
-
-
-def encode(message: Verb | Reply) -> bytes:
-    return _encoder.encode(message)
-
-
-def decode_verb(data: bytes | memoryview) -> Verb:
-    """msgspec.MsgspecError when it is none."""
-    return _verb_decoder.decode(data)
-
-
-def decode_reply(data: bytes | memoryview) -> Reply:
-    """msgspec.MsgspecError when it is none."""
-    return _reply_decoder.decode(data)
+# The library's own methods, with no frame of ours around them: they run for every key at every drive.
+# The decoders raise msgspec.MsgspecError for what is no such message.
+encode: Callable[[Verb | Reply], bytes] = msgspec.msgpack.Encoder().encode
+decode_verb: Callable[[bytes | memoryview], Verb] = msgspec.msgpack.Decoder(Verb).decode
+decode_reply: Callable[[bytes | memoryview], Reply] = msgspec.msgpack.Decoder(Reply).decode
 
 
 def digest(page: Page) -> bytes:

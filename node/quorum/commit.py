@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
 from typing import Any
 
@@ -71,15 +72,15 @@ class Attempt:
         # It stays that of the first message: votes of two views make no quorum together.
         self._view_number = cluster.view_number_of(view)
         self._shards = shards
-        self._alike = b""  # what every drive is asked, where there are no shards
         self._staged = staged
+        self.source: tuple[bytes, bytes] | None = None  # as in verbs.CommitCopy; of a group's alone
         self._round: Round | None = None
         self._regardless_until: float | None = None  # the lock does not matter any more
         self.asked = 0  # drives, each counted once
         self._asked: dict[str, tuple[Members, tuple[int, ...]]] = {}
         self._latest: dict[str, tuple[int, ...]] = {}  # the slots that a node was asked for last
         self._silent: set[int] = set()  # their node answered without them
-        self._fan_out: FanOut[str, messages.Replies | bytes] = FanOut()
+        self._fan_out: FanOut[str, Any] = FanOut()  # what `voted` reads
 
     def slots_of(self, member: Members) -> tuple[int, ...]:
         """Those of a member's slots that can take the commit."""
@@ -128,10 +129,15 @@ class Attempt:
 
     def _send(self, member: Members, slots: tuple[int, ...], lock: bytes, deadline: float) -> None:
         drive_of, shards = self.view.drive_of, self._shards
-        drives = tuple([(drive_of[s], b"" if shards is None else shards[s]) for s in slots])
         self._note_asked(member, slots)
-        ask = messages.CommitAt(self.key, self._encoded, drives, self._view_number, lock)
-        answer = self._cluster.commit(member, ask, deadline=deadline)
+        answer: asyncio.Future[Any]
+        if self.source is None:
+            drives = tuple([(drive_of[s], b"" if shards is None else shards[s]) for s in slots])
+            ask = messages.CommitAt(self.key, self._encoded, drives, self._view_number, lock)
+            answer = self._cluster.commit(member, ask, deadline=deadline)
+        else:
+            items = tuple([(drive_of[slot], self.as_verb()) for slot in slots])
+            answer = self._cluster.verbs_at(member, items, deadline=deadline)
         self._cluster.speeds.watch(Work.COMMIT, member.node, answer)
         self._fan_out.add(member.node, answer)
 
@@ -142,19 +148,15 @@ class Attempt:
         self._latest[member.node] = slots
 
     # ---- in one message with others (node.quorum.group_commit) ------------------------------------------
-    def commit_at(self, slot: int) -> bytes:
-        """What a drive is asked, encoded."""
-        if self._shards is not None:
-            shard = self._shards[slot]
-            return verbs.encode(verbs.Commit(self.key, self._encoded, shard, self._view_number))
-        if not self._alike:
-            self._alike = verbs.encode(
-                verbs.Commit(self.key, self._encoded, b"", self._view_number)
-            )
-        return self._alike
+    def as_verb(self) -> bytes:
+        """What every drive is asked, encoded: no shards travel with a group."""
+        key, record, view = self.key, self._encoded, self._view_number
+        if self.source is None:
+            return verbs.encode(verbs.Commit(key, record, b"", view))
+        return verbs.encode(verbs.CommitCopy(key, record, self.source, view))
 
     def sent_to(self, member: Members) -> None:
-        """`commit_at` of each of the member's slots is on its way."""
+        """`as_verb` is on its way to each of the member's slots."""
         self._note_asked(member, member.slots)
 
     def not_told(self, node: str, error: BaseException) -> None:

@@ -18,6 +18,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import product
 
 from node.errors import HoldfastError, QuorumLost
 from node.limits import DELETED_TOGETHER, FINISH_PATIENCE_S, SINGLES_AT_ONCE, STRAGGLER_BOUND_S
@@ -26,7 +27,7 @@ from node.model.conditions import Overtaken
 from node.protocol import record as records
 from node.protocol import verbs
 from node.protocol.record import Kind, Record
-from node.quorum.commit import Attempt
+from node.quorum.commit import Attempt, ShardsMissing
 from node.quorum.coordinator import Make, Writer
 from node.quorum.fan_out import FanOut
 from node.quorum.key_locks import Locked
@@ -38,12 +39,12 @@ Name = tuple[str, str]  # bucket and key
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """A record that is to replace what was found of its key. `shards`: as in Writer.write."""
+    """A record that is to replace what was found of its key. `source`: as in verbs.CommitCopy."""
 
     name: Name
     make: Make
     base: bytes
-    shards: Mapping[int, bytes] | None = None
+    source: tuple[bytes, bytes] | None = None
 
 
 Outcome = Record | HoldfastError
@@ -64,12 +65,7 @@ class Together:
         """What became of each: its record; Overtaken, where it is dead for ever; or why nobody knows."""
         if not drafts:
             return []
-        attempts = [
-            self._writer.attempt(
-                view, records.catalog_key(*draft.name), draft.make, draft.base, draft.shards, None
-            )
-            for draft in drafts
-        ]
+        attempts = [self._attempt(view, draft) for draft in drafts]
         able = self._cluster.reachable_slots(view)
         needed = max(attempt.quorum for attempt in attempts)
         if able < needed:
@@ -90,6 +86,12 @@ class Together:
             late.get(attempt) or (attempt.record if attempt.accepted else Overtaken())
             for attempt in attempts
         ]
+
+    def _attempt(self, view: SetView, draft: Draft) -> Attempt:
+        key = records.catalog_key(*draft.name)
+        attempt = self._writer.attempt(view, key, draft.make, draft.base, None, None)
+        attempt.source = draft.source
+        return attempt
 
     async def replace(
         self, view: SetView, drafts: Mapping[int, Draft], *, deadline: float
@@ -133,6 +135,8 @@ class Together:
             async with limit:
                 try:
                     acknowledged = await self._writer.conclude(attempt, Locked("", b""), deadline)
+                except ShardsMissing as error:
+                    return Overtaken() if error.nowhere else error
                 except HoldfastError as error:
                     return error
             return attempt.record if acknowledged else Overtaken()
@@ -185,8 +189,9 @@ class _Votes:
         self._view = view
         self._attempts = attempts
         self._fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
+        commits = [attempt.as_verb() for attempt in attempts]
         for member in cluster.reachable(view):
-            items = [(view.drive_of[s], a.commit_at(s)) for s in member.slots for a in attempts]
+            items = product(member.drives, commits)
             for attempt in attempts:
                 attempt.sent_to(member)
             answer = cluster.verbs_at(member, tuple(items), deadline=deadline)

@@ -229,26 +229,25 @@ class Lookup:
         return self._settled(asked.values())
 
     async def find_many(
-        self, view: SetView, keys: Sequence[bytes], *, inline: bool = False, deadline: float
+        self, view: SetView, keys: Sequence[bytes], *, whole: bool = False, deadline: float
     ) -> dict[bytes, Found]:
         """The same for a client who waits: R drives are asked, and the others where that leaves anything open.
 
-        `inline`: all drives, each with the shard that it has. So whoever wants them all need not compute any.
+        `whole`: only versions that k drives were seen to hold.
         """
         asked = {key: _Asked(view, key) for key in keys}
         members, first, promised = self._cluster.reachable(view), 0, 0
-        needed = view.n if inline else view.read_quorum
-        while first < len(members) and promised < needed:
+        while first < len(members) and promised < view.read_quorum:
             promised += len(members[first].slots)
             first += 1
         found: dict[bytes, Found] = {}
         for some in (members[:first], members[first:]):
             left = {key: one for key, one in asked.items() if key not in found}
             if left and some:
-                await self._ask_many(
-                    view, left, some, deadline, inline=inline, without=self._cluster.is_quiet
-                )
-                found |= self._settled(left.values())
+                await self._ask_many(view, left, some, deadline, without=self._cluster.is_quiet)
+                for key, one in self._settled(left.values()).items():
+                    if not whole or one.record is None or len(one.holders) >= one.record.k:
+                        found[key] = one
         return found
 
     async def _ask_many(
@@ -258,10 +257,9 @@ class Lookup:
         members: Sequence[Members],
         deadline: float,
         *,
-        inline: bool = False,
         without: Without = None,
     ) -> None:
-        questions = [verbs.Read(key, inline) for key in asked]
+        questions = [verbs.Read(key) for key in asked]
         slots = [slot for member in members for slot in member.slots]
         wanted = dict.fromkeys(slots, questions)
         told = await ask_slots(self._cluster, view, wanted, deadline=deadline, without=without)

@@ -26,7 +26,9 @@ T = TypeVar("T")
 Replies = tuple[bytes, ...]
 
 # What a drive does at once, without a file: many of a kind travel in one message to it.
-_IN_COMPANY = frozenset({"Read", "Fence", "Commit", "Decided", "Repair", "Repaired", "Enqueue"})
+_IN_COMPANY = frozenset(
+    {"Read", "Fence", "Commit", "CommitCopy", "Decided", "Repair", "Repaired", "Enqueue"}
+)
 _NO_VERB = verbs.encode(verbs.Failed(verbs.DriveFault.BAD_REQUEST, "no verb of a drive"))
 
 

@@ -373,7 +373,9 @@ def prepared(answer: messages.Prepared | bytes) -> messages.Prepared:
     return messages.decode_prepared(answer) if isinstance(answer, bytes) else answer
 
 
-def voted(answer: messages.Replies | bytes) -> messages.Replies:
+def voted(answer: messages.Replies | tuple[bytes, ...] | bytes) -> messages.Replies:
+    if isinstance(answer, tuple):
+        return messages.Replies(answer)
     return messages.decode_replies(answer) if isinstance(answer, bytes) else answer
 
 

@@ -174,6 +174,7 @@ class MemoryDrive:
             verbs.Read: keys.read,
             verbs.Fence: keys.fence,
             verbs.Commit: keys.commit,
+            verbs.CommitCopy: keys.commit,
             verbs.Decided: keys.decided,
             verbs.Discard: keys.discard,
             verbs.Repair: keys.repair,

@@ -5,15 +5,19 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Sequence
+from functools import partial
 
 import pytest
 
 from locks.messages import Acquire, LockMode, Owner
+from node.cluster.pools import LEVEL
+from node.config import levels
 from node.errors import HoldfastError, NoSuchKey, PreconditionFailed
 from node.limits import DEAD_AFTER_S, DELETED_TOGETHER, MIB
 from node.model.objects import Conditions, Deletion, Gone
 from node.model.protection import Protected
 from node.protocol.record import Kind, Record
+from node.protocol.verbs import CommitCopy, DriveFault
 from node.store.drive_gate import operation_of
 from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
 from tests.unit.test_objects_everyday import content
@@ -48,23 +52,27 @@ async def everywhere_gone(world: ClusterWorld) -> None:
         assert await world.keys(at=world.names.index(node.name) + 1) == []
 
 
+def verbs_heard(world: ClusterWorld) -> set[str | None]:
+    """The kinds of verbs that nodes are given for their drives from now on."""
+    said: set[str | None] = set()
+    for node in world.up():
+        member = node.engine.cluster.member
+
+        def verbs(items, made, *, deadline, heard=member.verbs):
+            said.update(operation_of(verb) for _, verb in items)
+            return heard(items, made, deadline=deadline)
+
+        member.verbs = verbs
+    return said
+
+
 def test_keys_go_together_in_a_few_messages_that_every_release_knows() -> None:
     async def story(world: ClusterWorld) -> None:
         await world.bucket()
         keys = names(DELETED_TOGETHER + 50)
         await fill(world, keys)
-        sent: Counter[str] = Counter()
-        said: set[str | None] = set()
-        world.on_send = lambda sender, target, what: sent.update((what,))
-        for node in world.up():
-            member = node.engine.cluster.member
-            heard = member.verbs
-
-            def verbs(items, made, *, deadline, heard=heard):  # type: ignore[no-untyped-def]
-                said.update(operation_of(verb) for _, verb in items)
-                return heard(items, made, deadline=deadline)
-
-            member.verbs = verbs  # type: ignore[method-assign]
+        sent = calls(world)
+        said = verbs_heard(world)
         outcomes = await delete_all(world, by_name([*reversed(keys), "absent"]))
         assert kinds(outcomes) == {Kind.TOMBSTONE: len(keys), None: 1}
         assert outcomes[-1] is None, "in the order of the request"
@@ -388,5 +396,73 @@ def test_a_request_that_is_too_late_for_a_dark_half_says_so_for_each_key() -> No
         assert all(isinstance(one, HoldfastError) for one in outcomes)
         with pytest.raises(Dark):
             await world.on(3, lambda o, d: o.list_objects("bucket", deadline=d))
+
+    simulate(story)
+
+
+async def hidden_and_whole(world: ClusterWorld, keys: Sequence[str], size: int = 100) -> None:
+    """What `fill` wrote lies behind one marker each, and nodes 3 and 4 alone can read it after repair."""
+    await everywhere_gone(world)
+    await world.repair()
+    assert not (await world.census()).short
+    there = await versions(world)
+    assert [v.is_marker for v in there] == [True, False] * len(keys)
+    world.power_off(1)
+    world.power_off(2)
+    await world.notice()
+    for number, kept in enumerate(there[1::2]):
+        assert await get(world, kept.key, kept.version_id, at=3) == content(size, number)
+
+
+@pytest.mark.parametrize("size", [0, 100, 100_000])
+@pytest.mark.parametrize("level", [levels.COPIES - 1, levels.COPIES])
+def test_drives_copy_their_own_shards_where_every_node_knows_how(level: int, size: int) -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        await versioned(world)
+        await fill(world, names(4), size)
+        world.node(2).membership.publish(LEVEL, level)
+        said = verbs_heard(world)
+        assert kinds(await delete_all(world, by_name(names(4)))) == {Kind.MARKER: 4}
+        assert ("CommitCopy" in said) == (level == levels.COPIES)
+        await hidden_and_whole(world, names(4), size)
+
+    simulate(story)
+
+
+@pytest.mark.parametrize("lacking", [4, 8, 12, 16])
+def test_drives_that_have_nothing_to_copy_get_their_shards_from_others(lacking: int) -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        await versioned(world)
+        await fill(world, names(4))
+        for slot in range(16 - lacking, 16):
+            world.disk(slot).refuse = lambda verb: (
+                DriveFault.NOT_FOUND if isinstance(verb, CommitCopy) else None
+            )
+        assert kinds(await delete_all(world, by_name(names(4)))) == {Kind.MARKER: 4}
+        await hidden_and_whole(world, names(4))
+
+    simulate(story)
+
+
+def test_copies_whose_votes_were_lost_are_asked_for_again_as_copies() -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        await versioned(world)
+        await fill(world, names(4))
+        asked: Counter[tuple[int, bytes]] = Counter()
+
+        def late_once(slot, verb):
+            if not isinstance(verb, CommitCopy):
+                return None
+            asked[slot, verb.key] += 1
+            return DriveFault.IO if asked[slot, verb.key] == 1 else None
+
+        for slot in range(4, 16):
+            world.disk(slot).refuse = partial(late_once, slot)
+        assert kinds(await delete_all(world, by_name(names(4)))) == {Kind.MARKER: 4}
+        assert set(asked.values()) == {2}
+        await hidden_and_whole(world, names(4))
 
     simulate(story)

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from operator import attrgetter
 
-from node.limits import DRIVE_COMMITTED_KEPT
+from node.limits import DRIVE_REGISTERS_KEPT
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol import verbs
@@ -66,7 +66,7 @@ class Catalog:
         self.written = 0
         self._rows: dict[bytes, bytes | None] = {}
         self._shards: dict[bytes, bytes | None] = {}
-        self._committed: dict[bytes, Register] = {}
+        self.at_hand: dict[bytes, Register] = {}
         self._unsynced: dict[bytes, int] = {}
         self._unsynced_most = _UNSYNCED  # then those that are durable by now are forgotten
         self._marked = 0
@@ -227,20 +227,19 @@ class Catalog:
         return Register(data.highest, tuple(entries))
 
     def committed(self, key: bytes, register: Register, epoch: bytes) -> None:
-        """Stores what a commit made of a register, and remembers it: mostly the next thing said of it is "decided"."""
+        """Stores what the commit of `epoch` made of a register."""
         self.store(key, register)
         self.mark(rows.REGISTER + key)
         since_s = self.wall()
         row = rows.undecided_row(key, epoch)
         self._rows[row] = rows.encode_since(row, since_s)
         self.undecided.setdefault(key, {})[epoch] = since_s
-        if len(self._committed) >= DRIVE_COMMITTED_KEPT:
-            self._committed.clear()
-        self._committed[key] = register
 
-    def load_committed(self, key: bytes) -> Register:
-        """`load`, for less where nothing happened to the key since its last commit."""
-        return self._committed.get(key) or self.load(key)
+    def keep_at_hand(self, key: bytes, register: Register) -> None:
+        """Spares the next verb a `load`, unless the key changes first."""
+        if len(self.at_hand) >= DRIVE_REGISTERS_KEPT:
+            self.at_hand.clear()
+        self.at_hand[key] = register
 
     def raise_floor(self, floor: bytes) -> None:
         if floor > self.floor:
@@ -249,7 +248,7 @@ class Catalog:
             self.mark(rows.ROW_FLOOR)
 
     def store(self, key: bytes, register: Register) -> None:
-        self._committed.pop(key, None)
+        self.at_hand.pop(key, None)
         row = rows.REGISTER + key
         if not register.entries and register.highest <= self.floor:
             self.delete(row)
@@ -269,7 +268,7 @@ class Catalog:
         epochs = self.undecided.get(key)
         if epochs is None or epochs.pop(epoch, None) is None:
             return
-        self._committed.pop(key, None)
+        self.at_hand.pop(key, None)
         if not epochs:
             del self.undecided[key]
             self.alone.pop(key, None)

@@ -29,6 +29,7 @@ Answer = tuple[verbs.Reply, bool]
 T = TypeVar("T")
 
 MAX_CATALOG_KEY_BYTES = 4096
+_TOMBSTONE = int(rec.Kind.TOMBSTONE)  # a member of an enum is slow to look up
 _ROW_BYTES = 1088  # roughly what the rows of an inline record take beside its shard
 
 _KEPT = rec.catalog_key(
@@ -146,11 +147,11 @@ class Keys:
         )
 
     # ---- writing ---------------------------------------------------------------------------------
-    def commit(self, verb: verbs.Commit) -> Answer:
-        catalog, key, shard = self._catalog, _key(verb.key), verb.shard
+    def commit(self, verb: verbs.Commit | verbs.CommitCopy) -> Answer:
+        catalog, key = self._catalog, _key(verb.key)
         record = _decoded(rec.decode_for_drive, verb.record)
         epoch = record.epoch
-        register = self._known(key)
+        register = catalog.at_hand.get(key) or self._known(key)
         if verb.view < catalog.view:
             raise DriveError(
                 DriveFault.OLD_VIEW, "a drive of the set was replaced since this commit was sent"
@@ -163,7 +164,11 @@ class Keys:
             highest = reg.effective_top(register, catalog.floor)
             waits = self._waits(key, register) or catalog.unsynced(rows.BUCKET + bucket)
             return verbs.Committed(False, highest, bucket_gone=True), waits
-        row = rows.EntryRow(epoch, record.base, verb.record, _shard_field(shard))
+        if isinstance(verb, verbs.Commit):
+            shard = verb.shard
+        else:
+            shard = self._own_shard(*verb.source) if record.inline and record.size else b""
+        row = rows.EntryRow(epoch, record.base, verb.record, rows.shard_field(shard))
         after, accepted = reg.commit(register, catalog.floor, record.base, Entry(epoch, False, row))
         if not accepted:
             highest = reg.effective_top(register, catalog.floor)
@@ -181,11 +186,22 @@ class Keys:
         catalog.committed(key, after, epoch)
         if row.shard == rows.SHARD_APART:
             catalog.put_shard(key + epoch, shard)
-        if record.kind == rec.Kind.TOMBSTONE:
+        if record.kind == _TOMBSTONE:
             catalog.note_tombstone(key, known=_has_tombstone(register.entries))
-        if not register.entries:
+        if register.entries:
+            catalog.keep_at_hand(key, after)  # the older ones go when it is decided
+        else:
             catalog.alone[key] = (epoch, rec.counted(record))
         return verbs.Committed(True, after.highest), True
+
+    def _own_shard(self, key: bytes, epoch: bytes) -> bytes:
+        register = self._catalog.load(key)
+        entry = register.find(epoch)
+        shard = b"" if entry is None else self._catalog.shard_of(key, entry)
+        if not shard:
+            raise DriveError(DriveFault.NOT_FOUND, "the inline shard that is to be copied")
+        self._catalog.keep_at_hand(key, register)  # a version is copied before it is replaced
+        return shard
 
     def repair(self, verb: verbs.Repair) -> Answer:
         catalog, key = self._catalog, _key(verb.key)
@@ -197,7 +213,7 @@ class Keys:
                 self._known(key)  # says why not
             register = reg.fence(register, verb.highest)
         known = register.find(record.epoch)
-        field = rows.SHARD_LOST if verb.bare and record.inline else _shard_field(verb.shard)
+        field = rows.SHARD_LOST if verb.bare and record.inline else rows.shard_field(verb.shard)
         if not verb.shard and known is not None:
             field = known.payload.shard
         entry = Entry(
@@ -251,7 +267,7 @@ class Keys:
             catalog.tallies.change(key, rec.NOTHING, alone[1])
             catalog.drop_undecided(key, epoch)
             return
-        register = catalog.load_committed(key)
+        register = catalog.at_hand.get(key) or catalog.load(key)
         after, gone = reg.decided(register, epoch)
         plan = catalog.plan_references(None, gone) if gone else []
         catalog.tallies.change(key, tallied(register), tallied(after))
@@ -396,11 +412,3 @@ def _decoded(decode: Callable[[bytes], T], data: bytes) -> T:
         return decode(data)
     except (rec.RecordError, msgspec.MsgspecError) as error:
         raise DriveError(DriveFault.CORRUPT, str(error)) from error
-
-
-def _shard_field(shard: bytes) -> bytes:
-    if not shard:
-        return rows.SHARD_NONE
-    if len(shard) > DRIVE_EMBEDDED_SHARD_BYTES:
-        return rows.SHARD_APART
-    return rows.embed(shard)

@@ -23,6 +23,7 @@ from typing import TypeVar
 import msgspec
 from xxhash import xxh3_64_digest, xxh3_64_intdigest
 
+from node.limits import DRIVE_EMBEDDED_SHARD_BYTES
 from node.protocol import epoch as ep
 from node.protocol.verbs import DriveFault, ScrubState, Tally
 from node.runtime.drive.faults import DriveError
@@ -193,9 +194,11 @@ def split_undecided(row: bytes) -> tuple[bytes, bytes]:
     return row[1 : -ep.EPOCH_BYTES], row[-ep.EPOCH_BYTES :]
 
 
-def embed(shard: bytes) -> bytes:
-    """A shard as it stands inside an entry."""
-    return _EMBEDDED + shard
+def shard_field(shard: bytes) -> bytes:
+    """What stands for a shard inside an entry."""
+    if not shard:
+        return SHARD_NONE
+    return SHARD_APART if len(shard) > DRIVE_EMBEDDED_SHARD_BYTES else _EMBEDDED + shard
 
 
 def embedded(field: bytes) -> bytes:

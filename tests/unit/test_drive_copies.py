@@ -1,0 +1,62 @@
+"""A drive gives a new record the inline shard that it holds of another one."""
+
+import pytest
+
+from node.limits import DRIVE_EMBEDDED_SHARD_BYTES
+from node.protocol import record as rec
+from node.protocol import verbs
+from node.protocol.epoch import ZERO
+from node.runtime.drive.faults import DriveError
+from tests.property.test_catalog_oracle import drive, epoch
+
+KEY, KEPT = b"bucket\0key", b"bucket\0kept"
+WRITTEN, COPIED, DELETED = epoch(1, 1), epoch(1, 2), epoch(2, 3)
+
+
+def inline(of):
+    return rec.encode(
+        rec.Record(epoch=of, base=ZERO, kind=rec.Kind.OBJECT, mtime_ns=1, size=1, inline=True)
+    )
+
+
+COPY = verbs.CommitCopy(KEPT, inline(COPIED), (KEY, WRITTEN))
+
+
+def shards(keys, key):
+    return [entry.shard for entry in keys.read(verbs.Read(key, True))[0].entries]
+
+
+@pytest.mark.parametrize("size", [20, DRIVE_EMBEDDED_SHARD_BYTES + 1])
+def test_a_copy_outlives_its_source_and_may_be_asked_for_twice(size):
+    with drive() as one:
+        one.keys.commit(verbs.Commit(KEY, inline(WRITTEN), b"s" * size))
+        vote, waits_for_a_sync = one.keys.commit(COPY)
+        assert vote.accepted and waits_for_a_sync
+        one.keys.commit(verbs.Commit(KEY, rec.encode(rec.tombstone(DELETED, WRITTEN, 2, 0))))
+        one.keys.decided(verbs.Decided(KEY, DELETED))
+        assert one.keys.commit(COPY)[0].accepted
+        assert shards(one.keys, KEY) == [b""]
+        assert shards(one.keys, KEPT) == [b"s" * size]
+
+
+@pytest.mark.parametrize(
+    "held",
+    [verbs.Repair(KEY, inline(WRITTEN), bare=True), verbs.Repair(KEY, inline(DELETED), b"other")],
+    ids=["without its shard", "another version"],
+)
+def test_nothing_is_taken_without_the_shard(held):
+    with drive() as one:
+        one.keys.repair(held)
+        with pytest.raises(DriveError) as refused:
+            one.keys.commit(COPY)
+        assert refused.value.fault is verbs.DriveFault.NOT_FOUND
+        assert shards(one.keys, KEPT) == []
+
+
+def test_a_promise_that_follows_a_copy_holds():
+    with drive() as one:
+        one.keys.commit(verbs.Commit(KEY, inline(WRITTEN), b"shard"))
+        one.keys.commit(COPY)
+        one.keys.fence(verbs.Fence(KEY, epoch(5, 1)))
+        late = verbs.Commit(KEY, rec.encode(rec.tombstone(DELETED, WRITTEN, 2, 0)))
+        assert not one.keys.commit(late)[0].accepted
