@@ -104,9 +104,11 @@ BUCKET_NEWS_AGAIN_S = 0.1
 # ---- stripes -------------------------------------------------------------------------------------
 STRIPE_DATA_BYTES = 1 * MIB  # data bytes a stripe, objects below LARGE_OBJECT_BYTES
 LARGE_STRIPE_DATA_BYTES = 4 * MIB
-LARGE_OBJECT_BYTES = 32 * MIB
+LARGE_OBJECT_BYTES = 8 * MIB  # of an object or a part: AWS's clients make parts of this size
 INLINE_SHARD_BYTES = 128 * KIB  # shards up to this size live in the catalog, not in a file
-LARGE_STRIPE_UPLOADS = 4  # beyond so many uploads at once on a node, stripes are of the small size
+LARGE_STRIPE_UPLOADS = (
+    4  # of a node that have large stripes at once; further ones get small stripes
+)
 UPLOADS_AT_ONCE = 32  # uploads of clients that hold stripe buffers, for each node
 STAGED_AT_ONCE = 64  # bodies of whatever origin that do
 TRANSFER_LIMIT_S = 7 * 86400.0  # an upload or download is bounded by progress, and by this in all

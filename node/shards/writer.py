@@ -60,6 +60,7 @@ class Intake:
         self._cpu = cpu
         self._rng = rng
         self._staging = 0  # uploads that hold stripe buffers now
+        self._large = 0  # those of them with large stripes
 
     def check_writable(self, view: SetView, geometry: Geometry) -> None:
         """Refuses at once, before a byte of the body is asked for, when no write can succeed now."""
@@ -87,11 +88,18 @@ class Intake:
             return await self._inline(view, geometry, rotation, body, data_id, number)
         if self._staging >= STAGED_AT_ONCE:
             raise Shed(f"{self._staging} uploads are under way")
+        # Large stripes cost less CPU, also of every later read, and four times the memory.
+        large = body.size >= LARGE_OBJECT_BYTES and self._large < LARGE_STRIPE_UPLOADS
+        stripe_bytes = LARGE_STRIPE_DATA_BYTES if large else STRIPE_DATA_BYTES
         self._staging += 1
+        self._large += large
         try:
-            return await self._staged(view, geometry, rotation, body, data_id, number, budget_s)
+            return await self._staged(
+                view, geometry, rotation, body, data_id, number, stripe_bytes, budget_s
+            )
         finally:
             self._staging -= 1
+            self._large -= large
 
     async def _inline(
         self,
@@ -131,11 +139,9 @@ class Intake:
         body: Body,
         data_id: bytes,
         number: int,
+        stripe_bytes: int,
         budget_s: float,
     ) -> Stored:
-        # Large stripes cost less CPU and four times the memory: only while few uploads share it.
-        large = body.size >= LARGE_OBJECT_BYTES and self._staging <= LARGE_STRIPE_UPLOADS
-        stripe_bytes = LARGE_STRIPE_DATA_BYTES if large else STRIPE_DATA_BYTES
         layout = StripeLayout(body.size, geometry.k, stripe_bytes)
         rows = [
             Row(shard, shard, slot)
