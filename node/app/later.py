@@ -23,4 +23,7 @@ class Later:
         part = self._part()
         if not part:
             raise NotReady(f"the node is {self._awaited() or 'waiting for its cluster'}")
-        return getattr(part, name)
+        found = getattr(part, name)
+        if callable(found):  # a part that has come stays: the next call goes straight to it
+            setattr(self, name, found)
+        return found

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
 from typing import TypeVar
@@ -345,7 +346,7 @@ class _Session:
         self._stream = stream
         self._incoming = auth.Seal(key, auth.TO_CALLEE)
         self._outgoing = auth.Seal(key, auth.TO_CALLER)
-        self._replies: list[pb.Reply] = []
+        self._replies: deque[tuple[int, bytes, str, str]] = deque()  # the fields of a Reply
         self._gate: asyncio.Future[None] | None = None
         self._running = 0
         self._tasks: set[asyncio.Task[bytes]] = set()
@@ -379,7 +380,8 @@ class _Session:
         inbound = self.inbound
         while (message := await self._stream.receive()) is not None:
             try:
-                batch = pb.Batch.FromString(self._incoming.open(message))  # as in node.rpc.link
+                body = self._incoming.open(message)
+                batch = pb.Batch.FromString(body)  # type: ignore[arg-type]  # as in node.rpc.link
                 self.check_incarnation()
             except PeerRefused as error:
                 raise inbound.refuse(self.peer, error) from None
@@ -437,29 +439,20 @@ class _Session:
             self._reply_error(call_id, TargetFailed("the call was given up here"))
             return
         error = done.exception()
-        if error is None:
-            try:
-                self._reply(call_id, done.result())
-                return
-            except TypeError as wrong:  # no bytes
-                error = wrong
-        self._reply_error(call_id, error)
+        if error is None and isinstance(done.result(), bytes):
+            self._reply(call_id, done.result())
+        else:
+            self._reply_error(call_id, error or TypeError("a handler's answer is no bytes"))
 
     # ---- out ----------------------------------------------------------------------------------------
-    def _reply(self, call_id: int, payload: bytes) -> None:
+    def _reply(self, call_id: int, payload: bytes, error: str = "", detail: str = "") -> None:
         if call_id and self._open:
-            self._put(pb.Reply(id=call_id, payload=payload))
+            self._replies.append((call_id, payload, error, detail))
+            if self._gate is not None and not self._gate.done():
+                self._gate.set_result(None)
 
     def _reply_error(self, call_id: int, error: BaseException) -> None:
-        if call_id and self._open:
-            name, detail = encode_error(error)
-            self._put(pb.Reply(id=call_id, error=name, detail=detail))
-
-    def _put(self, reply: pb.Reply) -> None:
-        self._replies.append(reply)
-        gate = self._gate
-        if gate is not None and not gate.done():
-            gate.set_result(None)
+        self._reply(call_id, b"", *encode_error(error))
 
     async def _write(self) -> None:
         loop = asyncio.get_running_loop()
@@ -475,13 +468,12 @@ class _Session:
             raise
 
     def _gather(self) -> bytes:
-        replies = self._replies
-        size = taken = 0
-        while taken < len(replies) and size < limits.PEER_FRAME_BYTES:
-            size += len(replies[taken].payload)
-            taken += 1
-        body: bytes = pb.Batch(replies=replies[:taken]).SerializeToString()
-        del replies[:taken]
+        batch, size = pb.Batch(), 0
+        while self._replies and size < limits.PEER_FRAME_BYTES:
+            call_id, payload, error, detail = self._replies.popleft()
+            batch.replies.add(id=call_id, payload=payload, error=error, detail=detail)
+            size += len(payload)
+        body: bytes = batch.SerializeToString()
         return body
 
 

@@ -142,10 +142,10 @@ class Seal:
         head = self._counter.to_bytes(COUNTER_BYTES, "big")
         return head + self._mac(head, len(body), body[:SEALED_BYTES]) + body
 
-    def open(self, message: bytes) -> bytes:
+    def open(self, message: bytes) -> memoryview:
         """The body; PeerRefused when it is not the next message of this session."""
         head = message[:COUNTER_BYTES]
-        body = message[HEAD_BYTES:]
+        body = memoryview(message)[HEAD_BYTES:]
         expected = self._mac(head, len(body), body[:SEALED_BYTES])
         if not hmac.compare_digest(expected, message[COUNTER_BYTES:HEAD_BYTES]):
             raise PeerRefused(BAD_MESSAGE, "a message of the session fails its MAC")
@@ -154,7 +154,7 @@ class Seal:
             raise PeerRefused(BAD_MESSAGE, "a message of the session is out of order")
         return body
 
-    def _mac(self, head: bytes, length: int, covered: bytes) -> bytes:
+    def _mac(self, head: bytes, length: int, covered: bytes | memoryview) -> bytes:
         digest = self._keyed.copy()
         digest.update(head + length.to_bytes(8, "big") + covered)
         return digest.digest()

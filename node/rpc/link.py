@@ -138,7 +138,8 @@ class Link:
             if len(self._queue) + len(self._waiting) >= limits.PEER_QUEUE_FRAMES:
                 future.set_exception(Shed(f"{self.peer} ({self.lane}): too many calls wait"))
                 return future
-        self._put(_Outgoing(method, payload, expires_at, request_id, future))
+        self._queue.append(_Outgoing(method, payload, expires_at, request_id, future))
+        self._open_gate()
         return future
 
     def tell(self, method: Method, payload: bytes, expires_at: float, request_id: str) -> None:
@@ -151,10 +152,6 @@ class Link:
             if self._told is None:
                 loop = asyncio.get_running_loop()
                 self._told = loop.call_later(limits.TELL_WAIT_S, self._open_gate)
-
-    def _put(self, outgoing: _Outgoing) -> None:
-        self._queue.append(outgoing)
-        self._open_gate()
 
     def _open_gate(self) -> None:
         if self._told is not None:
@@ -355,9 +352,9 @@ class Link:
         while (message := await stream.receive()) is not None:
             self._take(seal.open(message))
 
-    def _take(self, body: bytes) -> None:
+    def _take(self, body: memoryview) -> None:
         """The answers of one message. What that was parsed into is freed with it, so it is never parsed into again."""
-        batch = pb.Batch.FromString(body)
+        batch = pb.Batch.FromString(body)  # type: ignore[arg-type]  # it takes any buffer
         self._on_life(self.peer)
         for reply in batch.replies:
             future = self._waiting.pop(reply.id, None)

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-import asyncio
+import types
+from collections.abc import Generator
 
 from node.limits import BACKGROUND_TICK_S, GATHER_TURNS
 
 
-async def after_what_waits() -> None:
+@types.coroutine
+def after_what_waits() -> Generator[None, None, None]:
     """Returns some turns of the loop later: at once when it is idle, else when waiting input was taken.
 
     A writer that stands back before it takes its batch sends fewer and larger ones under load, and
     every batch costs its receiver a wake-up; when little is to do, turns cost microseconds.
     """
     for _ in range(GATHER_TURNS):
-        await asyncio.sleep(0)
+        yield  # a turn, as asyncio.sleep(0) takes it
 
 
 def in_company(now: float, pause_s: float) -> float:

@@ -24,19 +24,20 @@ _CHECKSUMS_OF_NOTHING = {
     header: b64encode(new_digest(algorithm).digest()).decode()
     for header, algorithm in CHECKSUM_HEADERS.items()
 }
-_NOT_HOISTED = frozenset(
-    f"x-amz-{name}"
+_SIGNATURE = frozenset(
+    f"X-Amz-{name}"
     for name in (
-        "algorithm",
-        "credential",
-        "date",
-        "expires",
-        "signedheaders",
-        "signature",
-        "security-token",
-        "content-sha256",
+        "Algorithm",
+        "Credential",
+        "Date",
+        "Expires",
+        "SignedHeaders",
+        "Signature",
+        "Security-Token",
+        "Content-Sha256",
     )
 )
+_NOT_HOISTED = frozenset(map(str.lower, _SIGNATURE))
 
 _CONTROL = b"/v20180820/"
 _TAGS = f"{_CONTROL.decode()}tags/arn:aws:s3:::"
@@ -215,8 +216,8 @@ class Router:
     def _match(self, rows: tuple[Operation, ...], request: Request) -> Operation:
         query, headers = request.query, request.headers
         for row in rows:
-            if all(_has(query, item) for item in row.query) and all(
-                name in headers for name in row.headers
+            if all(map(headers.__contains__, row.headers)) and (
+                not row.query or all(_has(query, item) for item in row.query)
             ):
                 return row
         raise _method_not_allowed(request)
@@ -230,8 +231,9 @@ class Router:
     ) -> None:
         """Whatever the row does not know must be harmless."""
         required = row.required_keys
-        left = [name for name in request.query if name not in required and name not in row.optional]
-        for name in left:
+        for name in request.query:
+            if name in _SIGNATURE or name in required or name in row.optional:
+                continue
             if name in named:
                 slot = self._slots[row.level, request.method]
                 if required or any(name in other.required_keys for other in slot.rows):
@@ -242,7 +244,7 @@ class Router:
                         ArgumentName=name,
                     )
                 raise _method_not_allowed(request)
-            if name[:2].lower() == "x-":  # signatures, x-id, clients' own marks, and headers of S3
+            if name[:2].lower() == "x-":  # x-id, clients' own marks, and headers of S3
                 members.check({name.lower(): request.query[name]})
                 continue
             if name in bare or request.method not in ("GET", "HEAD"):

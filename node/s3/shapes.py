@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
+from functools import cached_property
 from typing import Any, Protocol
 
 from node.guard.bulkhead import Bulkhead
@@ -97,6 +98,7 @@ class Request:
         "request_id",
         "scheme",
         "services",
+        "store",
         "tls_version",
         "virtual_host",
     )
@@ -125,6 +127,7 @@ class Request:
         self.receive = receive
         self.receive_into = receive_into
         self.services = services
+        self.store = services.store
         self.request_id = request_id
         self.client_ip = client_ip
         self.scheme = scheme
@@ -141,10 +144,6 @@ class Request:
         self.document = b""
         self.context: dict[str, Any] = {}
         self.common: list[tuple[bytes, bytes]] = []  # headers of the answer, whatever it will be
-
-    @property
-    def store(self) -> ObjectStore:
-        return self.services.store
 
     @property
     def owner(self) -> str:
@@ -185,7 +184,7 @@ class Reply:
 Handler = Callable[[Request], Awaitable[Reply]]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class Operation:
     """One row of the operation table.
 
@@ -214,7 +213,7 @@ class Operation:
     conditions: Callable[[Request], Mapping[str, Any]] | None = None
     slow: bool = False
 
-    @property
+    @cached_property
     def required_keys(self) -> frozenset[str]:
         return frozenset(item.partition("=")[0] for item in self.query)
 

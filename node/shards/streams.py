@@ -184,7 +184,8 @@ class ShardStream:
 
     async def next(self, timeout_s: float) -> Frames:
         """The next stripe's frames; HoldfastError when the stream is broken, TimeoutError when it is late."""
-        item = await asyncio.wait_for(self._ready.get(), timeout_s)
+        async with asyncio.timeout(timeout_s):
+            item = await self._ready.get()
         if isinstance(item, HoldfastError):
             raise item
         item.shards = self.shards

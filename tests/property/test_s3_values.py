@@ -7,6 +7,7 @@ import contextlib
 import hashlib
 import zlib
 from base64 import b64encode
+from types import SimpleNamespace
 from typing import Any
 from urllib.parse import quote
 from xml.etree import ElementTree
@@ -165,7 +166,7 @@ def routed(
         raw_query=query.encode(),
         header_list=[(b"host", b"h"), *headers],
         receive=_nothing,
-        services=None,  # type: ignore[arg-type]
+        services=SimpleNamespace(store=None),
         request_id="",
         client_ip="",
         scheme="http",

@@ -26,21 +26,21 @@ async def keeping_headers(request: Request, record: Record, *, read: bool = Fals
 
     An object whose bucket cannot be asked now is given without them.
     """
-    if request.known is not None and not request.known.settings and not record.tags:
-        return []
     found: Headers = []
+    clock = request.services.clock
+    until = min(request.deadline, clock.monotonic() + limits.HEADERS_PATIENCE_S)
     with suppress(Unavailable, ClientError, TimeoutError):
-        # Not a nearer deadline: others share the read of a bucket, and may wait longer for it.
-        async with asyncio.timeout(limits.HEADERS_PATIENCE_S):
-            info = await request.info()
-            if LIFECYCLE in info.settings and "versionId" not in request.query:
-                found += _expiration(request, info, record)
-            if read and VERSIONING in info.settings and not record.version_id:
-                found.append((b"x-amz-version-id", b"null"))
-            if read and record.tags:
-                found += await _tag_count(request, record)
-            if read and OBJECT_LOCK in info.settings:
-                found += await _protection(request, record)
+        info = request.known or await request.store.known_bucket(request.bucket, deadline=until)
+        if LIFECYCLE in info.settings and "versionId" not in request.query:
+            found += _expiration(request, info, record)
+        if read and VERSIONING in info.settings and not record.version_id:
+            found.append((b"x-amz-version-id", b"null"))
+        if read and (record.tags or OBJECT_LOCK in info.settings):
+            async with asyncio.timeout(until - clock.monotonic()):
+                if record.tags:
+                    found += await _tag_count(request, record)
+                if OBJECT_LOCK in info.settings:
+                    found += await _protection(request, record)
     return found
 
 
