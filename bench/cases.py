@@ -64,9 +64,9 @@ def _sizes() -> list[Case]:
 
 
 def _large() -> list[Case]:
-    """Large objects one and eight at a time, those of the size of a usual part, and those of a MiB."""
+    """Large objects one and eight at a time, and those of a MiB."""
     found = []
-    for size, conns, count in (("64M", 1, 4), ("64M", 8, 16), ("8M", 8, 64), ("1M", 8, 200)):
+    for size, conns, count in (("64M", 1, 4), ("64M", 8, 16), ("1M", 8, 200)):
         common = f"--size {size} --conns {conns} --count {count}"
         for op, load in (
             ("put", f"--op put {common}"),

@@ -104,7 +104,7 @@ BUCKET_NEWS_AGAIN_S = 0.1
 # ---- stripes -------------------------------------------------------------------------------------
 STRIPE_DATA_BYTES = 1 * MIB  # data bytes a stripe, objects below LARGE_OBJECT_BYTES
 LARGE_STRIPE_DATA_BYTES = 4 * MIB
-LARGE_OBJECT_BYTES = 8 * MIB  # of an object or a part: AWS's clients make parts of this size
+LARGE_OBJECT_BYTES = 32 * MIB
 INLINE_SHARD_BYTES = 128 * KIB  # shards up to this size live in the catalog, not in a file
 LARGE_STRIPE_UPLOADS = (
     4  # of a node that have large stripes at once; further ones get small stripes

@@ -89,7 +89,8 @@ class Intake:
         if self._staging >= STAGED_AT_ONCE:
             raise Shed(f"{self._staging} uploads are under way")
         # Large stripes cost less CPU, also of every later read, and four times the memory.
-        large = body.size >= LARGE_OBJECT_BYTES and self._large < LARGE_STRIPE_UPLOADS
+        # Clients cut an object into equal parts, so a part's number tells how large it is at least.
+        large = body.size * number >= LARGE_OBJECT_BYTES and self._large < LARGE_STRIPE_UPLOADS
         stripe_bytes = LARGE_STRIPE_DATA_BYTES if large else STRIPE_DATA_BYTES
         self._staging += 1
         self._large += large

@@ -486,3 +486,17 @@ def test_copied_parts() -> None:
         assert await world.get("big", at=4) == data
 
     simulate(story)
+
+
+def test_parts_have_large_stripes_once_their_object_is_known_to_be_large() -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        upload = await Upload(world, "k").start()
+        parts = {3: content(8 * MIB), 4: content(8 * MIB, 1), 99: content(MIB + 1, 2)}
+        for number, data in parts.items():
+            await upload.part(number, data)
+        record = await upload.complete()
+        assert [part.stripe_bytes for part in record.parts] == [MIB, 4 * MIB, 4 * MIB]
+        assert await world.get("k", at=2) == b"".join(parts.values())
+
+    simulate(story)
