@@ -91,7 +91,7 @@ class LockTable:
             writes_only=writes_only,
         )
         self._writes_only = writes_only
-        self._claims = Claims()
+        self.claims = Claims()
         self._released_early: OrderedDict[AttemptKey, float] = OrderedDict()  # until when
         self._incarnations: dict[str, int] = {}
         self._suspected: set[str] = set()
@@ -114,8 +114,8 @@ class LockTable:
         key = (owner, resources)
         if self._released_early and key in self._released_early:
             return _RELEASED
-        if len(resources) == 1 and resources[0] not in self._claims.entries:
-            if self._claims.size >= self._max_entries:
+        if len(resources) == 1 and resources[0] not in self.claims.entries:
+            if self.claims.size >= self._max_entries:
                 return _FULL
             self._grant(key, msg.mode, now_s)
             return self._granted
@@ -124,9 +124,9 @@ class LockTable:
     def release(self, msg: Release, now_s: float) -> list[Late]:
         """Give back, or stop waiting. Returns what became of waiters."""
         key = (msg.owner, msg.resources)
-        if (grant := self._claims.find(key)) is not None:
+        if (grant := self.claims.find(key)) is not None:
             self._drop(grant, now_s)
-        elif (waiter := self._claims.waiters.get(key)) is not None:
+        elif (waiter := self.claims.waiters.get(key)) is not None:
             self._refuse_waiter(waiter, now_s, _RELEASED)
             self._promote(msg.resources, now_s)
         elif not self._release_one_by_one(msg.owner, msg.resources, now_s):
@@ -142,21 +142,21 @@ class LockTable:
             return Refreshed(False, msg.resources)
         lost: list[str] = []
         for resource in msg.resources:
-            grant = self._claims.held_by(owner, resource)
+            grant = self.claims.held_by(owner, resource)
             if grant is None or grant.expires_s <= now_s:
                 lost.append(resource)
             elif grant.expires_s < now_s + self.lease_s:
-                self._claims.extend(grant, now_s + self.lease_s)
+                self.claims.extend(grant, now_s + self.lease_s)
         if lost and self._recovery is not None and not self._try_open(now_s):
             lost = self._take_in(owner, msg.mode, tuple(lost), now_s)
         return Refreshed(False, tuple(lost)) if lost else _REFRESHED
 
     def force_release(self, msg: ForceRelease, now_s: float) -> list[Late]:
         """Take one resource from its holders; what else they hold stays theirs."""
-        entry = self._claims.entries.get(msg.resource)
+        entry = self.claims.entries.get(msg.resource)
         if entry is not None:
             for grant in list(entry.holders):
-                self._claims.take(grant, msg.resource)
+                self.claims.take(grant, msg.resource)
                 self.broken += 1
             self._promote((msg.resource,), now_s)
         return self._take_late()
@@ -167,10 +167,10 @@ class LockTable:
         """End what is over. Returns what became of waiters since results were last returned."""
         if self._recovery is not None:
             self._try_open(now_s)
-        while (waiter := self._claims.overdue(now_s)) is not None:
+        while (waiter := self.claims.overdue(now_s)) is not None:
             self._refuse_waiter(waiter, now_s)
             self._promote(waiter.resources, now_s)
-        while (grant := self._claims.expired(now_s)) is not None:
+        while (grant := self.claims.expired(now_s)) is not None:
             self._break(grant, now_s)
         early = self._released_early
         while early and next(iter(early.values())) <= now_s:
@@ -182,7 +182,7 @@ class LockTable:
         if self._late:
             return float("-inf")
         times = []
-        if (end_s := self._claims.next_end_s()) is not None:
+        if (end_s := self.claims.next_end_s()) is not None:
             times.append(end_s)
         if self._recovery is not None:
             times.append(self._recovery.opens_s)
@@ -206,8 +206,8 @@ class LockTable:
         """Whether this server suspects the node. Waiters pass a suspected holder at once."""
         if is_suspected:
             self._suspected.add(node)
-            for grant in self._claims.grants_of(node):
-                if self._claims.wanted(grant):
+            for grant in self.claims.grants_of(node):
+                if self.claims.wanted(grant):
                     self._break(grant, now_s)
         else:
             self._suspected.discard(node)
@@ -257,19 +257,19 @@ class LockTable:
 
     def tell(self, now_s: float, *, max_entries: int = 50_000) -> Locks:
         """The answer to a peer that restarted."""
-        whole = self._claims.size <= max_entries and self._recovery is None
+        whole = self.claims.size <= max_entries and self._recovery is None
         return Locks(tuple(self.snapshot(now_s, limit=max_entries)), whole)
 
     # ---- for people ------------------------------------------------------------------------------
 
     def snapshot(self, now_s: float, *, limit: int = 1000) -> list[LockEntry]:
         """What is held, one entry for each holder of each resource, oldest resources first."""
-        every = (_shown(*item, now_s) for item in self._claims.entries.items())
+        every = (_shown(*item, now_s) for item in self.claims.entries.items())
         return list(islice(chain.from_iterable(every), limit))
 
     def by_name(self, now_s: float, begin: str, *, limit: int) -> list[LockEntry]:
         """The same in order of the resources' names, from `begin` on; at most `limit` resources, none cut in two."""
-        entries = self._claims.entries
+        entries = self.claims.entries
         held = (name for name, entry in entries.items() if name >= begin and entry.holders)
         names = heapq.nsmallest(limit, held)
         return [shown for name in names for shown in _shown(name, entries[name], now_s)]
@@ -277,11 +277,11 @@ class LockTable:
     @property
     def size(self) -> int:
         """Resources held (counted for each holder) plus resources waited for."""
-        return self._claims.size
+        return self.claims.size
 
     @property
     def waiters(self) -> int:
-        return len(self._claims.waiters)
+        return len(self.claims.waiters)
 
     # ---- inside: requests ------------------------------------------------------------------------
 
@@ -289,7 +289,7 @@ class LockTable:
         self, key: AttemptKey, msg: Acquire, now_s: float
     ) -> Granted | Refused | Queued:
         owner, resources = key
-        claims = self._claims
+        claims = self.claims
         if (mine := claims.find(key)) is not None:
             if mine.mode is msg.mode and mine.expires_s > now_s and claims.whole(mine):
                 if blocker := claims.blocker(owner, msg.mode, resources):
@@ -325,7 +325,7 @@ class LockTable:
     ) -> None:
         """Drop the holders in the way whose lease is over or whose node is suspected."""
         for resource in resources:
-            entry = self._claims.entries.get(resource)
+            entry = self.claims.entries.get(resource)
             for grant in entry.blockers(owner, mode) if entry is not None else ():
                 if grant.expires_s <= now_s or grant.owner.node in self._suspected:
                     self._break(grant, now_s)
@@ -334,10 +334,10 @@ class LockTable:
         """For a grant that was taken in from peers in other portions than it was asked for."""
         found = False
         for resource in resources:
-            grant = self._claims.held_by(owner, resource)
+            grant = self.claims.held_by(owner, resource)
             if grant is not None:
                 found = True
-                self._claims.take(grant, resource)
+                self.claims.take(grant, resource)
         if found:
             self._promote(resources, now_s)
         return found
@@ -348,12 +348,12 @@ class LockTable:
         """While recovering: a lock that is said to be held. Returns what was not taken in."""
         if (owner, resources) in self._released_early:
             return list(resources)
-        unknown = tuple(r for r in resources if self._claims.held_by(owner, r) is None)
+        unknown = tuple(r for r in resources if self.claims.held_by(owner, r) is None)
         if not unknown:
             return []
         key = (owner, unknown)
-        too_many = self._claims.size + len(unknown) > self._max_entries
-        if too_many or self._claims.find(key) is not None:
+        too_many = self.claims.size + len(unknown) > self._max_entries
+        if too_many or self.claims.find(key) is not None:
             return list(unknown)
         self._grant(key, mode, now_s)
         return []
@@ -361,11 +361,11 @@ class LockTable:
     # ---- inside: from hand to hand ---------------------------------------------------------------
 
     def _grant(self, key: AttemptKey, mode: LockMode, now_s: float) -> None:
-        self._claims.grant(key, mode, now_s, now_s + self.lease_s)
+        self.claims.grant(key, mode, now_s, now_s + self.lease_s)
 
     def _drop(self, grant: Grant, now_s: float) -> None:
         """End a grant and let others have what it held."""
-        if self._claims.drop(grant):
+        if self.claims.drop(grant):
             self._promote(grant.key[1], now_s)
 
     def _break(self, grant: Grant, now_s: float) -> None:
@@ -376,14 +376,14 @@ class LockTable:
     def _refuse_waiter(self, waiter: Waiter, now_s: float, reply: Refused | None = None) -> None:
         if reply is None:
             reply = _held_by(
-                self._claims.blocker(waiter.owner, waiter.mode, waiter.resources), now_s
+                self.claims.blocker(waiter.owner, waiter.mode, waiter.resources), now_s
             )
-        self._claims.dequeue(waiter)
+        self.claims.dequeue(waiter)
         self._late.append(Late(waiter.ticket, waiter.owner, waiter.resources, reply))
 
     def _promote(self, resources: Iterable[str], now_s: float) -> None:
         """Grant to the heads of lines as far as they go, and remove entries that nobody needs."""
-        entries = self._claims.entries
+        entries = self.claims.entries
         unsettled = list(resources)
         while unsettled:
             resource = unsettled.pop()
@@ -395,7 +395,7 @@ class LockTable:
                 silent = head.owner.node in self._suspected and len(entry.line) > 1
                 if head.deadline_s <= now_s or silent:
                     self._refuse_waiter(head, now_s)
-                elif self._claims.grantable(head):
+                elif self.claims.grantable(head):
                     self._admit(head, now_s)
                 else:
                     break
@@ -406,7 +406,7 @@ class LockTable:
                     del entries[resource]
 
     def _admit(self, waiter: Waiter, now_s: float) -> None:
-        self._claims.admit(waiter, now_s, now_s + self.lease_s)
+        self.claims.admit(waiter, now_s, now_s + self.lease_s)
         self._late.append(Late(waiter.ticket, waiter.owner, waiter.resources, self._granted))
 
     # ---- inside: incarnations, opening, results --------------------------------------------------
@@ -422,12 +422,12 @@ class LockTable:
     def _forget_older(self, node: str, incarnation: int, now_s: float) -> None:
         gone = [
             waiter
-            for waiter in self._claims.waiters.values()
+            for waiter in self.claims.waiters.values()
             if waiter.owner.node == node and waiter.owner.incarnation < incarnation
         ]
         for waiter in gone:
             self._refuse_waiter(waiter, now_s, _STALE)
-        for grant in self._claims.grants_of(node):
+        for grant in self.claims.grants_of(node):
             if grant.owner.incarnation < incarnation:
                 self._break(grant, now_s)
         for waiter in gone:

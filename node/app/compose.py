@@ -225,14 +225,14 @@ class Node:
         self.console = LateConsole(self._make_console, self.cpu)
         self.audit = self._audit_log()
         on_beat = self.membership.receive if self.crew is None else self._on_beat
-        self._grpc = machine.peer_server(self.inbound.accept, on_beat)
+        self.peer_server = machine.peer_server(self.inbound.accept, on_beat)
         self.trust = (
             None
             if machine.certificates is None
             else Trust(
                 machine.certificates,
                 settings.node,
-                self._grpc,
+                self.peer_server,
                 self.peers,
                 cpu=self.cpu,
                 clock=self.clock,
@@ -246,13 +246,13 @@ class Node:
     async def start(self) -> None:
         """Listens and begins to look for its cluster; ConfigError when a port cannot be had."""
         self.gate.start()
-        self.membership.on_change(self._on_member)
+        self.membership.on_change(self.on_member)
         self.peers.on_trouble(self._on_trouble)
-        self.gate.on_state(self._on_drive)
+        self.gate.on_state(self.on_drive)
         self.gate.on_full(self._on_full)
         host, port = self.settings.peer_listen
         try:
-            await self._grpc.start(host, port)
+            await self.peer_server.start(host, port)
             if self.crew is None:
                 await self._listen(self.s3, *self.settings.s3_listen)
             else:
@@ -439,7 +439,7 @@ class Node:
             await self.engine.stop()
         self.membership.stop()
         await self.peers.stop()
-        await self._grpc.stop(0.5)
+        await self.peer_server.stop(0.5)
         self.gate.stop()
         self.arena.close()
         self.cpu.close()
@@ -539,7 +539,7 @@ class Node:
         heard = self.forming.heard_revision
         return self.membership.said(peer, REVISION) > heard
 
-    def _on_member(self, peer: str, old: Status, new: Status) -> None:
+    def on_member(self, peer: str, old: Status, new: Status) -> None:
         say = self.log.info if new is Status.UP else self.log.warning
         say("a peer's state changed", peer=peer, before=str(old), now=str(new))
         if new is Status.DEAD:
@@ -547,7 +547,7 @@ class Node:
         elif new is Status.UP:
             self.inbound.superseded(peer)
 
-    def _on_drive(self, drive: LocalDrive) -> None:
+    def on_drive(self, drive: LocalDrive) -> None:
         if drive.state is DriveState.UNFORMATTED and self.engine is None:
             return  # whose drives these are is found out now: healthy ones look like this until then
         say = self.log.warning if drive.state not in _CALM else self.log.info

@@ -237,7 +237,7 @@ class Engine:
             node.settings.replication_targets, node.machine.request, node.guard, clock
         )
         cold_data = ColdReads(endpoints)
-        made_of = Parts(
+        self.parts = Parts(
             cluster=self.cluster,
             lookup=self.lookup,
             writer=self.writer,
@@ -279,7 +279,7 @@ class Engine:
             replication=Outbox(self.cluster, self.documents, node.rng, outbox.REPLICATION),
             walks=self.walks,
         )
-        self.objects = Objects(made_of)
+        self.objects = Objects(self.parts)
         self.upload_sweep = UploadSweep(self.cluster, self.lookup, lister, buckets, uploads)
         self.clients = Clients(node.activity, self._clients_elsewhere)
         self.pace = Pace(clock, self.clients.count)
@@ -357,7 +357,7 @@ class Engine:
             get_logger("holdfast.replication"),
         )
         self.migration = MigrationService(
-            made_of,
+            self.parts,
             self.objects,
             self.documents,
             self.replicator.bring_to,

@@ -41,7 +41,7 @@ _PORTS_A_NODE = 10
 NODE_COMMAND = (sys.executable, "-P", "-m", "node.cli", "serve")
 _PARENT_DEATH_SIGNAL = 1  # PR_SET_PDEATHSIG of prctl(2)
 # What a user's settings may not say about the cluster, and what does in their place; all others are passed on.
-_IGNORED = {
+IGNORED = {
     "volumes": "see --nodes, --drives and --dir",
     "node": "each has its own",
     "s3_listen": "see --base-port",
@@ -54,7 +54,7 @@ _IGNORED = {
     "tls_ca": "the nodes speak plain HTTP on 127.0.0.1",
 }
 # Chosen by `choose_credentials`, or about commands and not nodes.
-_OWN = ("root_user", "root_password", "cluster_secret", "endpoint")
+OWN = ("root_user", "root_password", "cluster_secret", "endpoint")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -199,7 +199,7 @@ def plan_members(
     shared |= {
         value.option.variable: value.text
         for name, value in _chosen(environ).items()
-        if value.text is not None and name not in _IGNORED and name not in _OWN
+        if value.text is not None and name not in IGNORED and name not in OWN
     }
     shared |= {
         "HOLDFAST_VOLUMES": volumes,
@@ -242,9 +242,9 @@ def _chosen(environ: Mapping[str, str]) -> dict[str, Value]:
 def ignored(environ: Mapping[str, str]) -> list[str]:
     """What to say of a user's settings that a local cluster does not follow."""
     return [
-        f"{value.option.variable} is ignored ({value.origin}): {_IGNORED[name]}"
+        f"{value.option.variable} is ignored ({value.origin}): {IGNORED[name]}"
         for name, value in _chosen(environ).items()
-        if name in _IGNORED
+        if name in IGNORED
     ]
 
 

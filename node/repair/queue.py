@@ -102,7 +102,7 @@ class _Setbacks:
 
 
 @dataclass(frozen=True, slots=True)
-class _Work:
+class Work:
     """`waits`: it failed lately. `margin`: shards that the object may still lose."""
 
     waits: bool
@@ -146,7 +146,7 @@ class Repairs:
             until = self._clock.monotonic() + REPAIR_TURN_S
         self.status.working = True
         try:
-            work = await self._collect()
+            work = await self.due()
             done = False
             for begin in range(0, len(work), _TOGETHER):
                 if self.pause.paused:
@@ -156,10 +156,10 @@ class Repairs:
             self.status.working = False
         return done
 
-    async def _collect(self) -> list[_Work]:
+    async def due(self) -> list[Work]:
         """What is due of this node's queues, the smallest margin first; REPAIR_BATCH of it at the most."""
         depth, oldest_s = 0, 0.0
-        found: dict[bytes, _Work] = {}
+        found: dict[bytes, Work] = {}
         for first in await self._pending.first():
             page: Page | None = first
             online = self._cluster.online(first.view)
@@ -170,7 +170,7 @@ class Repairs:
                     if entry.key not in found and self._pending.is_due(page, entry):
                         margin = _margin(page.view, entry, online)
                         waits = self._setbacks.waits(entry.key)
-                        found[entry.key] = _Work(waits, margin, entry.since_s, page.view, entry)
+                        found[entry.key] = Work(waits, margin, entry.since_s, page.view, entry)
                 if self.pause.paused:
                     break  # a page says how deep the queue is; to read all of it each time would cost clients
                 if len(found) > 2 * limits.REPAIR_BATCH:
@@ -180,7 +180,7 @@ class Repairs:
         self._observer.repair_queue(depth, self.status.oldest_s)
         return list(_most_urgent(found).values())
 
-    async def _heal(self, work: Sequence[_Work], until: float) -> bool:
+    async def _heal(self, work: Sequence[Work], until: float) -> bool:
         """-> whether anything was done."""
         lacks = []
         for one in work:
@@ -202,7 +202,7 @@ class Repairs:
         return done
 
     async def _note(
-        self, work: _Work, outcome: Healed | HoldfastError, mended: dict[int, list[verbs.Verb]]
+        self, work: Work, outcome: Healed | HoldfastError, mended: dict[int, list[verbs.Verb]]
     ) -> bool:
         """Counts what came of one entry, and adds what its drives may forget; -> whether anything was done."""
         key = work.entry.key
@@ -276,13 +276,13 @@ def _margin(view: SetView, entry: verbs.PendingEntry, online: frozenset[int]) ->
     return len(online.difference(entry.missed)) - view.geometry_for(bucket).k
 
 
-def _most_urgent(found: dict[bytes, _Work]) -> dict[bytes, _Work]:
+def _most_urgent(found: dict[bytes, Work]) -> dict[bytes, Work]:
     """The REPAIR_BATCH with the smallest margins, in that order; of equal ones the oldest first.
 
     What failed lately comes behind all that did not.
     """
 
-    def urgency(item: tuple[bytes, _Work]) -> tuple[bool, int, float]:
+    def urgency(item: tuple[bytes, Work]) -> tuple[bool, int, float]:
         return item[1].waits, item[1].margin, item[1].since_s
 
     urgent = heapq.nsmallest(limits.REPAIR_BATCH, found.items(), key=urgency)

@@ -71,11 +71,11 @@ class Peers:
         self._troubles: dict[str, Trouble] = {}
         self._linked_once: set[str] = set()
         self._on_trouble: Callable[[str, Trouble], None] | None = None
-        self._links: dict[tuple[str, Lane], Link] = {}
+        self.links: dict[tuple[str, Lane], Link] = {}
         self._routes: dict[tuple[str, Method], tuple[Link, Target]] = {}
         for peer in self.peers:
             for lane in LINK_LANES:
-                self._links[(peer, lane)] = Link(
+                self.links[(peer, lane)] = Link(
                     peer,
                     lane,
                     me=me,
@@ -91,16 +91,16 @@ class Peers:
             for method in Method:
                 lane = LANES[method] if LANES[method] is not Lane.HEARTBEAT else Lane.CONTROL
                 target = guard.target("peer", peer, lane)
-                self._routes[(peer, method)] = (self._links[(peer, lane)], target)
-        self._streams = Streams(guard=guard, clock=clock, request_id=request_id)
+                self._routes[(peer, method)] = (self.links[(peer, lane)], target)
+        self.streams = Streams(guard=guard, clock=clock, request_id=request_id)
 
     # ---- life ---------------------------------------------------------------------------------------
     def start(self) -> None:
-        for link in self._links.values():
+        for link in self.links.values():
             link.start()
 
     async def stop(self) -> None:
-        await asyncio.gather(*(link.stop() for link in self._links.values()))
+        await asyncio.gather(*(link.stop() for link in self.links.values()))
 
     def on_life(self, heard: Callable[[str], None]) -> None:
         """`heard(peer)` is called for every batch that comes from a peer: it is evidence of life."""
@@ -116,13 +116,13 @@ class Peers:
         for lane in LINK_LANES:
             # Bulk streams have a bound of their own, progress; they are not cut by a verdict.
             if lane is not Lane.BULK:
-                self._links[(peer, lane)].cut()
+                self.links[(peer, lane)].cut()
 
     def returned(self, peer: str) -> None:
         """The peer's heartbeats are back: use it again at once."""
         self._guard.allow(peer)
         for lane in LINK_LANES:
-            link = self._links[(peer, lane)]
+            link = self.links[(peer, lane)]
             link.redial()
             if link.state is LinkState.READY:
                 self._guard.probe_succeeded(self._guard.target("peer", peer, lane))
@@ -131,7 +131,7 @@ class Peers:
         """A heartbeat came: links that pause dial at once, and breakers that no call probes are probed."""
         now = self._clock.monotonic()
         for lane in LINK_LANES:
-            link = self._links[(peer, lane)]
+            link = self.links[(peer, lane)]
             link.kick()
             # A link that opens closes its breaker; a probe that waited for it would keep real calls out.
             breaker = self._guard.target("peer", peer, lane).breaker
@@ -139,7 +139,7 @@ class Peers:
                 self._shake_hands(link, now)
 
     def linked(self, peer: str, lane: Lane = Lane.FAST) -> bool:
-        return self._links[(peer, lane)].state is LinkState.READY
+        return self.links[(peer, lane)].state is LinkState.READY
 
     def troubles(self) -> dict[str, Trouble]:
         """Peers that a link could not be opened to, and why; for the console and the readiness page."""
@@ -184,15 +184,15 @@ class Peers:
 
     async def open_upload(self, peer: str, header: bytes, *, deadline: float) -> Upload:
         """A stream of bytes to a peer, which ends with its reply."""
-        link = self._links[(peer, Lane.BULK)]
+        link = self.links[(peer, Lane.BULK)]
         target = self._guard.target("peer", peer, Lane.BULK)
-        return await self._streams.upload(link, target, header, deadline)
+        return await self.streams.upload(link, target, header, deadline)
 
     def open_download(self, peer: str, header: bytes, *, deadline: float) -> Download:
         """A stream of bytes from a peer; it is opened when the first one is asked for."""
-        link = self._links[(peer, Lane.BULK)]
+        link = self.links[(peer, Lane.BULK)]
         target = self._guard.target("peer", peer, Lane.BULK)
-        return self._streams.download(link, target, header, deadline)
+        return self.streams.download(link, target, header, deadline)
 
     def _shake_hands(self, link: Link, now: float) -> None:
         """Ask for nothing but an answer; the guard makes of it what it makes of any call's."""

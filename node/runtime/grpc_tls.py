@@ -21,7 +21,6 @@ from node.runtime.tls import Certificates, Material
 
 # grpc is partly untyped; these are the functions of it that are.
 _client_credentials: Callable[..., Any] = grpc.ssl_channel_credentials
-_server_configuration: Callable[..., Any] = grpc.ssl_server_certificate_configuration
 _server_credentials: Callable[..., Any] = grpc.dynamic_ssl_server_credentials
 
 ANSWER_S = (
@@ -38,7 +37,8 @@ def client_proof(certificates: Certificates) -> Any:
 
 
 def _configuration(found: Material) -> Any:
-    return _server_configuration([(found.key, found.certificate)], root_certificates=found.ca)
+    make: Callable[..., Any] = grpc.ssl_server_certificate_configuration
+    return make([(found.key, found.certificate)], root_certificates=found.ca)
 
 
 class ServerProof:

@@ -195,16 +195,16 @@ class GrpcConnection:
             self._channel = aio.secure_channel(peer, client_proof(certificates), options=options)
         self._calls: dict[str, Any] = {}
         self._open = True
-        self._bytes = ByteLane(peer.rpartition(":")[0].strip("[]"), certificates)
+        self.byte_lane = ByteLane(peer.rpartition(":")[0].strip("[]"), certificates)
         self._look_at = 0.0
 
     def open(self, kind: str) -> GrpcStream | OpenedStream:
         if kind in BYTE_KINDS:
-            if self._bytes.stands:
-                return self._bytes.open(kind)
+            if self.byte_lane.stands:
+                return self.byte_lane.open(kind)
             if time.monotonic() >= self._look_at:
                 self._look_at = time.monotonic() + LOOK_AGAIN_S
-                self._start(self._look())
+                self._start(self.find_byte_lane())
         method = self._calls.get(kind)
         if method is None:
             method = self._calls[kind] = self._channel.stream_stream(SERVICE + kind)
@@ -213,14 +213,14 @@ class GrpcConnection:
     def close(self) -> None:
         if self._open:
             self._open = False
-            self._bytes.close()
+            self.byte_lane.close()
             self._start(self._channel.close(None))
 
-    async def _look(self) -> None:
+    async def find_byte_lane(self) -> None:
         """Finds the way past gRPC, for the next streams."""
         ask: Any = self._channel.unary_unary(BYTES)
         try:
-            await self._bytes.find(await ask(b"", timeout=CONNECT_S))
+            await self.byte_lane.find(await ask(b"", timeout=CONNECT_S))
         except (grpc.RpcError, aio.UsageError, HoldfastError):
             return  # an older node, or a firewall
 
@@ -347,8 +347,8 @@ class GrpcServer:
     ) -> None:
         """`certificates`: whoever has none of the same CA is not let in."""
         self._proof = None if certificates is None else ServerProof(certificates)
-        self._listener = Listener(accept, certificates)
-        self._handlers = _Handlers(accept, beat, lambda: self._listener.place)
+        self.listener = Listener(accept, certificates)
+        self._handlers = _Handlers(accept, beat, lambda: self.listener.place)
         self._server: Any = None
         self._address = ("", 0)
 
@@ -362,14 +362,14 @@ class GrpcServer:
             bound = int(self._server.add_insecure_port(address))
         else:
             bound = int(self._server.add_secure_port(address, self._proof.credentials()))
-        await self._listener.start(host)
+        await self.listener.start(host)
         await self._server.start()
         self._address = (host, bound)
         return bound
 
     async def renew(self) -> None:
         """Peers are shown the certificates as they are now, where they changed. OSError: not yet, try again."""
-        await self._listener.renew()
+        await self.listener.renew()
         if self._proof is not None:
             await self._proof.renew(*self._address)
 
@@ -381,7 +381,7 @@ class GrpcServer:
         """
         if self._server is None:
             return
-        await self._listener.stop()
+        await self.listener.stop()
         stopping = asyncio.ensure_future(self._server.stop(grace_s))
         await asyncio.sleep(0)  # from here on it accepts nothing more
         for stream in list(self._handlers.streams):

@@ -315,26 +315,26 @@ class Admission:
         """`memory_bytes`: what requests may hold together."""
         self._clock = clock
         self._observer = observer
-        self._lines = {
+        self.lines = {
             traffic: Line(traffic, lanes[traffic], memory_bytes, clock) for traffic in Traffic
         }
 
     @property
     def waiting(self) -> int:
         """Requests that wait in the queue."""
-        return sum(line.places.waiting for line in self._lines.values())
+        return sum(line.places.waiting for line in self.lines.values())
 
     @property
     def slow_clients(self) -> int:
         """Requests whose clients would give way to others."""
-        return sum(len(line.slow()) for line in self._lines.values())
+        return sum(len(line.slow()) for line in self.lines.values())
 
     async def enter(self, traffic: Traffic, cost_bytes: int, size_bytes: int) -> Client:
         """A place for the request that runs in this task; Shed when none is to be had in time.
 
         `cost_bytes`: what it may hold in memory; `size_bytes`: what its client sends or takes.
         """
-        line = self._lines[traffic]
+        line = self.lines[traffic]
         weight = await self._take(line, cost_bytes)
         client = Client(self._clock, line, weight, size_bytes)
         line.clients.add(client)
@@ -342,7 +342,7 @@ class Admission:
 
     def is_hopeless(self, traffic: Traffic, cost_bytes: int) -> bool:
         """Whether `enter` would refuse the request at once."""
-        line = self._lines[traffic]
+        line = self.lines[traffic]
         return line.is_hopeless(line.weight_of(cost_bytes))
 
     def refusal(self, traffic: Traffic) -> Shed:
@@ -354,7 +354,7 @@ class Admission:
         self, client: Client, traffic: Traffic, cost_bytes: int, size_bytes: int
     ) -> None:
         """The request turns out to be of another class. It keeps its place until it has one there."""
-        line = self._lines[traffic]
+        line = self.lines[traffic]
         weight = await self._take(line, cost_bytes)
         self.leave(client)
         client.begin(line, weight, size_bytes)

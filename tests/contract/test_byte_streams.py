@@ -25,7 +25,7 @@ async def echo(_kind: str, stream: GrpcServerStream | AcceptedStream) -> None:
 
 async def reached(port: int, certificates: Certificates | None = None) -> GrpcConnection:
     connection = GrpcWire(certificates).dial(f"127.0.0.1:{port}", "bulk")
-    await connection._look()
+    await connection.find_byte_lane()
     return connection
 
 
@@ -42,14 +42,20 @@ async def exchange(connection: GrpcConnection | ByteLane, message: bytes) -> byt
 @pytest.mark.parametrize("secure", [False, True])
 async def test_streams_follow_each_other_on_one_connection(secure: bool, tmp_path: Path) -> None:
     certificates = Certificates(Authority(tmp_path).files()) if secure else None
-    server = GrpcServer(echo, lambda beat: beat, certificates)
+    serving = set()  # a listener has a task for each connection
+
+    async def noted(kind: str, stream: AcceptedStream) -> None:
+        serving.add(asyncio.current_task())
+        await echo(kind, stream)
+
+    server = GrpcServer(noted, lambda beat: beat, certificates)
     connection = await reached(await server.start("127.0.0.1", 0), certificates)
     try:
-        assert connection._bytes.stands
+        assert connection.byte_lane.stands
         for size in (1, 3 * MIB, 5):
             message = bytes([size % 251]) * size
             assert await exchange(connection, message) == message
-        assert sum(not pipe.lost for pipe in connection._bytes._pipes) == 1
+        assert len(serving) == 1
     finally:
         connection.close()
         await server.stop()
@@ -60,12 +66,12 @@ async def test_who_has_no_certificate_of_the_authority_gets_no_stream(tmp_path: 
     stranger = Certificates(Authority(tmp_path, "another").files("stranger"))
     server = GrpcServer(echo, lambda beat: beat, mine)
     connection = await reached(await server.start("127.0.0.1", 0), mine)
-    place = server._listener.place
+    place = server.listener.place
     try:
         for certificates in (stranger, None):
             other = GrpcWire(certificates).dial("127.0.0.1:1", "bulk")
             with pytest.raises(TargetFailed):
-                await other._bytes.find(place)
+                await other.byte_lane.find(place)
             other.close()
         assert await exchange(connection, b"mine") == b"mine"
     finally:
@@ -85,10 +91,10 @@ async def test_where_another_port_is_not_the_peers_bytes_go_by_grpc(there: str) 
     port = stranger.sockets[0].getsockname()[1]
     if there == "nobody":
         stranger.close()
-    server._listener.place = port.to_bytes(2, "big") + server._listener.place[2:]
+    server.listener.place = port.to_bytes(2, "big") + server.listener.place[2:]
     connection = await reached(bound)
     try:
-        assert not connection._bytes.stands
+        assert not connection.byte_lane.stands
         assert await exchange(connection, b"x" * MIB) == b"x" * MIB
     finally:
         connection.close()
@@ -99,7 +105,7 @@ async def test_where_another_port_is_not_the_peers_bytes_go_by_grpc(there: str) 
 async def test_what_is_no_stream_is_hung_up_on() -> None:
     server = GrpcServer(echo, lambda beat: beat)
     connection = await reached(await server.start("127.0.0.1", 0))
-    port = int.from_bytes(server._listener.place[:2], "big")
+    port = int.from_bytes(server.listener.place[:2], "big")
     try:
         for said in (b"GET / HTTP/1.1\r\n\r\n", b"\x00\xff\xff\xff\xff", b"\x01\x00\x00\x00\x00"):
             reader, writer = await asyncio.open_connection("127.0.0.1", port)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -43,13 +44,18 @@ def node() -> Iterator[OneNode]:
             yield one
 
 
+@pytest.fixture(autouse=True, scope="module")
+def restless() -> Iterator[None]:
+    with mock.patch("node.features.lifecycle.LIFECYCLE_LOOK_S", 0.0):
+        yield
+
+
 def until(node: OneNode, condition: Callable[[], bool]) -> None:
     """With turns of the lifecycle's job."""
     end = time.monotonic() + 60
     while not condition():
         assert time.monotonic() < end
         lifecycle = node.cluster.node(1).engine.lifecycle
-        lifecycle._rests_until = 0.0
         node.face.in_loop(lifecycle.turn())
 
 

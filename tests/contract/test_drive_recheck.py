@@ -39,6 +39,7 @@ class Life:
     """One process's life of a drive, on a thread; the next one is given the same witness."""
 
     def __init__(self, path: Path, arena: mmap.mmap, witness: Witness) -> None:
+        self.path = path.resolve()
         self.socket, theirs = socket.socketpair()
         self.socket.settimeout(LONG_S)
         options = DriveOptions(path=str(path), reserve=NO_RESERVE)
@@ -57,10 +58,12 @@ class Life:
         """As by SIGKILL: nothing is written any more, and all that is open is let go."""
         self.socket.close()
         self.thread.join(LONG_S)
-        store = self.server._store
-        if store is not None and self.server._condemned is not None:
+        store = self.server.store
+        if store is not None and self.server.condemned is not None:
             store.catalog.engine.close()
-            layout.os.close(store._directory)
+            for descriptor in list(Path("/proc/self/fd").iterdir()):
+                if descriptor.resolve() == self.path:  # by which the store locks its directory
+                    layout.os.close(int(descriptor.name))
 
 
 class Sick:

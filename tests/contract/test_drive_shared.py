@@ -123,7 +123,7 @@ async def test_a_worker_that_takes_no_answers_is_cut_off(tmp_path: Path) -> None
         commit = verbs.Commit(b"bucket\0key", data, shard, 0)
         assert await node.ask(commit) == verbs.Committed(True, of)
         loop = asyncio.get_running_loop()
-        connection = hung.drive._socket
+        connection = hung.drive._socket  # noqa: SLF001
         assert connection is not None
         loop.remove_reader(connection.fileno())  # it reads nothing any more
         asked = [
@@ -132,7 +132,7 @@ async def test_a_worker_that_takes_no_answers_is_cut_off(tmp_path: Path) -> None
         ]
         state = await well.ask(verbs.Read(b"bucket\0key"))
         assert isinstance(state, verbs.State) and state.highest == of
-        loop.add_reader(connection.fileno(), hung.drive._readable)
+        loop.add_reader(connection.fileno(), hung.drive._readable)  # noqa: SLF001
         await until(lambda: not hung.drive.running)
         assert any(answer.exception() for answer in asked)
         with pytest.raises(Exception, match="not running"):

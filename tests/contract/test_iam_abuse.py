@@ -208,7 +208,7 @@ async def test_no_secret_is_in_logs_errors_or_metrics(asker: Asker) -> None:
     told = [text for text in asker.said[first:] if "<Credentials>" not in text]
     world = asker.world
     everywhere = "\n".join((*told, repr(world.logged), str(world.metrics.requests)))
-    known = world.identities._replica.known
+    known = world.replica.known
     everywhere += repr(known) + repr(vars(world.identities)) + repr(vars(world.identities.sessions))
     assert not [secret for secret in asker.secrets if secret in everywhere]
 

@@ -93,7 +93,6 @@ class Operator:
         end = time.monotonic() + 60
         while True:
             assert time.monotonic() < end
-            self.engine.migration.worker._looks_at = 0.0
             self.do(self.engine.migration.worker.turn())
             found = self.do(self.api.migration(bucket, deadline=self.by()))
             assert not found.waits
@@ -102,8 +101,12 @@ class Operator:
 
     def finish(self, bucket: str) -> None:
         self.do(self.api.finish(bucket, False, deadline=self.by()))
-        self.engine.migration.worker._looks_at = 0.0
         self.do(self.engine.migration.worker.turn())
+
+
+@pytest.fixture(autouse=True)
+def restless(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.migration.worker.MIGRATION_LOOK_S", 0.0)
 
 
 @pytest.fixture(scope="module")

@@ -489,7 +489,7 @@ def test_a_client_hears_that_its_copy_goes_on(
         hashlib.sha256(b"").hexdigest(),
     )  # fmt: skip
     connection = http.client.HTTPConnection(host, timeout=30)
-    connection._http_vsn_str = f"HTTP/{version}"  # type: ignore[attr-defined]
+    connection._http_vsn_str = f"HTTP/{version}"  # type: ignore[attr-defined]  # noqa: SLF001
     connection.request("PUT", path, headers=headers)
     answer = connection.getresponse()
     assert answer.headers["Transfer-Encoding"] == ("chunked" if version == "1.1" else None)

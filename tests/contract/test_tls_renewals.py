@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import grpc
 import pytest
 
 from node.config.tls import TlsFiles
@@ -110,13 +111,13 @@ async def test_grpc_is_given_certificates_once_for_each_renewal(
     """Each time it replaces, and frees, what handshakes on other threads may be about to use."""
     monkeypatch.setattr(grpc_tls, "KEPT_S", 0.01)
     given: list[object] = []
-    make = grpc_tls._server_configuration
+    make = grpc.ssl_server_certificate_configuration
 
     def counted(*what: object, **more: object) -> object:
         given.append(what)
         return make(*what, **more)
 
-    monkeypatch.setattr(grpc_tls, "_server_configuration", counted)
+    monkeypatch.setattr(grpc, "ssl_server_certificate_configuration", counted)
     authority = Authority(tmp_path)
     certificates = Certificates(authority.files())
     server = GrpcServer(echo, lambda beat: beat, certificates)

@@ -9,6 +9,7 @@ import signal
 import socket
 import sys
 from collections.abc import AsyncIterator
+from types import SimpleNamespace
 
 import pytest
 
@@ -67,12 +68,10 @@ async def test_the_context_says_who_asks_and_how_long_it_will_wait() -> None:
         seen.append(context)
         return b""
 
-    ids = iter(["request-1"])
     async with (
         listening(Callee(handlers={Method.COMMIT: note})) as callee,
-        caller(callee.name) as peers,
+        caller(callee.name, request_id=lambda: "request-1") as peers,
     ):
-        peers._request_id = lambda: next(ids)
         deadline = within(2)
         await peers.call(callee.name, Method.COMMIT, b"", deadline=deadline)
     (context,) = seen
@@ -124,14 +123,15 @@ class CountingWire(GrpcWire):
     def dial(self, peer: str, lane: str) -> GrpcConnection:
         wire = self
 
-        class Stream(GrpcStream):
-            async def send(self, message: bytes) -> None:
-                wire.frames += 1
-                await super().send(message)
-
         class Connection(GrpcConnection):
             def open(self, kind: str) -> GrpcStream:
-                return Stream(super().open(kind)._call)
+                stream = super().open(kind)
+
+                async def send(message: bytes) -> None:
+                    wire.frames += 1
+                    await stream.send(message)
+
+                return SimpleNamespace(send=send, receive=stream.receive, abort=stream.abort)
 
         return Connection(peer, lane)
 
@@ -410,7 +410,7 @@ async def test_a_stopped_client_refuses_calls() -> None:
     async with listening(Callee(handlers={Method.VERBS: echo})) as callee:
         async with caller(callee.name) as peers:
             assert await peers.call(callee.name, Method.VERBS, b"x", deadline=within(5)) == b"x"
-        assert all(link.state is LinkState.STOPPED for link in peers._links.values())
+        assert all(link.state is LinkState.STOPPED for link in peers.links.values())
         with pytest.raises(TargetFailed):
             await peers.call(callee.name, Method.VERBS, b"", deadline=within(5))
 

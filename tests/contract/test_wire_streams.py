@@ -18,6 +18,7 @@ from node.peer.inbound import PeerContext
 from node.rpc.client import Peers
 from node.rpc.methods import Lane
 from node.runtime import grpc_wire
+from node.runtime.system import SystemClock
 from tests.contract import wire_world
 from tests.contract.wire_world import CLOCK, RNG, Callee, listening, until, within
 
@@ -83,7 +84,7 @@ async def test_uploads_run_beside_each_other(caller: Caller) -> None:
             assert await upload.finish() == hashlib.sha256(data * 3).digest()
 
         await asyncio.gather(*(one(n) for n in range(8)))
-        assert peers._streams.running == {"upload": 0, "download": 0}
+        assert peers.streams.running == {"upload": 0, "download": 0}
 
 
 async def test_an_empty_upload_has_a_reply_too(caller: Caller) -> None:
@@ -147,10 +148,14 @@ async def test_an_abort_ends_the_receivers_handler(caller: Caller, reading: bool
 async def test_a_dead_verdict_cuts_a_transfer_that_stands_still_and_no_other(
     caller: Caller,
 ) -> None:
-    async with listening(Callee(upload=take_all)) as callee, caller(callee.name) as peers:
+    clock = SystemClock()
+    async with (
+        listening(Callee(upload=take_all)) as callee,
+        caller(callee.name, clock=clock) as peers,
+    ):
         still = await peers.open_upload(callee.name, b"", deadline=within(60))
+        clock.monotonic = lambda: within(2.0)  # two seconds later
         busy = await peers.open_upload(callee.name, b"", deadline=within(60))
-        still._moved_at -= 2.0
         peers.lost(callee.name)
         with pytest.raises(TargetDown):
             await still.send(b"x")
@@ -186,7 +191,7 @@ async def test_a_download_of_8_mib_arrives_whole(caller: Caller) -> None:
     async with listening(Callee(download=give)) as callee, caller(callee.name) as peers:
         download = peers.open_download(callee.name, b"which", deadline=within(60))
         assert [data async for data in download] == parts
-        assert peers._streams.running["download"] == 0
+        assert peers.streams.running["download"] == 0
 
 
 async def test_a_refused_download_keeps_its_class_and_one_that_breaks_is_never_short(
@@ -241,4 +246,4 @@ async def test_closing_a_download_early_stops_the_sender(caller: Caller) -> None
         await anext(download)
         download.close()
         await asyncio.wait_for(stopped.wait(), 20)
-        await until(lambda: peers._streams.running["download"] == 0)
+        await until(lambda: peers.streams.running["download"] == 0)

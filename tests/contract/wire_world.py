@@ -78,15 +78,18 @@ def make_peers(
     incarnation: int = 7,
     guard: Guard | None = None,
     wire: Wire | None = None,
+    clock: SystemClock = CLOCK,
+    request_id: Callable[[], str] = str,
 ) -> Peers:
     return Peers(
         me=Identity(node=me, incarnation=incarnation, keys=ClusterKeys(secret)),
         peers=names,
         wire=wire or GrpcWire(),
         guard=guard or Guard(CLOCK, RNG),
-        clock=CLOCK,
+        clock=clock,
         rng=RNG,
         roster=Roster(),
+        request_id=request_id,
     )
 
 
@@ -119,10 +122,10 @@ async def caller(*names: str, linked: bool = True, **options: object) -> AsyncIt
 
 async def find_way_past_grpc(peers: Peers, name: str) -> None:
     """Uploads and downloads take it from here on, not only after the first one."""
-    session = await peers._links[name, Lane.BULK].ready()
+    session = await peers.links[name, Lane.BULK].ready()
     assert isinstance(session.connection, GrpcConnection)
-    await session.connection._look()
-    assert session.connection._bytes.stands
+    await session.connection.find_byte_lane()
+    assert session.connection.byte_lane.stands
 
 
 @contextlib.asynccontextmanager

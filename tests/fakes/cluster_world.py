@@ -423,7 +423,7 @@ class FakeNode:
 
     def start(self) -> None:
         self.gate.start()
-        self.engine._bind(self.engine.topology)
+        self.engine.adopt(self.engine.topology, ())
         self.engine.locks.start()
         self.membership.publish(DRIVES_ONLINE, (1 << len(self.drives)) - 1)
         self.membership.publish(LEVEL, NEWEST)

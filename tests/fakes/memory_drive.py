@@ -36,16 +36,16 @@ class MemoryEngine:
     """node.runtime.drive.engine.Engine without a disk."""
 
     def __init__(self) -> None:
-        self._rows: dict[bytes, bytes] = {}
+        self.rows: dict[bytes, bytes] = {}
         self._order: list[bytes] = []
-        self._shards: dict[bytes, bytes] = {}
+        self.shards: dict[bytes, bytes] = {}
         self._undo: list[list[tuple[bool, bytes, bytes | None]]] = []  # a list for each batch
 
     def get(self, row: bytes) -> bytes | None:
-        return self._rows.get(row)
+        return self.rows.get(row)
 
     def get_shard(self, row: bytes) -> bytes | None:
-        return self._shards.get(row)
+        return self.shards.get(row)
 
     def write(
         self, rows: Mapping[bytes, bytes | None], shards: Mapping[bytes, bytes | None]
@@ -53,27 +53,27 @@ class MemoryEngine:
         batch: list[tuple[bool, bytes, bytes | None]] = []
         self._undo.append(batch)
         for name, value in rows.items():
-            batch.append((False, name, self._rows.get(name)))
+            batch.append((False, name, self.rows.get(name)))
             self._set(name, value)
         for name, value in shards.items():
-            batch.append((True, name, self._shards.get(name)))
+            batch.append((True, name, self.shards.get(name)))
             self._set_shard(name, value)
 
     def _set(self, name: bytes, value: bytes | None) -> None:
-        there = name in self._rows
+        there = name in self.rows
         if value is not None:
-            self._rows[name] = value
+            self.rows[name] = value
             if not there:
                 bisect.insort(self._order, name)
         elif there:
-            del self._rows[name]
+            del self.rows[name]
             del self._order[bisect.bisect_left(self._order, name)]
 
     def _set_shard(self, name: bytes, value: bytes | None) -> None:
         if value is not None:
-            self._shards[name] = value
+            self.shards[name] = value
         else:
-            self._shards.pop(name, None)
+            self.shards.pop(name, None)
 
     @property
     def unsynced(self) -> int:
@@ -99,13 +99,13 @@ class MemoryEngine:
         for name in names:
             if name >= end:
                 return
-            yield name, self._rows[name]
+            yield name, self.rows[name]
 
     def cursor(self, end: bytes) -> MemoryCursor:
-        return MemoryCursor(self._order, self._rows, end)
+        return MemoryCursor(self._order, self.rows, end)
 
     def keys_estimate(self) -> int:
-        return len(self._rows)
+        return len(self.rows)
 
     def close(self) -> None:
         self.flush()
@@ -113,7 +113,7 @@ class MemoryEngine:
 
 class MemoryCursor:
     def __init__(self, order: list[bytes], rows: dict[bytes, bytes], end: bytes) -> None:
-        self._order, self._rows, self._end = order, rows, end
+        self._order, self.rows, self._end = order, rows, end
         self._at = 0
 
     def seek(self, row: bytes) -> None:
@@ -126,7 +126,7 @@ class MemoryCursor:
         if self._at >= len(self._order):
             return None
         name = self._order[self._at]
-        return (name, self._rows[name]) if name < self._end else None
+        return (name, self.rows[name]) if name < self._end else None
 
 
 class Disk:
@@ -196,7 +196,7 @@ class MemoryDrive:
             verbs.ShardKeep: self._keep,
             verbs.ScrubMark: scrubs.mark,
         }
-        self._stages: dict[bytes, bytearray] = {}
+        self.stages: dict[bytes, bytearray] = {}
         self._identity_version = 0
         self._touched: dict[bytes, float] = {}  # when a file being written was last written to
         self._wall = wall
@@ -259,7 +259,7 @@ class MemoryDrive:
         if self.disk.hung:
             self._waiting.append(partial(self._serve, frame, answered))
             return
-        reply, waits = self._answer(frame)
+        reply, waits = self.answer(frame)
         self._end_batch(waits)
         answered(reply)
 
@@ -267,7 +267,7 @@ class MemoryDrive:
         self.submit(frame).add_done_callback(lambda f: answered(f.exception() or f.result()))  # type: ignore[arg-type]
 
     # ---- verbs -----------------------------------------------------------------------------------
-    def _answer(self, frame: bytes) -> tuple[verbs.Reply, bool]:
+    def answer(self, frame: bytes) -> tuple[verbs.Reply, bool]:
         """-> the answer, and whether it waits for a flush."""
         drive_id, verb = frame[:16], verbs.decode_verb(frame[16:])
         try:
@@ -318,7 +318,7 @@ class MemoryDrive:
     def _bury(self) -> None:
         if self.running:
             for data_id in self._remains.due():
-                if data_id not in self._stages:
+                if data_id not in self.stages:
                     self.disk.files.pop(data_id, None)
 
     def housekeep(self, now_s: float) -> None:
@@ -326,7 +326,7 @@ class MemoryDrive:
         for data_id, since_s in list(self._touched.items()):
             if since_s < now_s - DRIVE_STAGE_IDLE_S:
                 self._touched.pop(data_id)
-                self._stages.pop(data_id, None)
+                self.stages.pop(data_id, None)
         for data_id, staged in list(self.catalog.staged.items()):
             if staged.since_s < now_s - DRIVE_STAGED_KEEP_S:
                 self._drop_staged(data_id)
@@ -346,7 +346,7 @@ class MemoryDrive:
         match verb:
             case verbs.StageOpen():
                 self.disk.need(len(verb.header))
-                self._stages[verb.data_id] = bytearray(verb.header)
+                self.stages[verb.data_id] = bytearray(verb.header)
                 self._touched[verb.data_id] = self._wall()
             case verbs.StageWrite():
                 self.disk.need(verb.length)
@@ -362,11 +362,11 @@ class MemoryDrive:
                 stage = self._stage(verb.data_id)
                 if len(stage) != verb.size:
                     raise DriveError(DriveFault.BAD_REQUEST, f"{len(stage)} bytes, not {verb.size}")
-                files[verb.data_id] = self._stages.pop(verb.data_id)
+                files[verb.data_id] = self.stages.pop(verb.data_id)
                 catalog.add_staged(verb.data_id, verb.size)
                 return verbs.Done(), True
             case verbs.StageDrop():
-                self._stages.pop(verb.data_id, None)
+                self.stages.pop(verb.data_id, None)
                 if verb.data_id in catalog.staged:
                     self._drop_staged(verb.data_id)
             case verbs.ShardRead():
@@ -419,7 +419,7 @@ class MemoryDrive:
 
     def _stage(self, data_id: bytes) -> bytearray:
         try:
-            return self._stages[data_id]
+            return self.stages[data_id]
         except KeyError:
             raise DriveError(DriveFault.NOT_FOUND, "not being written") from None
 

@@ -176,7 +176,7 @@ class MemoryStore:
         )  # keys are checked, data is not sealed
 
     # ---- inside ---------------------------------------------------------------------------------
-    def _bucket(self, name: str) -> _Bucket:
+    def held(self, name: str) -> _Bucket:
         if self.failure is not None:
             raise self.failure
         try:
@@ -185,7 +185,7 @@ class MemoryStore:
             raise errors.NoSuchBucket(BucketName=name) from None
 
     def _object(self, bucket: str, key: str, version: str = "") -> _Object:
-        there = self._bucket(bucket).versions.get(key, [])
+        there = self.held(bucket).versions.get(key, [])
         if version:
             found = next((v for v in there if _id(v.record) == version), None)
             if found is None:
@@ -200,7 +200,7 @@ class MemoryStore:
         return there[0]
 
     def _upload(self, bucket: str, key: str, upload_id: str) -> _Upload:
-        found = self._bucket(bucket).uploads.get(upload_id)
+        found = self.held(bucket).uploads.get(upload_id)
         if found is None or found.info.key != key:
             raise errors.NoSuchUpload(UploadId=upload_id)
         return found
@@ -294,7 +294,7 @@ class MemoryStore:
         return info
 
     async def head_bucket(self, bucket: str, *, deadline: float) -> BucketInfo:
-        return self._bucket(bucket).info
+        return self.held(bucket).info
 
     async def announce(
         self,
@@ -306,7 +306,7 @@ class MemoryStore:
         *,
         known: BucketInfo | None = None,
     ) -> None:
-        info = self._bucket(bucket).info
+        info = self.held(bucket).info
         if NOTIFICATION in info.settings:
             self.events += events_of(info, key, event, record, origin, self._stamp_ns() / 1e9)
 
@@ -318,12 +318,12 @@ class MemoryStore:
         return {}
 
     async def resync(self, bucket: str, *, deadline: float) -> Walk:
-        self._bucket(bucket)
+        self.held(bucket)
         self.resyncs.append(bucket)
         return Walk(begun_s=self._now(), everything=True)
 
     async def known_bucket(self, bucket: str, *, deadline: float) -> BucketInfo:
-        return self._bucket(bucket).info
+        return self.held(bucket).info
 
     async def configure_bucket(
         self,
@@ -333,7 +333,7 @@ class MemoryStore:
         at_once: bool = False,
         deadline: float,
     ) -> BucketInfo:
-        found = self._bucket(bucket)
+        found = self.held(bucket)
         settings = dict(found.info.settings)
         change(settings)
         generation = found.info.generation + 1
@@ -341,7 +341,7 @@ class MemoryStore:
         return found.info
 
     async def delete_bucket(self, bucket: str, *, deadline: float) -> None:
-        if self._bucket(bucket).versions:
+        if self.held(bucket).versions:
             raise errors.BucketNotEmpty(BucketName=bucket)
         del self._buckets[bucket]
 
@@ -357,7 +357,7 @@ class MemoryStore:
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
-        found = self._bucket(bucket)
+        found = self.held(bucket)
         body.want(body.checksum or DEFAULT)
         data, result = await self._read(body)
         _check_write(found.latest(key), conditions)
@@ -423,7 +423,7 @@ class MemoryStore:
         system: Mapping[str, str] = NO_SETTINGS,
         deadline: float,
     ) -> Record | None:
-        found = self._bucket(bucket)
+        found = self.held(bucket)
         if version:
             there = found.versions.get(key, [])
             gone = next((v for v in there if _id(v.record) == version), None)
@@ -484,7 +484,7 @@ class MemoryStore:
         source = self._object(source_bucket, source_key, source_version)
         check_customer_key(source.record, source_customer_key)
         _check_source(source.record, source_conditions)
-        target = self._bucket(bucket)
+        target = self.held(bucket)
         _check_write(target.latest(key), conditions)
         old = source.record
         if describe is None:
@@ -541,7 +541,7 @@ class MemoryStore:
         limit: int = 1000,
         deadline: float,
     ) -> Listing:
-        objects = self._bucket(bucket).objects
+        objects = self.held(bucket).objects
         if limit <= 0:
             return Listing(objects=(), common_prefixes=(), next_after=None)
         keys = sorted((key for key in objects if key.startswith(prefix)), key=str.encode)
@@ -585,7 +585,7 @@ class MemoryStore:
         limit: int = 1000,
         deadline: float,
     ) -> VersionListing:
-        there = self._bucket(bucket).versions
+        there = self.held(bucket).versions
         found: list[ListedVersion] = []
         prefixes: list[str] = []
         last = ("", "")
@@ -622,7 +622,7 @@ class MemoryStore:
     async def create_upload(
         self, bucket: str, key: str, new: NewObject, *, deadline: float
     ) -> UploadInfo:
-        found = self._bucket(bucket)
+        found = self.held(bucket)
         encryption = await self._system(found.info, new.encryption)
         info = UploadInfo(
             key=key,
@@ -724,7 +724,7 @@ class MemoryStore:
             if wanted is not parts[-1] and part.info.size < limits.MIN_PART_BYTES:
                 raise errors.EntityTooSmall(PartNumber=str(wanted.number))
             chosen.append(part)
-        target = self._bucket(bucket)
+        target = self.held(bucket)
         _check_write(target.latest(key), conditions)
         data = b"".join(part.data for part in chosen)
         check_size(len(data), size)
@@ -758,7 +758,7 @@ class MemoryStore:
 
     async def abort_upload(self, bucket: str, key: str, upload_id: str, *, deadline: float) -> None:
         self._upload(bucket, key, upload_id)
-        del self._bucket(bucket).uploads[upload_id]
+        del self.held(bucket).uploads[upload_id]
 
     async def list_parts(
         self,
@@ -792,7 +792,7 @@ class MemoryStore:
         deadline: float,
     ) -> UploadListing:
         uploads = sorted(
-            (upload.info for upload in self._bucket(bucket).uploads.values()),
+            (upload.info for upload in self.held(bucket).uploads.values()),
             key=lambda info: (info.key.encode(), info.upload_id),
         )
         found: list[UploadInfo] = []

@@ -44,7 +44,7 @@ class QueryWorld(World):
         self.documents = Store()
         self.old: list[str] = []  # nodes of an older program
         guard = Guard(clock, rng)
-        replica = Replica(
+        self.replica = replica = Replica(
             1,
             self.documents,
             Drives(),

@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from locks.messages import Acquire, Granted, LockMode, Owner
 from locks.round import write_quorum
 from locks.table import LockTable
+from tests.fakes.footprint import remembered
 from tests.property.locks_cluster import Cluster, Faults
 
 _SEEDS = st.integers(0, 2**32 - 1)
@@ -30,7 +31,7 @@ def test_never_two_holders_and_everybody_gets_a_turn_when_faults_end(
     cluster.run(240.0)
     for server in cluster.servers.values():
         assert server.front.table.size == 0
-        assert not server.front._answers
+        assert remembered(server.front) == remembered(server.front.table)
 
 
 @settings(max_examples=15, deadline=None)

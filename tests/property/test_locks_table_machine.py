@@ -135,40 +135,41 @@ class TableMachine(RuleBasedStateMachine):
 
     @invariant()
     def nobody_excluded_holds(self) -> None:
-        for entry in self.table._claims.entries.values():
+        for entry in self.table.claims.entries.values():
             owners = {grant.owner for grant in entry.holders}
             writes = any(grant.mode is LockMode.WRITE for grant in entry.holders)
             assert len(owners) <= 1 or not writes
 
     @invariant()
     def who_could_hold_does_not_wait(self) -> None:
-        for entry in self.table._claims.entries.values():
+        for entry in self.table.claims.entries.values():
             if entry.line:
-                assert not self.table._claims.grantable(next(iter(entry.line)))
+                assert not self.table.claims.grantable(next(iter(entry.line)))
 
     @invariant()
     def books_agree(self) -> None:
         table = self.table
-        entries = table._claims.entries
+        entries = table.claims.entries
         held = sum(len(e.holders) for e in entries.values())
         lined = sum(len(e.line or ()) for e in entries.values())
         assert table.size == held + lined <= _MAX_ENTRIES
         assert all(e.holders or e.line for e in entries.values())
         assert all(len(e.line or ()) <= _MAX_WAITERS for e in entries.values())
-        grants = {id(g) for leases in table._claims._grants.values() for g in leases.values()}
+        by_node = [table.claims.grants_of(node) for node in self.incarnations]
+        grants = {id(grant) for leases in by_node for grant in leases}
         assert grants == {id(g) for e in entries.values() for g in e.holders}
-        for leases in table._claims._grants.values():
-            ends = [grant.expires_s for grant in leases.values()]
+        for leases in by_node:
+            ends = [grant.expires_s for grant in leases]
             assert ends == sorted(ends)
             assert all(end > self.now_s for end in ends)
-        assert {w.ticket for w in table._claims.waiters.values()} == set(self.in_line)
+        assert {w.ticket for w in table.claims.waiters.values()} == set(self.in_line)
         assert all(self.deadlines[ticket] > self.now_s for ticket in self.in_line)
         marked: dict[Owner, int] = {}
-        for leases in table._claims._grants.values():
-            for grant in leases.values():
+        for leases in by_node:
+            for grant in leases:
                 if grant.waited_for:
                     marked[grant.owner] = marked.get(grant.owner, 0) + 1
-        assert marked == table._claims._graph._waited_for
+        assert marked == table.claims._graph._waited_for  # noqa: SLF001
 
     def teardown(self) -> None:
         """Time heals all: whoever is left in line gets its answer, and every lease ends."""
@@ -177,7 +178,7 @@ class TableMachine(RuleBasedStateMachine):
             self._late(self.table.tick(self.now_s))
         assert not self.in_line
         assert self.table.size == 0
-        assert not self.table._claims.entries
+        assert not self.table.claims.entries
 
 
 TableMachine.TestCase.settings = settings(max_examples=150, stateful_step_count=40, deadline=None)

@@ -92,7 +92,7 @@ class Client:
 
     def __init__(self, world: World, access_key: str, secret: str) -> None:
         self._world = world
-        self._access_key, self._secret = access_key, secret
+        self._access_key, self.secret = access_key, secret
         self.requests = 0
 
     async def request(
@@ -165,7 +165,7 @@ class Client:
             named["content-length"] = str(len(body))
         now_s = self._world.true_wall_s()
         digest = hashlib.sha256(body).hexdigest()
-        key, secret = self._access_key, self._secret
+        key, secret = self._access_key, self.secret
         signed = service and sign_headers(
             method, raw, query, named, key, secret, REGION, now_s, digest, service=service
         )

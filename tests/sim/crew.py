@@ -36,7 +36,7 @@ class SimLine:
         self.life = life
         self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.other: SimLine | None = None
-        self._handlers = handlers
+        self.handlers = handlers
         self._waiting: dict[asyncio.Future[bytes], None] = {}
         self._early: list[Callable[[SimLine], object]] = []  # said before the other side was there
 
@@ -52,11 +52,11 @@ class SimLine:
             future.set_exception(TargetFailed("the other process of this node has ended"))
             return future
         self._waiting[future] = None
-        self._send(lambda there: there._asked(subject, payload, self, future))
+        self._send(lambda there: there.asked(subject, payload, self, future))
         return future
 
     def tell(self, subject: int, payload: bytes = b"") -> None:
-        self._send(lambda there: there._handlers[subject](payload))
+        self._send(lambda there: there.handlers[subject](payload))
 
     def close(self) -> None:
         self._send(SimLine.drop)
@@ -78,11 +78,11 @@ class SimLine:
         elif self.life.alive and not self.lost.done():
             there.life.after(_HOP_S, lambda: None if there.lost.done() else arrive(there))
 
-    def _asked(
+    def asked(
         self, subject: int, payload: bytes, asker: SimLine, future: asyncio.Future[bytes]
     ) -> None:
         def answered(found: bytes | HoldfastError) -> None:
-            self._send(lambda there: there._settle(future, found))
+            self._send(lambda there: there.settle(future, found))
 
         async def later(answer: Any) -> None:
             try:
@@ -91,7 +91,7 @@ class SimLine:
                 answered(_told(error))
 
         try:
-            answer = self._handlers[subject](payload)
+            answer = self.handlers[subject](payload)
         except Exception as error:
             answered(_told(error))
             return
@@ -100,7 +100,7 @@ class SimLine:
         else:
             answered(answer)
 
-    def _settle(self, future: asyncio.Future[bytes], found: bytes | HoldfastError) -> None:
+    def settle(self, future: asyncio.Future[bytes], found: bytes | HoldfastError) -> None:
         self._waiting.pop(future, None)
         if future.done():
             return

@@ -73,11 +73,11 @@ class Log(MemoryEngine):
     def rot(self, rng: random.Random) -> int:
         """Flips one bit in half of the inline shards that have rows of their own; -> how many."""
         count = 0
-        for name, value in sorted(self._shards.items()):
+        for name, value in sorted(self.shards.items()):
             if rng.random() < 0.5 and value:
                 rotten = bytearray(value)
                 rotten[rng.randrange(len(rotten))] ^= 1 << rng.randrange(8)
-                self._shards[name] = bytes(rotten)
+                self.shards[name] = bytes(rotten)
                 count += 1
         return count
 
@@ -329,7 +329,7 @@ class SimDriveProcess:
         self._stopped = False
         self.running = False
         self.life = Life(drive.path)
-        self._server: Server | None = None
+        self.server: Server | None = None
         self._inbox: list[bytes] = []
         self.shared: dict[int, Any] = {}  # workers' ends (tests.sim.crew), by their numbers
 
@@ -355,7 +355,7 @@ class SimDriveProcess:
         self.drive.process = self
         self.running = True
         self._inbox = []
-        self._server = None
+        self.server = None
         self.life.after(self.drive.rng.uniform(0.05, 0.5), self._open, self.life)
         self._tell(True)
 
@@ -363,8 +363,8 @@ class SimDriveProcess:
         options = DriveOptions(path=self.drive.path, unlink_after_s=self._unlink_after_s)
         socket: Any = _Socket(lambda data: self._from_process(life, data))
         arena: Any = self._arena.memory
-        self._server = server = Server(options, socket, arena, self._witness)
-        server._try_open()
+        self.server = server = Server(options, socket, arena, self._witness)
+        server.try_open()
         self._take()
 
     def stop(self) -> None:
@@ -373,7 +373,7 @@ class SimDriveProcess:
         self._end("the node is stopping")
 
     def restart(self) -> None:
-        life, self._server = self.life, None
+        life, self.server = self.life, None
         life.end()
         self._end("the process was killed")
         self._owner.after(self._pause_s, self._spawn)
@@ -383,7 +383,7 @@ class SimDriveProcess:
         if not self.running:
             return
         self.running = False
-        server, life = self._server, self.life
+        server, life = self.server, self.life
         if server is not None and life.alive:
             life.after(0.001, self._close, server, life)
         calls, self._calls = self._calls, {}
@@ -392,8 +392,7 @@ class SimDriveProcess:
         self._tell(False)
 
     def _close(self, server: Server, life: Life) -> None:
-        if server._store is not None and server._condemned is None:
-            server._store.close(2.0)
+        server.close()
         life.end()
 
     def owner_gone(self) -> None:
@@ -407,10 +406,10 @@ class SimDriveProcess:
     @property
     def catalog(self) -> Catalog | None:
         """Of the drive as its process has it open; None: it is not."""
-        server = self._server
-        if server is None or server._store is None or server._condemned is not None:
+        server = self.server
+        if server is None or server.store is None or server.condemned is not None:
             return None
-        return server._store.catalog
+        return server.store.catalog
 
     # ---- calls -----------------------------------------------------------------------------------
     def submit(self, frame: bytes) -> asyncio.Future[bytes]:
@@ -445,14 +444,14 @@ class SimDriveProcess:
 
     def _take(self) -> None:
         """On the process: whatever has come is one batch."""
-        if self._server is None or not self._inbox:
+        if self.server is None or not self._inbox:
             return
         frames, self._inbox = self._inbox, []
         self.drive.operations += len(frames)
-        if self.shared and self._server._store is not None:
+        if self.shared and self.server.store is not None:
             arenas = {number: each.arena for number, each in self.shared.items()}
-            self._server._store.files.arenas = arenas
-        self._server._take(b"".join(frames))
+            self.server.store.files.arenas = arenas
+        self.server.take(b"".join(frames))
 
     def _from_process(self, life: Life, data: bytes) -> None:
         self._owner.after(0.00005, self._answered, life, data)

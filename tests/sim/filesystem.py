@@ -77,7 +77,7 @@ class Disk:
     # ---- names -----------------------------------------------------------------------------------
     def find(self, path: str) -> Inode | Directory:
         place: Inode | Directory = self.root
-        for name in self._names(path):
+        for name in self.names_in(path):
             if not isinstance(place, Directory):
                 raise _fail(errno.ENOTDIR, path)
             if name not in place.names:
@@ -86,13 +86,13 @@ class Disk:
         return place
 
     def parent(self, path: str) -> tuple[Directory, str]:
-        names = self._names(path)
+        names = self.names_in(path)
         place = self.find(posixpath.join(self.path, *names[:-1]))
         if not isinstance(place, Directory):
             raise _fail(errno.ENOTDIR, path)
         return place, names[-1]
 
-    def _names(self, path: str) -> list[str]:
+    def names_in(self, path: str) -> list[str]:
         return [name for name in path[len(self.path) :].split("/") if name]
 
     def file(self, path: str) -> Inode:
@@ -369,7 +369,7 @@ class SimOs:
     def makedirs(self, path: str, exist_ok: bool = False) -> None:
         disk = self._at("write", path)
         at = disk.path
-        for name in disk._names(path):
+        for name in disk.names_in(path):
             directory, at = disk.directory(at), posixpath.join(at, name)
             if name not in directory.names:
                 disk.link(directory, name, Directory(next(disk.numbers)))

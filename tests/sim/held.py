@@ -27,15 +27,15 @@ def _of(box: Box) -> Counter[str]:
     found: Counter[str] = Counter()
     found["bytes of stripe buffers"] = running.arena.size_bytes - running.arena.free_bytes
     found["waiting for stripe buffers"] = running.arena.waiting
-    for (path, name), row in running.guard._rows.items():
+    for (path, name), row in running.guard._rows.items():  # noqa: SLF001
         if path not in _OWN_BUSINESS:
             found[f"runs {path} {name}"] = row.bulkhead.running
             found[f"waiting {path} {name}"] = row.bulkhead.waiting
-    for (path, name), calls in running.guard._calls.items():
+    for (path, name), calls in running.guard._calls.items():  # noqa: SLF001
         if path not in _OWN_BUSINESS:
             found[f"calls {path} {name}"] = calls.running
     found["requests"] = running.guard.requests.running
-    for kind, count in running.peers._streams.running.items():
+    for kind, count in running.peers.streams.running.items():
         found[f"{kind}s under way"] = count
     if running.engine is not None:
         found["locks"] = running.engine.locks.table.size

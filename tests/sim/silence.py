@@ -106,7 +106,7 @@ async def _quiet(work: Any) -> None:
 def ports() -> Iterator[Ports]:
     """Hears drives, streams and threads of every simulated node; peers' methods after `listen`."""
     found = Ports()
-    send, transmit, run = SimDriveProcess.send, Stream._transmit, SimCpu.run
+    send, transmit, run = SimDriveProcess.send, Stream.transmit, SimCpu.run
 
     def drive_send(self: SimDriveProcess, frame: bytes, answered: Any) -> None:
         call = Call("drive", operation_of(frame[len(NO_DRIVE) :]) or "?")
@@ -123,7 +123,7 @@ def ports() -> Iterator[Ports]:
         found.keep(late)
 
     def stream_transmit(self: Stream, what: str, data: bytes) -> None:
-        target = self._connection._ends(self._forward)[1]
+        target = self._connection.ends(self._forward)[1]
         if not found.silent(Call("stream", self._kind), target):
             transmit(self, what, data)
             return
@@ -140,7 +140,7 @@ def ports() -> Iterator[Ports]:
 
     with (
         mock.patch.object(SimDriveProcess, "send", drive_send),
-        mock.patch.object(Stream, "_transmit", stream_transmit),
+        mock.patch.object(Stream, "transmit", stream_transmit),
         mock.patch.object(worlds.SimCpu, "run", cpu_run),
     ):
         yield found

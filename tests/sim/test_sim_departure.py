@@ -51,7 +51,7 @@ async def start(world: World) -> None:
 
 def lingers(world: World, node: int) -> None:
     """Its peers keep their links for a while after it has stopped all else."""
-    server: Any = world.engine(node)._node._grpc
+    server: Any = world.boxes[node].node.peer_server
     stop = server.stop
 
     async def slowly(grace_s: float = 0.0) -> None:

@@ -72,7 +72,7 @@ def test_every_node_off_at_once_forgets_nothing_that_was_acknowledged() -> None:
 def test_a_request_with_a_wrong_signature_is_refused() -> None:
     async def scenario(world: World) -> None:
         await world.start()
-        world.client._secret = "wrong"
+        world.client.secret = "wrong"
         answer = await world.client.request(1, "PUT", "/bucket")
         assert (answer.status, answer.code) == (403, "SignatureDoesNotMatch")
 

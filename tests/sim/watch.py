@@ -106,8 +106,8 @@ async def collect_tombstones(world: World) -> None:
 
 def box_drive_id(world: World, path: str) -> bytes:
     process = world.room.drives[path].process
-    assert process is not None and process._server is not None
-    store = process._server._store
+    assert process is not None and process.server is not None
+    store = process.server.store
     assert store is not None
     return store.drive_id
 
@@ -126,7 +126,7 @@ def _ripe(world: World) -> list[tuple[bytes, bytes]]:
         catalog = drive.process.catalog if drive.process is not None else None
         if catalog is None or drive.log.ends:
             return []
-        for row, _ in catalog._all(b"r"):
+        for row, _ in catalog.engine.scan(b"r", b"s"):
             register = catalog.load(row[1:])
             if len(register.entries) != 1 or not register.entries[0].decided:
                 continue

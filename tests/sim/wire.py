@@ -153,14 +153,14 @@ class Connection:
         sender = self.caller if forward else self.callee
         if not self.open_ or sender is None or not sender.alive:
             return
-        source, target = self._ends(forward)
+        source, target = self.ends(forward)
         self.network.sent(source, target)
         if not sender.alive:
             return
         self._backlog[forward].append(arrive)
         self.flush_way(forward)
 
-    def _ends(self, forward: bool) -> tuple[str, str]:
+    def ends(self, forward: bool) -> tuple[str, str]:
         return (self.source, self.target) if forward else (self.target, self.source)
 
     def flush(self) -> None:
@@ -168,7 +168,7 @@ class Connection:
         self.flush_way(False)
 
     def flush_way(self, forward: bool) -> None:
-        source, target = self._ends(forward)
+        source, target = self.ends(forward)
         backlog = self._backlog[forward]
         if not backlog or not self.network.passes(source, target):
             return
@@ -225,7 +225,7 @@ class Connection:
             if now - self._began > _CONNECT_S:
                 self.break_both("no connection")
             return
-        there, back = self._ends(True), self._ends(False)
+        there, back = self.ends(True), self.ends(False)
         answers = (
             self.network.passes(*there)
             and self.network.passes(*back)
@@ -276,7 +276,7 @@ class Stream:
         if self._broken is not None:
             raise TargetFailed(str(self._broken))
         self._window -= 1
-        self._transmit("message", bytes(message))
+        self.transmit("message", bytes(message))
 
     async def receive(self) -> bytes | None:
         self._begin()
@@ -292,7 +292,7 @@ class Stream:
             if message is None:
                 self._over = True
             else:
-                self._transmit("window", b"")
+                self.transmit("window", b"")
             return message
         if self._broken is not None and (self._forward or self.aborted):
             raise TargetFailed(str(self._broken))
@@ -302,7 +302,7 @@ class Stream:
         if self._broken is not None:
             raise TargetFailed(str(self._broken))
         if self._forward:
-            self._transmit("end", b"")
+            self.transmit("end", b"")
 
     def abort(self) -> None:
         if self._broken is not None:
@@ -310,7 +310,7 @@ class Stream:
         self.aborted = True
         self.fail("stream aborted")
         if self._forward:
-            self._transmit("gone", b"")
+            self.transmit("gone", b"")
         elif self._handler is not None and not self._handler.done():
             self._handler.cancel()
 
@@ -323,9 +323,9 @@ class Stream:
     def _begin(self) -> None:
         if self._forward and not self._begun:
             self._begun = True
-            self._transmit("open", b"")
+            self.transmit("open", b"")
 
-    def _transmit(self, what: str, data: bytes) -> None:
+    def transmit(self, what: str, data: bytes) -> None:
         if what != "open":
             self._begin()
         other = self.other
@@ -374,7 +374,7 @@ class Stream:
         host = connection.network.hosts[connection.target]
         accept = host.accept
         if accept is None:
-            self._transmit("failed", b"UNAVAILABLE")
+            self.transmit("failed", b"UNAVAILABLE")
             return
         self._handler = asyncio.get_running_loop().create_task(self._handle(accept))
 
@@ -382,11 +382,11 @@ class Stream:
         try:
             await accept(self._kind, self)
         except HoldfastError as error:
-            self._transmit("failed", f"ABORTED: {type(error).__name__}: {error}".encode())
+            self.transmit("failed", f"ABORTED: {type(error).__name__}: {error}".encode())
         except asyncio.CancelledError:
-            self._transmit("failed", b"ABORTED: closed by the other side")
+            self.transmit("failed", b"ABORTED: closed by the other side")
         else:
-            self._transmit("end", b"")
+            self.transmit("end", b"")
         finally:
             if self._broken is None:
                 self._broken = TargetFailed("the handler has ended")

@@ -125,7 +125,9 @@ class World:
             }
         )
 
-    def node(self, node: str, **changes: Any) -> tuple[Forming, SteppedClock, KeptLog]:
+    def node(
+        self, node: str, access: Any = None, **changes: Any
+    ) -> tuple[Forming, SteppedClock, KeptLog]:
         self.seed += 1
         clock, log = SteppedClock(), KeptLog()
 
@@ -134,7 +136,7 @@ class World:
 
         forming = Forming(
             settings=self.settings(node, **changes),
-            access=self,
+            access=access or self,
             clock=clock,
             rng=SeededRng(self.seed),
             may_be_taken=may_be_taken,

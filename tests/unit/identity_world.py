@@ -102,7 +102,7 @@ class Seen:
 
 
 class Node:
-    def __init__(self, world: World, name: str, keks: Keks) -> None:
+    def __init__(self, world: World, name: str, keks: Keks, password: str = ROOT_PASSWORD) -> None:
         self.world, self.name = world, name
         self.seen = Seen()
         self.published = 0
@@ -123,9 +123,7 @@ class Node:
             lambda level: tuple(world.old),
         )
         uses = KeyUses(world.store, clock)
-        self.identity = Identity(
-            ROOT_USER, ROOT_PASSWORD, REGION, self.replica, keks, clock, rng, uses
-        )
+        self.identity = Identity(ROOT_USER, password, REGION, self.replica, keks, clock, rng, uses)
 
     def publish(self, name: str, version: int) -> None:
         assert name == "identity"
@@ -168,8 +166,8 @@ class World:
         for name in self.names:
             self.restart(name, keks)
 
-    def restart(self, name: str, keks: Keks = KEKS) -> Node:
-        self.nodes[name] = Node(self, name, keks)
+    def restart(self, name: str, keks: Keks = KEKS, password: str = ROOT_PASSWORD) -> Node:
+        self.nodes[name] = Node(self, name, keks, password)
         return self.nodes[name]
 
     def names_off(self, name: str) -> set[str]:

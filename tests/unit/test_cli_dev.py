@@ -119,8 +119,8 @@ def test_what_a_user_has_set_is_passed_on_or_named_as_ignored(tmp_path: Path) ->
 
 def test_every_setting_is_followed_or_named(tmp_path: Path) -> None:
     """A new option is passed on by itself; what is not has its reason."""
-    assert dev._IGNORED.keys() | set(dev._OWN) < BY_NAME.keys()
-    assert not dev._IGNORED.keys() & set(dev._OWN)
+    assert dev.IGNORED.keys() | set(dev.OWN) < BY_NAME.keys()
+    assert not dev.IGNORED.keys() & set(dev.OWN)
 
 
 def test_a_cluster_made_with_other_numbers_says_which(tmp_path: Path) -> None:

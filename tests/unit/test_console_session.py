@@ -8,6 +8,7 @@ import pytest
 
 from node import limits
 from node.console.session import LoginBrake, issue, prove, read, source_of
+from tests.fakes.footprint import remembered
 
 KEYS = (b"k" * 32, b"o" * 32)
 NONCE = b"12345678"
@@ -69,7 +70,7 @@ def test_success_costs_nothing_and_memory_is_bounded() -> None:
         brake.give_back("a", 0.0)
     for number in range(limits.LOGIN_SOURCES + 10):
         brake.take(f"source{number}", 1.0)
-    assert len(brake._sources) == limits.LOGIN_SOURCES
+    assert remembered(brake) == limits.LOGIN_SOURCES
 
 
 def test_whom_an_attempt_counts_against() -> None:

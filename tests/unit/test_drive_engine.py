@@ -29,7 +29,7 @@ def test_a_read_of_a_large_catalog_fetches_a_few_blocks(tmp_path: Path) -> None:
     engine = Engine(str(tmp_path / "catalog"))
     for first in range(12):
         engine.write({row(n): os.urandom(4 * KIB) for n in range(first, ROWS, 12)}, {})
-    engine._db.compact_range(None, None)
+    engine._db.compact_range(None, None)  # noqa: SLF001
     numbers = range(0, ROWS, ROWS // READS)
     for wanted in (row, lambda number: row(number) + b"-"):  # those that are there, and others
         before = bytes_read()
@@ -56,7 +56,8 @@ def test_a_walk_says_when_a_block_cannot_be_read(tmp_path: Path) -> None:
     folder = tmp_path / "catalog"
     engine = Engine(str(folder))
     engine.write({row(n): os.urandom(KIB) for n in range(1000)}, {})
-    engine._db.flush()
+    engine.close()
+    engine = Engine(str(folder))  # the log has become a table
     assert sum(1 for _ in engine.scan(row(10), row(990))) == 980
     engine.close()
     (table,) = folder.glob("*.sst")

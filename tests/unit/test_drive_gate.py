@@ -181,7 +181,7 @@ async def test_every_verb_has_a_policy_row_and_is_known_by_its_tag() -> None:
         "Check",
         "Scan",
     }
-    assert set(drive_gate._OPERATIONS.values()) == set(DRIVE_OPERATIONS)
+    assert {verb.__name__ for verb in verbs.Verb.__args__} == set(DRIVE_OPERATIONS)
 
 
 async def test_a_slab_stays_pinned_until_the_drive_itself_answers(world: World) -> None:

@@ -130,10 +130,10 @@ def test_a_catalog_of_a_newer_format_is_refused_and_nothing_in_it_changes() -> N
     engine = filled()
     engine.write({rows.ROW_FORMAT: rows.encode_generation(rows.ROW_FORMAT, 2)}, {})
     engine.write({rows.ROW_CLEAN: rows.seal(rows.ROW_CLEAN, b"")}, {})
-    before = dict(engine._rows)
+    before = dict(engine.rows)
     with pytest.raises(DriveError, match="format is not one of this program"):
         Catalog(engine, DATA, lambda: 0.0)  # type: ignore[arg-type]
-    assert engine._rows == before
+    assert engine.rows == before
 
 
 def test_a_catalog_of_an_older_format_is_brought_up_when_it_is_opened(
@@ -146,7 +146,7 @@ def test_a_catalog_of_an_older_format_is_brought_up_when_it_is_opened(
     monkeypatch.setitem(catalogs.STEPS, 1, step)
     engine = filled()
     assert Catalog(engine, DATA, lambda: 0.0).floor == NEW  # type: ignore[arg-type]
-    assert rows.decode_generation(rows.ROW_FORMAT, engine._rows[rows.ROW_FORMAT]) == 2
+    assert rows.decode_generation(rows.ROW_FORMAT, engine.rows[rows.ROW_FORMAT]) == 2
     monkeypatch.delitem(catalogs.STEPS, 1)  # it is not done again
     assert Catalog(engine, DATA, lambda: 0.0).floor == NEW  # type: ignore[arg-type]
 
@@ -169,7 +169,7 @@ def test_an_empty_catalog_of_a_drive_that_was_in_use_is_never_taken_for_a_new_on
     engine = MemoryEngine()
     with pytest.raises(DriveError, match="holdfast drive rebuild") as found:
         Catalog(engine, DATA, lambda: 0.0, new_cluster=False, fresh=False)  # type: ignore[arg-type]
-    assert found.value.fault is DriveFault.CORRUPT and not engine._rows
+    assert found.value.fault is DriveFault.CORRUPT and not engine.rows
 
 
 def test_format_json_is_read_and_written_alike_and_a_newer_one_is_refused() -> None:

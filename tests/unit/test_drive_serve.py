@@ -9,7 +9,7 @@ import os
 import socket
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -25,6 +25,7 @@ from node.runtime.drive.faults import DriveError
 from node.runtime.drive.serve import HEAD, Server
 from node.runtime.drive.store import DriveOptions
 from tests.contract.drive_world import NO_RESERVE
+from tests.fakes.footprint import remembered
 
 DRIVE = bytes(range(1, 17))
 KEY, OTHER = b"bucket\0key", b"bucket\0other"
@@ -148,8 +149,8 @@ def test_answers_that_name_unsynced_state_wait_for_the_flush_and_others_do_not(
 def test_a_decided_write_is_durable_soon_though_nobody_waits_for_it(served: Served) -> None:
     """Within DRIVE_LAZY_SYNC_S, half a second: after that a power-off leaves no doubt about it."""
     served.ask(commit(KEY, 1))
-    assert served.server._store is not None
-    catalog = served.server._store.catalog
+    assert served.server.store is not None
+    catalog = served.server.store.catalog
     served.gate.clear()
     assert served.ask(verbs.Decided(KEY, epoch(1))) == verbs.Done()
     decided = catalog.written
@@ -168,20 +169,11 @@ def test_a_flush_that_began_before_a_write_does_not_answer_it(served: Served) ->
     assert served.began.wait(LONG_S)
     (second,) = served.send(commit(OTHER, 1))
     assert served.unanswered(first, second)
-    flushed: list[int] = []
-    release = served.server._send
-
-    def counting(answers: Sequence[tuple[int, bytes]]) -> None:
-        flushed.append(len(answers))
-        release(answers)
-
-    store = served.server._store
-    assert store is not None
-    store._syncer._send = counting
+    served.began.clear()
     served.gate.set()
     served.answer(first)
     served.answer(second)
-    assert flushed == [1, 1], "two flushes: the second write came after the first had begun"
+    assert served.began.is_set(), "two flushes: the second write came after the first had begun"
 
 
 def test_the_floor_waits_too(served: Served) -> None:
@@ -265,17 +257,17 @@ def test_what_nobody_came_for_is_dropped_in_time(
     for file in (old, young):
         file.write_bytes(b"?")
     os.utime(old, (1, 1))
+    monkeypatch.setattr(limits, "DRIVE_HOUSEKEEPING_S", 0.0)
     served.ask(verbs.StageOpen(unfinished, b"header"))
     served.ask(verbs.StageOpen(unnamed, b"header"))
     served.ask(verbs.StageSync(unnamed, 6))
-    store = served.server._store
+    store = served.server.store
     assert store is not None
     paths = [Path(store.files.path_of(data_id)) for data_id in (unfinished, unnamed)]
     served.ask(verbs.Check())
     assert all(path.exists() for path in paths)
     monkeypatch.setattr(limits, "DRIVE_STAGE_IDLE_S", -1.0)
     monkeypatch.setattr(limits, "DRIVE_STAGED_KEEP_S", -1.0)
-    store._next_housekeeping = 0.0
     served.ask(verbs.Check())
     finished = time.monotonic() + LONG_S
     while any(path.exists() for path in (*paths, old)) and time.monotonic() < finished:
@@ -293,7 +285,7 @@ def test_what_nobody_came_for_is_dropped_in_time(
 
 
 def test_completing_ten_thousand_parts_is_one_commit(served: Served) -> None:
-    store = served.server._store
+    store = served.server.store
     assert store is not None
     ids = [number.to_bytes(16, "big") for number in range(1, 10_001)]
     for data_id in ids:
@@ -484,7 +476,7 @@ def test_a_file_of_which_a_part_found_no_room_takes_none(
 ) -> None:
     data = b"d" * 16
     served.ask(verbs.StageOpen(data, b"header"))
-    store = served.server._store
+    store = served.server.store
     assert store is not None and Path(store.files.path_of(data)).exists()
 
     def full(*_: object) -> None:
@@ -518,15 +510,15 @@ def test_a_tidy_end_removes_what_is_in_line_to_go(
     data = b"d" * 16
     served.ask(verbs.StageOpen(data, b"header"))
     assert served.ask(verbs.StageSync(data, 6)) == verbs.Done()
-    store = served.server._store
+    store = served.server.store
     assert store is not None
     busy = threading.Event()
     for _ in range(limits.DRIVE_FILE_THREADS):
-        store.files._jobs.put(lambda: busy.wait(LONG_S) and None)
+        store.files.run(lambda: busy.wait(LONG_S), lambda _: None)
     try:
         served.ask(verbs.StageDrop(data))
         finished = time.monotonic() + LONG_S
-        while store._remains._batches and time.monotonic() < finished:
+        while not store.files.leaving() and time.monotonic() < finished:
             served.ask(verbs.Read(KEY))
         path = Path(store.files.path_of(data))
         assert path.exists()
@@ -541,13 +533,16 @@ def test_relaxed_durability_remembers_no_more_the_longer_it_runs(tmp_path: Path)
     options = DriveOptions(path=str(tmp_path), reserve=NO_RESERVE, relaxed=True)
     ours, theirs = socket.socketpair()
     server = Server(options, theirs, mmap.mmap(-1, 4096))
-    server._try_open()
-    store = server._store
+    server.try_open()
+    store = server.store
     assert store is not None
+    sizes = set()
     for number in range(50):
         store.small(commit(b"bucket\0%d" % number, 1))
+        store.small(verbs.Decided(b"bucket\0%d" % number, epoch(1)))
         store.end_batch([], [])
-    assert len(store.catalog._unsynced) < 3
+        sizes.add(remembered(store.catalog))
+    assert len(sizes) == 1
     store.close(LONG_S)
     ours.close()
     theirs.close()
@@ -611,7 +606,9 @@ def test_a_sweep_that_fails_leaves_no_list_that_grows_with_each_upload(
     for thread in threading.enumerate():
         if thread.name == "sweep":
             thread.join(LONG_S)
-    store = served.server._store
-    assert store is not None and store._sweeping, "the next start sweeps again"
-    assert store.files.seen is None
+    store = served.server.store
+    assert store is not None and store.files.seen is None
     served.close()
+    again = Served(tmp_path, monkeypatch)
+    assert not again.server.store.catalog.was_clean, "the next start sweeps again"
+    again.close()

@@ -128,7 +128,7 @@ def test_a_recount_under_way_takes_in_what_changes_on_both_sides_of_its_place() 
     drive = Drive()
     for key in "bdfh":
         drive.put("one", key, 10)
-    drive.catalog.tallies._tallies[b"one"] = [99, 99, 0, 0]  # wrong by whatever cause
+    drive.catalog.tallies.change(b"one\0none", rec.NOTHING, (95, 59))  # wrong by whatever cause
     assert not drive.recount(keys=2).done
     for key in "acgi":
         drive.put("one", key, 100)

@@ -1,9 +1,12 @@
 from __future__ import annotations
 
+import importlib.util
 import sys
 import threading
+from functools import partial
 from typing import Any
 
+import cffi
 import pytest
 
 from erasure import codec as module
@@ -31,19 +34,29 @@ def test_unknown_backend_is_refused() -> None:
     assert caught.value.backend == "jerasure"
 
 
-def test_without_a_library_zfec_computes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "_isal_candidates", lambda: iter(["libabsent.so.0", "libc.so.6"]))
-    monkeypatch.setattr(module, "_isal", module._isal.__wrapped__)
-    assert Codec(2, 4).backend == backend_name() == "zfec"
+def loaded_with(monkeypatch: pytest.MonkeyPatch, load: Any) -> Any:
+    """The module once more, with `load(dlopen, name)` for each library that it asks for."""
+    dlopen = cffi.FFI.dlopen
+    spec = importlib.util.find_spec(module.__name__)
+    again = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(again)
+    monkeypatch.setattr(cffi.FFI, "dlopen", lambda ffi, name: load(partial(dlopen, ffi), name))
+    return again
+
+
+@pytest.mark.parametrize("there", ["libabsent.so.0", "libc.so.6"])
+def test_without_a_library_zfec_computes(there: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    codec = loaded_with(monkeypatch, lambda dlopen, _: dlopen(there))
+    assert codec.Codec(2, 4).backend == codec.backend_name() == "zfec"
     with pytest.raises(BackendUnavailable):
-        Codec(2, 4, backend="isa-l")
+        codec.Codec(2, 4, backend="isa-l")
 
 
 class Spoiled:
     """The real library, which now and then turns one bit: in every other call, from `first` on."""
 
-    def __init__(self, first: int | None) -> None:
-        self._library: Any = module._isal()
+    def __init__(self, library: Any, first: int | None) -> None:
+        self._library = library
         self._calls = 0
         self._first = first
 
@@ -58,15 +71,20 @@ class Spoiled:
 
 
 @pytest.mark.skipif(backend_name() != "isa-l", reason="no ISA-L here")
-def test_a_library_that_disagrees_is_not_used() -> None:
-    assert module._agrees_with_zfec(Spoiled(None))
-    assert not module._agrees_with_zfec(Spoiled(0)), "encodes wrongly"
-    assert not module._agrees_with_zfec(Spoiled(1)), "reconstructs wrongly"
+@pytest.mark.parametrize(
+    ("first", "used"),
+    [(None, "isa-l"), (0, "zfec"), (1, "zfec")],
+    ids=["is right", "encodes wrongly", "reconstructs wrongly"],
+)
+def test_a_library_that_disagrees_is_not_used(first, used, monkeypatch) -> None:
+    codec = loaded_with(monkeypatch, lambda dlopen, name: Spoiled(dlopen(name), first))
+    assert codec.backend_name() == used
 
 
 @pytest.mark.skipif(backend_name() != "isa-l", reason="no ISA-L here")
-def test_the_bundled_library_is_preferred() -> None:
-    candidates = list(module._isal_candidates())
+def test_the_bundled_library_is_preferred(monkeypatch: pytest.MonkeyPatch) -> None:
+    candidates: list[str] = []
+    loaded_with(monkeypatch, lambda _, name: candidates.append(name)).backend_name()
     assert candidates[-1] == "libisal.so.2"
     assert all("pyeclib" in name for name in candidates[:-1])
 

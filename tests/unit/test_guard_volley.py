@@ -246,17 +246,16 @@ def test_bounds_are_met_in_order_never_early_and_not_when_cancelled() -> None:
 
 
 def test_calls_that_have_ended_do_not_wake_the_loop(monkeypatch: pytest.MonkeyPatch) -> None:
-    woken = 0
-    due = Bounds._due
-
-    def count(self: Bounds) -> None:
-        nonlocal woken
-        woken += 1
-        due(self)
-
-    monkeypatch.setattr(Bounds, "_due", count)
-
     async def story() -> None:
+        loop, woken = asyncio.get_running_loop(), []
+        call_later = loop.call_later
+
+        def counted(delay_s, action, *arguments):
+            if isinstance(getattr(action, "__self__", None), Bounds):
+                return call_later(delay_s, lambda: woken.append(action()))
+            return call_later(delay_s, action, *arguments)
+
+        monkeypatch.setattr(loop, "call_later", counted)
         clock = LoopClock()
         bounds, met = Bounds(clock), []
         for number in range(100):  # a call every 50 ms, each with a bound of two seconds
@@ -266,6 +265,6 @@ def test_calls_that_have_ended_do_not_wake_the_loop(monkeypatch: pytest.MonkeyPa
             await asyncio.sleep(0.05)
         await asyncio.sleep(3.0)
         assert met == ["met"]
-        assert woken <= 5, "the loop is woken for bounds of calls that ended long ago"
+        assert 0 < len(woken) <= 5, "the loop is woken for bounds of calls that ended long ago"
 
     run_virtual(story())

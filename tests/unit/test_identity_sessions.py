@@ -86,9 +86,9 @@ def test_a_session_ends_with_its_time_its_key_and_the_roots_password() -> None:
             "ann", key[0], KeyStatus.INACTIVE, deadline=world.by(5)
         )
         assert await code_of(caller_of(world, given, 1)) == "InvalidToken"
-        world.identity(3)._root = type(world.identity(3)._root)(
-            world.identity(3)._root.caller, "another-password"
-        )
+        world.restart(world.names[2])
+        assert (await caller_of(world, root, 3)).is_root
+        world.restart(world.names[2], password="another-password")
         assert await code_of(caller_of(world, root, 3)) == "InvalidToken"
         await asyncio.sleep(3600)
         assert await code_of(caller_of(world, root, 2)) == "ExpiredToken"

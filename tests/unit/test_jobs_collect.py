@@ -223,7 +223,7 @@ def test_a_tombstone_below_the_floor_of_a_drive_with_an_older_version_is_written
             await world.put("other", b"%d" % number)
         await deleted(world, "other")
         for node in world.up():
-            node.engine.collector._busy = lambda: False
+            node.engine.repairs.status.queue = 0
         await collect(world)
         for node in world.up():
             node.engine.pause.heard(False)
@@ -256,40 +256,18 @@ def test_waiting_repairs_come_first() -> None:
     simulate(story)
 
 
-def test_all_nodes_at_once_do_no_harm() -> None:
+def test_all_nodes_at_once_do_no_harm(monkeypatch: pytest.MonkeyPatch) -> None:
     async def story(world: ClusterWorld) -> None:
         await world.bucket()
         await deleted(world, *KEYS)
         # Everybody takes every tombstone for its own.
-        for node in world.up():
-            node.engine.collector._cluster = _As(node.engine.cluster)
+        monkeypatch.setattr("node.repair.collect.turn_of", lambda *_: 0)
         await collect(world)
         await collect(world)
         assert sum(tombstones(world)) == 0
         await absent(world, *KEYS)
 
     simulate(story)
-
-
-class _As:
-    """A cluster in which every key's turn is mine."""
-
-    def __init__(self, cluster: object) -> None:
-        self._cluster = cluster
-        self.me = _First(cluster.me)  # type: ignore[attr-defined]
-
-    def __getattr__(self, name: str) -> object:
-        return getattr(self._cluster, name)
-
-
-class _First(str):
-    """Equal to the name itself, and to whichever name comes first in a line."""
-
-    __slots__ = ()
-    __hash__ = str.__hash__
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, str)
 
 
 @pytest.mark.parametrize("step", range(1, 60, 4))

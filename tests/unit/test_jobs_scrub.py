@@ -185,7 +185,7 @@ def test_it_yields_to_clients(busy: bool) -> None:
         for disk in world.disks[world.names[0]]:
             disk.delay_s = 0.2
         node = world.node(1)
-        node.engine.pace._clients = lambda: int(busy)
+        node.guard.requests.running = int(busy)
         began = world.clock.monotonic()
         await scrub(world, 1)
         took[busy] = world.clock.monotonic() - began

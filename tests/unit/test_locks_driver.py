@@ -509,7 +509,7 @@ def test_a_server_answers_who_stands_in_line_by_the_deadline_with_one_timer() ->
         assert ends == pytest.approx([1.0, 2.0, 3.0], abs=0.02)
         await asyncio.sleep(9.0)
         assert driver.server.table.size == 0
-        assert driver._timer is None
+        assert driver._timer is None  # noqa: SLF001
 
     _in_world(story)
 

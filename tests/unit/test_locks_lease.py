@@ -3,6 +3,7 @@ from __future__ import annotations
 import pytest
 
 from locks.lease import LeaseKeeper
+from tests.fakes.footprint import remembered
 
 
 def _keeper(start_s: float = 100.0) -> LeaseKeeper:
@@ -73,8 +74,11 @@ def test_answers_to_a_refresh_long_over_are_dropped() -> None:
     first = keeper.begin_refresh(103.0)
     for start_s in (106.0, 109.0, 112.0):
         keeper.begin_refresh(start_s)
+    unanswered = _keeper()
+    for start_s in (106.0, 109.0, 112.0):
+        unanswered.begin_refresh(start_s)
     keeper.on_answer(first, "a", True, 104.0)
-    assert len(keeper._rounds) <= 3
+    assert remembered(keeper) == remembered(unanswered)
 
 
 def test_relations_are_asserted() -> None:

@@ -21,6 +21,7 @@ from locks.messages import (
 )
 from locks.server import LockServer
 from locks.table import LockTable
+from tests.fakes.footprint import remembered
 
 _W = LockMode.WRITE
 _R = LockMode.READ
@@ -57,7 +58,7 @@ def test_a_step_does_not_touch_the_other_locks() -> None:
             self.looked += 1
             return super().get(*key)
 
-    entries = table._claims.entries = Counting(table._claims.entries)
+    entries = table.claims.entries = Counting(table.claims.entries)
     table.tick(9.0)
     assert table.size == 4999
     assert entries.looked < 10
@@ -100,21 +101,22 @@ def test_nothing_is_left_behind() -> None:
         table.release(Release(("object:b/b",), _owner(number, "n2")), 1.0)
     table.tick(1.0)
     assert table.size == table.waiters == 0
-    claims = table._claims
+    claims = table.claims
     assert not claims.entries
-    assert not any(claims._grants.values())
-    assert len(claims._deadlines) < 100
-    assert not claims._graph._waiting
-    assert not claims._graph._waited_for
+    assert not claims.grants_of("n1") and not claims.grants_of("n2")
+    assert len(claims._deadlines) < 100  # noqa: SLF001
+    assert not claims._graph._waiting  # noqa: SLF001
+    assert not claims._graph._waited_for  # noqa: SLF001
 
 
 def test_releases_that_overtook_their_request_are_remembered_in_bounds() -> None:
     table = _open()
+    empty = remembered(table)
     for number in range(12_000):
         table.release(Release(("object:b/a",), _owner(number)), 1.0)
-    assert len(table._released_early) == 10_000
+    assert remembered(table) == empty + 10_000
     table.tick(10.0)
-    assert not table._released_early
+    assert remembered(table) == empty
 
 
 def test_bounds() -> None:

@@ -181,13 +181,19 @@ NAMES = ("n1:9002", "n2:9002", "n3:9002", "n4:9002")
 
 class Node:
     def __init__(
-        self, name: str, hand: Hand, incarnation: int = 1, secret: bytes = b"secret"
+        self,
+        name: str,
+        hand: Hand,
+        incarnation: int = 1,
+        secret: bytes = b"secret",
+        **former: bytes,
     ) -> None:
+        self.name = name
         self.links = Links()
         self.notes = Notes()
         self.changes: list[tuple[str, Status, Status]] = []
         self.membership = Membership(
-            me=Identity(node=name, incarnation=incarnation, keys=ClusterKeys(secret)),
+            me=Identity(node=name, incarnation=incarnation, keys=ClusterKeys(secret, **former)),
             peers=tuple(each for each in NAMES if each != name),
             pulse=NoPulse(),
             links=self.links,
@@ -215,7 +221,7 @@ def talk(hand: Hand, seconds: float, *nodes: Node) -> None:
 
 
 def beat(sender: Node, receiver: Node) -> None:
-    to = receiver.membership._me.node
+    to = receiver.name
     answer = receiver.membership.receive(sender.membership.make_beat(to))
     sender.membership.answered(to, answer, 0.001)
 
@@ -389,10 +395,7 @@ def test_junk_is_refused(junk: bytes) -> None:
 
 def test_a_node_with_the_new_secret_and_one_with_the_former_hear_each_other() -> None:
     hand = Hand()
-    a, b = pair(hand)
-    a.membership._me = Identity(
-        node=NAMES[0], incarnation=1, keys=ClusterKeys(b"new", previous=b"secret")
-    )
+    a, b = Node(NAMES[0], hand, secret=b"new", previous=b"secret"), Node(NAMES[1], hand)
     a.membership.receive(b.membership.make_beat("n1:9002"))
     b.membership.receive(a.membership.make_beat("n2:9002"))
     assert (a.status("n2:9002"), b.status("n1:9002")) == (Status.UP, Status.UP)
@@ -400,8 +403,7 @@ def test_a_node_with_the_new_secret_and_one_with_the_former_hear_each_other() ->
 
 def test_after_the_rotation_the_former_secret_is_refused() -> None:
     hand = Hand()
-    a, b = pair(hand)
-    a.membership._me = Identity(node=NAMES[0], incarnation=1, keys=ClusterKeys(b"new"))
+    a, b = Node(NAMES[0], hand, secret=b"new"), Node(NAMES[1], hand)
     for sender, receiver, name in ((a, b, "n2:9002"), (b, a, "n1:9002")):
         with pytest.raises(PeerRefused) as refused:
             receiver.membership.receive(sender.membership.make_beat(name))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -251,8 +250,8 @@ def test_what_clients_write_while_a_migration_ends_stays() -> None:
         await world.work(copied)
         for key in ("a", "b"):
             await world.client(lambda store, d, key=key: store.delete(HERE, key, deadline=d))
-        migration = world.node(1).engine.migration
-        entries = migration.worker._cleanup._lister.entries
+        lister = world.node(1).engine.parts.lister
+        entries = lister.entries
 
         async def listed(bucket: str, **how: Any) -> Any:
             found = await entries(bucket, **how)
@@ -260,7 +259,7 @@ def test_what_clients_write_while_a_migration_ends_stays() -> None:
                 await world.write("a", b"new", to=HERE)
             return found
 
-        migration.worker._cleanup._lister = SimpleNamespace(entries=listed)
+        lister.entries = listed
         await world.finish()
         assert await world.keys(bucket=HERE) == ["a"]
         assert await world.get("a", bucket=HERE) == b"new"

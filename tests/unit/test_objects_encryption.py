@@ -24,10 +24,10 @@ from tests.unit.test_objects_moving import SHAPE, move
 S3 = NewObject(encryption=Encryption(method=Method.S3))
 
 
-def with_keys(world: ClusterWorld) -> None:
-    for node in world.up():
-        encrypter = node.objects._parts.encrypter
-        encrypter._ring = PlainRing()
+@pytest.fixture(autouse=True)
+def plain_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These nodes have no identities, where master keys are kept."""
+    monkeypatch.setattr("node.app.engine.MasterKeys", lambda *_: PlainRing())
 
 
 def stored(world: ClusterWorld) -> bytes:
@@ -36,14 +36,13 @@ def stored(world: ClusterWorld) -> bytes:
     for disks in world.disks.values():
         for disk in disks:
             found += [bytes(data) for data in disk.files.values()]
-            found += [*disk.engine._rows.values(), *disk.engine._shards.values()]
+            found += [*disk.engine.rows.values(), *disk.engine.shards.values()]
     return b"".join(found)
 
 
 @pytest.mark.parametrize("size", [100, 90_000, 2 * MIB + 77])
 def test_drives_hold_ciphertext_and_the_key_moves_along(size: int) -> None:
     async def story(world: ClusterWorld) -> None:
-        with_keys(world)
         await world.bucket()
         data = content(size)
         await world.on(1, lambda o, d: o.put("bucket", "k", BytesBody(data), S3, deadline=d))
@@ -58,7 +57,6 @@ def test_drives_hold_ciphertext_and_the_key_moves_along(size: int) -> None:
 
 def test_parts_have_nonces_of_their_own() -> None:
     async def story(world: ClusterWorld) -> None:
-        with_keys(world)
         await world.bucket()
         same = content(5 * MIB)
         upload = await world.on(1, lambda o, d: o.create_upload("bucket", "k", S3, deadline=d))

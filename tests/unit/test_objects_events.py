@@ -66,7 +66,7 @@ async def left(world: Hooked) -> int:
     """Documents with events that wait."""
     entries, _ = await world.on(
         2,
-        lambda o, d: o._parts.lister.entries(
+        lambda o, d: world.node(2).engine.parts.lister.entries(
             SYSTEM_BUCKET, prefix=b"events/", after=b"", limit=1000, deadline=d
         ),
     )  # fmt: skip
@@ -118,19 +118,15 @@ def test_writers_at_all_nodes_lose_no_event_while_they_are_delivered() -> None:
     run(story)
 
 
-class Slow:
-    """Documents that take their time to be read, so that a look at several sees them at different moments."""
+def slowly(read: Any) -> Any:
+    """Documents take their time to be read, so that a look at several sees them at different moments."""
 
-    def __init__(self, documents: Any) -> None:
-        self._documents = documents
-
-    async def read(self, name: str, *, deadline: float) -> Any:
-        document = await self._documents.read(name, deadline=deadline)
+    async def slow(name: str, *, deadline: float) -> Any:
+        document = await read(name, deadline=deadline)
         await asyncio.sleep(0.03)
         return document
 
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._documents, name)
+    return slow
 
 
 def test_writes_one_after_another_at_changing_nodes_are_told_in_that_order(
@@ -142,7 +138,8 @@ def test_writes_one_after_another_at_changing_nodes_are_told_in_that_order(
         await world.make("bucket", **{NOTIFICATION: RULE})
         delivery = world.node(1).engine.delivery
         monkeypatch.setattr("node.features.delivery.EVENTS_AT_ONCE", 1)
-        monkeypatch.setattr(delivery, "_documents", Slow(delivery._documents))
+        documents = world.node(1).engine.documents
+        monkeypatch.setattr(documents, "read", slowly(documents.read))
         etags: list[str] = []
         done = asyncio.Event()
 
@@ -244,7 +241,7 @@ def test_outboxes_that_cannot_be_read_now_are_read_later(monkeypatch: pytest.Mon
 
         delivery = world.node(1).engine.delivery
         with monkeypatch.context() as patched:
-            patched.setattr(delivery._documents, "read", lost)
+            patched.setattr(world.node(1).engine.documents, "read", lost)
             await world.turns()
         assert "two nodes are away" in delivery.status.problem and not world.told
         await world.turns()
@@ -258,11 +255,11 @@ def test_a_cluster_without_webhooks_is_not_searched_for_events_all_the_time() ->
         delivery = world.node(1).engine.delivery
         looks = []
 
-        async def look() -> dict[str, Any]:
+        async def look(*_: Any, **__: Any) -> Any:
             looks.append(world.clock.monotonic())
-            return {}
+            return [], None
 
-        delivery._look = look
+        world.node(1).engine.parts.lister.entries = look
         for _ in range(100):
             await delivery.turn()
             await asyncio.sleep(1)

@@ -518,7 +518,7 @@ def test_an_upload_that_is_given_up_leaves_no_file_behind_at_a_late_drive() -> N
         await world.spawn(node.life, sink.open())
         sink.abort()
         await asyncio.sleep(5)
-        assert not any(drive._stages for drive in node.drives)
+        assert not any(drive.stages for drive in node.drives)
 
     simulate(story)
 
@@ -713,7 +713,7 @@ def test_a_drive_that_was_late_keeps_no_unfinished_file() -> None:
             disk.delay_s = 0.001
         await asyncio.sleep(3)
         drives = [drive for node in world.up() for drive in node.drives]
-        assert [len(drive._stages) for drive in drives] == [0] * 16
+        assert [len(drive.stages) for drive in drives] == [0] * 16
 
     simulate(story)
 

@@ -364,7 +364,7 @@ def test_before_the_first_placement_is_stored_heartbeats_say_nothing_impossible(
 
     async def story(world: ClusterWorld) -> None:
         mover = world.node(1).engine.mover
-        mover._is_stored = lambda: False
+        world.node(1).forming.is_stored = False
         assert min(mover.publish().values()) == 0
 
     simulate(story)
@@ -377,7 +377,7 @@ def test_one_key_whose_former_copy_cannot_be_cleared_holds_up_no_other(
         await fill(world)
         monkeypatch.setattr(rebalance, "MOVE_WAITING", 3)
         monkeypatch.setattr(rebalance, "CENSUS_PAGE", 2)
-        is_home, stuck = rebalance.Rebalancer._is_home, b"bucket\0k3"
+        is_home, stuck = rebalance.Rebalancer._is_home, b"bucket\0k3"  # noqa: SLF001
 
         async def asked(self: rebalance.Rebalancer, key: bytes) -> bool:
             if key == stuck:

@@ -305,7 +305,7 @@ def test_half_of_the_drives_closed_the_bucket_before_the_write_came() -> None:
         for node in world.up():
             for drive in node.drives:
                 if drive.disk in disks[8:]:
-                    drive._answer(
+                    drive.answer(
                         drive.disk.drive_id
                         + verbs.encode(verbs.BucketFence("bucket", info.generation))
                     )
@@ -330,7 +330,7 @@ def test_a_write_that_half_of_the_drives_closed_out_is_settled_as_dead() -> None
         closing = [drive for node in world.up() for drive in node.drives][8:]
         for drive in closing:
             fence = verbs.BucketFence("bucket", info.generation)
-            drive._answer(drive.disk.drive_id + verbs.encode(fence))
+            drive.answer(drive.disk.drive_id + verbs.encode(fence))
         commits = 0
 
         def cut(sender: str, target: str, what: str) -> None:

@@ -199,7 +199,7 @@ def test_the_price_of_a_look_at_a_long_queue_is_not_one_at_the_cluster_for_each_
         monkeypatch.setattr(
             engine.cluster, "living", lambda view: looks.append(view) or before(view)
         )
-        assert await at(world, 1, engine.repairs._collect()) == []
+        assert await at(world, 1, engine.repairs.due()) == []
         assert engine.repairs.status.queue == 60
         assert len(looks) < 30
 
@@ -292,7 +292,7 @@ def test_the_smallest_margin_is_repaired_first() -> None:
             await enqueue(world, key, tuple(range(15, 15 - count, -1)))
         await asyncio.sleep(60.0)  # every node's turn has come
         repairs = world.node(1).engine.repairs
-        work = await at(world, 1, repairs._collect())
+        work = await at(world, 1, repairs.due())
         assert [each.entry.key for each in work] == [
             b"bucket\0six",
             b"bucket\0three",
@@ -314,7 +314,7 @@ def test_a_pause_stops_what_is_under_way() -> None:
         await world.power_on(4)
         await asyncio.sleep(60.0)  # every node's turn has come
         repairs = world.node(1).engine.repairs
-        brought, before = [], repairs._healer.repair
+        brought, before = [], world.node(1).engine.healer.repair
 
         async def first_ones(*args: Any, **named: Any) -> Healed:
             brought.append(args)
@@ -322,7 +322,7 @@ def test_a_pause_stops_what_is_under_way() -> None:
                 repairs.pause.heard(True)
             return await before(*args, **named)
 
-        repairs._healer.repair = first_ones
+        world.node(1).engine.healer.repair = first_ones
         await at(world, 1, repairs.round())
         assert 0 < repairs.status.repaired < 12
         repairs.pause.heard(False)

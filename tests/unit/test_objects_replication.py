@@ -311,7 +311,7 @@ async def walked(world: Mirrored, name: str = "here") -> Walk:
         await world.turns()
         await asyncio.sleep(limits.REPLICATION_LOOK_S)
     node = world.up()[-1]
-    return await node.engine.resync._walks.read(name, deadline=world.clock.monotonic() + 5)
+    return await node.engine.walks.read(name, deadline=world.clock.monotonic() + 5)
 
 
 async def rules(world: Mirrored, to: str) -> None:

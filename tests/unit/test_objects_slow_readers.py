@@ -38,7 +38,7 @@ class Port:
         self.world = world
         memory_bytes = int(room_bytes / S3_LANES["download"].share) + 1
         self.admission = Admission(LoopClock(), Notes(), memory_bytes)
-        self.places = self.admission._lines[Traffic.DOWNLOAD].places
+        self.places = self.admission.lines[Traffic.DOWNLOAD].places
         self.moved: dict[int, int] = {}
 
     async def download(self, row_s: float, number: int = 0, *, pause_after: int = 0) -> float:

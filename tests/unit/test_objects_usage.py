@@ -155,7 +155,7 @@ def test_a_drive_that_counted_wrongly_mends_itself_and_says_so() -> None:
         await asyncio.sleep(SETTLED_S)
         node = world.node(1)
         tallies = node.drives[0].catalog.tallies
-        tallies._tallies[b"bucket"] = [7, 7, 7, 7]
+        tallies.change(b"bucket\0none", (0, 0), (7, 7))
         mended: list[int] = []
         node.metrics.tallies_mended = mended.append
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
@@ -166,7 +166,7 @@ def test_a_drive_that_counted_wrongly_mends_itself_and_says_so() -> None:
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
         await world.spawn(node.life, node.engine.recounter.turn())
         assert sorted(mended) == [0, 0, 0, 1]
-        assert tallies._tallies[b"bucket"] == [1, 5, 0, 0]
+        assert tallies.tell(verbs.Tallies(("bucket",)))[0] == verbs.Tallied((verbs.Tally(1, 5),))
 
     simulate(story)
 

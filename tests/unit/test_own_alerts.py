@@ -11,7 +11,8 @@ import yaml
 
 from node.observe.alerts import LONG, READ, RULES, Alerts, Judge
 from node.observe.metrics import Metrics
-from node.observe.samples import Samples, Window, quantile
+from node.observe.samples import Window, quantile
+from tests.fakes.footprint import remembered
 from tests.unit.rules import ROOT, metric_names, read_rules
 
 CASES: list[dict[str, Any]] = yaml.safe_load((ROOT / "monitoring/alerts_test.yml").read_text())["tests"]  # fmt: skip
@@ -141,9 +142,9 @@ def test_quantiles_lie_within_their_bucket() -> None:
 
 
 def test_old_samples_go() -> None:
-    window, samples = Window(LONG), Samples
-    assert samples is not None
+    window = Window(LONG)
     for second in range(0, 20_000, 15):
         window.take(second, second, {LONG[0]: {(): second}})
     assert window.growth(LONG[0], 900) == {(): pytest.approx(900, abs=300)}
-    assert len(window._taken) <= 21 and len(window._older) <= 13
+    recent, older = 3, 2 + len(LONG)  # items that a sample of either kind takes here
+    assert remembered(window) <= 21 * recent + 13 * older

@@ -9,6 +9,7 @@ from node.errors import TargetFailed
 from node.rpc import auth
 from node.rpc.errors import BAD_MESSAGE, WRONG_SECRET, PeerRefused, decode_error, encode_error
 from node.rpc.wire.holdfast import peer_pb2 as pb
+from tests.fakes.footprint import remembered
 
 KEY = bytes(32)
 
@@ -132,7 +133,7 @@ def test_what_is_remembered_of_openings_is_bounded() -> None:
     receiver.check(first)
     for _ in range(3 * auth.OPENINGS_KEPT):
         receiver.check(opening(sender))
-    assert len(receiver._seen) <= auth.OPENINGS_KEPT
+    assert remembered(receiver) <= auth.OPENINGS_KEPT
     with pytest.raises(PeerRefused):
         receiver.check(first)
 

@@ -67,7 +67,7 @@ def head(wire: Wire, method: str, target: str, size: int = 0, **headers: str) ->
 
 
 def stored(wire: Wire, key: str) -> bytes:
-    return bytes(wire.world.store._bucket("bucket").objects[key].data)
+    return bytes(wire.world.store.held("bucket").objects[key].data)
 
 
 def data_of(size: int) -> bytes:

@@ -20,6 +20,7 @@ from node.errors import ConfigError
 from node.guard.policy import S3_LANES
 from node.http import connection
 from node.http.connection import HttpConnection
+from node.http.exchange import Exchange
 from node.http.server import HttpServer
 from node.s3.errors import refusal
 from tests.fakes.s3_world import World, listening
@@ -283,13 +284,14 @@ def test_a_long_upload_without_a_prospect_is_refused_before_it_becomes_a_task(
 ) -> None:
     narrow(monkeypatch, "upload", most=1, wait_s=0.5)
     begun: list[Any] = []
-    start = HttpConnection._start
+    run = Exchange.run
 
-    def noted(self: Any, exchange: Any, scope: Any) -> None:
-        begun.append(exchange)
-        start(self, exchange, scope)
+    async def noted(self: Exchange, *arguments: Any) -> None:
+        if asyncio.current_task() is not None:
+            begun.append(self)
+        await run(self, *arguments)
 
-    monkeypatch.setattr(HttpConnection, "_start", noted)
+    monkeypatch.setattr(Exchange, "run", noted)
     with listening(World()) as world:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
@@ -322,7 +324,7 @@ def test_a_request_that_is_there_when_its_connection_is_accepted_is_read_in_the_
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     begun: list[bool] = []
-    read = HttpConnection._read_what_came
+    read = HttpConnection._read_what_came  # noqa: SLF001
 
     def noted(self: Any, descriptor: int) -> None:
         read(self, descriptor)

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from node.cli import node_commands
 from node.cli.node_commands import Shipped
 from tests.unit.test_cli import run
 
@@ -35,6 +34,6 @@ def test_wheel_source_distribution_and_image_have_them() -> None:
         re.findall(r"^COPY (.*) \S+$", (ROOT / "Dockerfile").read_text(), re.M)
     ).split()
     sent = {line.removeprefix("!") for line in (ROOT / ".dockerignore").read_text().splitlines()}
-    for name in node_commands._FILES.values():
-        source = (ROOT / "node/cli/static" / name).resolve().relative_to(ROOT)
+    for link in (ROOT / "node/cli/static").iterdir():
+        source = link.resolve().relative_to(ROOT)
         assert source.parts[0] in copied and source.parts[0] in sent

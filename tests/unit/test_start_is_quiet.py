@@ -27,15 +27,15 @@ def node(**parts: Any) -> Node:
 
 def test_drives_are_not_called_unformatted_before_the_cluster_is_known() -> None:
     with capture_logs() as logs:
-        Node._on_drive(node(engine=None), drive(DriveState.UNFORMATTED))
+        Node.on_drive(node(engine=None), drive(DriveState.UNFORMATTED))
         assert not logs
-        Node._on_drive(node(engine=object()), drive(DriveState.UNFORMATTED))
-        Node._on_drive(node(engine=None), drive(DriveState.CORRUPT))
+        Node.on_drive(node(engine=object()), drive(DriveState.UNFORMATTED))
+        Node.on_drive(node(engine=None), drive(DriveState.CORRUPT))
     assert [line["now"] for line in logs] == ["unformatted", "corrupt"]
 
 
 @pytest.mark.parametrize(("new", "level"), [(Status.UP, "info"), (Status.DEAD, "warning")])
 def test_a_peer_that_comes_is_no_warning(new: Status, level: str) -> None:
     with capture_logs() as logs:
-        Node._on_member(node(), "n2:9002", Status.UNKNOWN, new)
+        Node.on_member(node(), "n2:9002", Status.UNKNOWN, new)
     assert [line["log_level"] for line in logs] == [level]

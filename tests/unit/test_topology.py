@@ -117,8 +117,8 @@ class Mesh:
         self.desks: dict[str, Handshake] = {}
         self.formings = {}
         for name in world.nodes:
-            forming, _, _ = world.node(name)
-            forming._access = NodeDrives(name, OneGate(world, name), _Calls(self, name))
+            access = NodeDrives(name, OneGate(world, name), _Calls(self, name))
+            forming, _, _ = world.node(name, access)
             self.formings[name] = forming
             self.desks[name] = Handshake(name, OneGate(world, name), forming)
 

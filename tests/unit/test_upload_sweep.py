@@ -12,7 +12,7 @@ from node.errors import NoSuchUpload, QuorumLost, Unavailable
 from node.model.listings import CompletedPart
 from node.model.objects import NewObject
 from node.objects.upload_records import UploadRecords
-from node.objects.upload_sweep import UploadSweep
+from node.quorum.lookup import Lookup
 from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import TICKET_S, ClusterWorld, Dark, simulate
 from tests.unit.test_objects_everyday import content
@@ -161,14 +161,14 @@ def test_one_key_that_cannot_be_read_keeps_no_other_upload(monkeypatch: pytest.M
     async def story(world: ClusterWorld) -> None:
         await world.bucket()
         await leftovers(world, monkeypatch, "a", "b", "c")
-        has_ended = UploadSweep._has_ended
+        locate = Lookup.locate
 
-        async def asked(self: UploadSweep, bucket: str, key: str, *rest: Any) -> bool:
-            if key == "a":
+        async def asked(self: Lookup, view: Any, key: bytes, *rest: Any, **how: Any) -> Any:
+            if key == b"bucket\0a":
                 raise QuorumLost("its outcome is unknown")
-            return await has_ended(self, bucket, key, *rest)
+            return await locate(self, view, key, *rest, **how)
 
-        monkeypatch.setattr(UploadSweep, "_has_ended", asked)
+        monkeypatch.setattr(Lookup, "locate", asked)
         with pytest.raises(QuorumLost):
             await sweep(world)
         assert await uploads(world) == ["a"]
@@ -180,13 +180,14 @@ def test_more_uploads_than_one_round_has_time_for(monkeypatch: pytest.MonkeyPatc
     async def story(world: ClusterWorld) -> None:
         await world.bucket()
         await leftovers(world, monkeypatch, *"abcdefgh")
-        has_ended = UploadSweep._has_ended
+        locate = Lookup.locate
 
-        async def slowly(self: UploadSweep, *asked: Any) -> bool:
-            await asyncio.sleep(1)
-            return await has_ended(self, *asked)
+        async def slowly(self: Lookup, view: Any, key: bytes, *rest: Any, **how: Any) -> Any:
+            if key.startswith(b"bucket\0"):
+                await asyncio.sleep(1)
+            return await locate(self, view, key, *rest, **how)
 
-        monkeypatch.setattr(UploadSweep, "_has_ended", slowly)
+        monkeypatch.setattr(Lookup, "locate", slowly)
         node = world.node(1)
         for _ in range(4):
             with contextlib.suppress(Unavailable):

@@ -40,7 +40,7 @@ _DAMAGED = frozenset({DriveFault.CORRUPT, DriveFault.FORGETFUL})
 
 
 class Server:
-    """Serves one drive over one socket."""
+    """Serves one drive over one socket: by `run`, or by `try_open`, `take` and `close` in another loop."""
 
     def __init__(
         self,
@@ -55,15 +55,15 @@ class Server:
         self._witness = witness or Witness()
         self._sending = threading.Lock()
         self._outlet = Outlet(self._send, self._condemn)
-        self._store: Store | None = None
+        self.store: Store | None = None
         self._closed: DriveError = DriveError(DriveFault.UNFORMATTED)  # why there is no store
-        self._condemned: DriveError | None = None
+        self.condemned: DriveError | None = None
         self._now: list[Encoded] = []
         self._waiting: list[Encoded] = []
 
     def run(self) -> None:
         """Until the other end is closed."""
-        self._try_open()
+        self.try_open()
         rest = b""
         while True:
             try:
@@ -72,16 +72,16 @@ class Server:
                 break
             if not received:
                 break
-            rest = self._take(rest + received if rest else received)
-        self._close()
+            rest = self.take(rest + received if rest else received)
+        self.close()
 
-    def _close(self) -> None:
+    def close(self) -> None:
         """The node is gone: everything that is written is kept."""
-        if self._store is not None and self._condemned is None:
-            self._store.close(_CLOSE_S)
+        if self.store is not None and self.condemned is None:
+            self.store.close(_CLOSE_S)
 
     # ---- frames ------------------------------------------------------------------------------------
-    def _take(self, data: bytes) -> bytes:
+    def take(self, data: bytes) -> bytes:
         """Handles all whole frames in `data`; -> what is left over."""
         view = memoryview(data)
         at, end = 0, len(data)
@@ -100,9 +100,9 @@ class Server:
     def _one(self, call: int, drive_id: bytes, payload: memoryview) -> None:
         try:
             verb = verbs.decode_verb(payload)
-            if self._condemned is not None and not isinstance(verb, verbs.Retire | verbs.Believe):
-                raise DriveError(self._verdict(), self._condemned.detail)
-            store = self._store
+            if self.condemned is not None and not isinstance(verb, verbs.Retire | verbs.Believe):
+                raise DriveError(self._verdict(), self.condemned.detail)
+            store = self.store
             if store is not None and drive_id == store.drive_id:
                 answer = store.small(verb)
                 if answer is not None:
@@ -110,8 +110,8 @@ class Server:
                     (self._waiting if waits else self._now).append((call, verbs.encode(reply)))
                     return
             if store is None and isinstance(verb, verbs.Check | verbs.FormatRead):
-                self._try_open()
-                store = self._store
+                self.try_open()
+                store = self.store
             if store is None or isinstance(
                 verb, verbs.FormatRead | verbs.FormatWrite | verbs.Retire | verbs.Believe
             ):
@@ -135,14 +135,14 @@ class Server:
     def _end_batch(self) -> None:
         now, self._now = self._now, []
         waiting, self._waiting = self._waiting, []
-        if self._store is not None and self._condemned is None:
+        if self.store is not None and self.condemned is None:
             try:
-                self._store.end_batch(waiting, now)
+                self.store.end_batch(waiting, now)
             except DriveError as error:
                 self._condemn(error)
-        if self._condemned is not None:
+        if self.condemned is not None:
             # Nothing of a batch that may not have been written is acknowledged.
-            failed = verbs.encode(verbs.Failed(self._verdict(), self._condemned.detail))
+            failed = verbs.encode(verbs.Failed(self._verdict(), self.condemned.detail))
             now = [(call, failed) for call, _ in (*now, *waiting)]
         self._send(now)
 
@@ -161,27 +161,27 @@ class Server:
             return  # the node is gone; the serving thread sees that, too
 
     def _condemn(self, error: DriveError) -> None:
-        if self._condemned is None:
-            self._condemned = error
+        if self.condemned is None:
+            self.condemned = error
             self._witness.doubt()
 
     def _verdict(self) -> DriveFault:
         """What a condemned drive answers. One with a damaged catalog is not opened again: it would soon end so."""
-        damaged = self._condemned is not None and self._condemned.fault in _DAMAGED
-        return self._condemned.fault if self._condemned and damaged else DriveFault.CONDEMNED
+        damaged = self.condemned is not None and self.condemned.fault in _DAMAGED
+        return self.condemned.fault if self.condemned and damaged else DriveFault.CONDEMNED
 
     def _let_go_of_damaged(self) -> None:
         """A drive that is served with a damaged catalog is closed, so that it can be made a new one."""
-        damage = self._condemned if self._verdict() in _DAMAGED else None
-        if self._store is None or (damage := damage or self._store.damage) is None:
+        damage = self.condemned if self._verdict() in _DAMAGED else None
+        if self.store is None or (damage := damage or self.store.damage) is None:
             return
-        store, self._store = self._store, None
-        self._closed, self._condemned = damage, None
+        store, self.store = self.store, None
+        self._closed, self.condemned = damage, None
         with contextlib.suppress(DriveError):  # it is damaged
             store.close(_CLOSE_S)
 
     # ---- before there is a store -------------------------------------------------------------------
-    def _try_open(self, *, fresh: bool = False) -> None:
+    def try_open(self, *, fresh: bool = False) -> None:
         """Opens the drive if it is formatted; else notes why not. Tried again by the verbs below."""
         try:
             data = layout.read_format(self._options.path)
@@ -189,7 +189,7 @@ class Server:
                 raise DriveError(DriveFault.UNFORMATTED)
             drive_id = layout.drive_id_of(data)
             layout.check_version(data)
-            self._store = Store(
+            self.store = Store(
                 self._options,
                 drive_id,
                 self._arena,
@@ -209,8 +209,8 @@ class Server:
                 return self._format(drive_id, verb.data)
             case verbs.Retire():
                 self._let_go_of_damaged()
-                if self._store is not None or self._closed.fault not in _DAMAGED:
-                    why = "it can be opened" if self._store is not None else str(self._closed)
+                if self.store is not None or self._closed.fault not in _DAMAGED:
+                    why = "it can be opened" if self.store is not None else str(self._closed)
                     raise DriveError(DriveFault.BAD_REQUEST, f"not a damaged drive: {why}")
                 layout.retire(self._options.path)
                 self._closed = DriveError(DriveFault.UNFORMATTED)
@@ -228,7 +228,7 @@ class Server:
 
     def _believe(self, verb: verbs.Believe) -> verbs.Reply:
         self._let_go_of_damaged()
-        is_open = self._store is not None
+        is_open = self.store is not None
         if is_open or self._closed.fault is not DriveFault.FORGETFUL:
             raise DriveError(DriveFault.BAD_REQUEST, "this drive has forgotten nothing")
         engine = Engine(os.path.join(self._options.path, layout.CATALOG))
@@ -238,8 +238,8 @@ class Server:
             engine.close()
         self._witness.meet(NO_DRIVE, empty=True)  # what it remembers is not to count either
         self._closed = DriveError(DriveFault.UNFORMATTED)
-        self._try_open()
-        if self._store is None:
+        self.try_open()
+        if self.store is None:
             raise self._closed
         return verbs.Done()
 
@@ -256,16 +256,16 @@ class Server:
             raise DriveError(
                 DriveFault.WRONG_DRIVE, f"this is {layout.drive_id_of(there).hex()} already"
             )
-        if self._store is not None and self._store.drive_id != wanted:
+        if self.store is not None and self.store.drive_id != wanted:
             # The directory was emptied under a store that has not noticed yet. Whatever its catalog says at
             # the end is about files that are no more.
-            gone, self._store = self._store, None
+            gone, self.store = self.store, None
             with contextlib.suppress(Exception):
                 gone.close(_CLOSE_S)
         if there != data:
             layout.write_format(path, data)
-        if self._store is None:
-            self._try_open(fresh=not there)
-        if self._store is None:
+        if self.store is None:
+            self.try_open(fresh=not there)
+        if self.store is None:
             raise self._closed
         return verbs.Done()

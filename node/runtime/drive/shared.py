@@ -78,7 +78,7 @@ class SharedServer(Server):
         )  # shard files, by whose they are
 
     def run(self) -> None:
-        self._try_open()
+        self.try_open()
         with selectors.DefaultSelector() as waiting:
             waiting.register(self._node.connection, selectors.EVENT_READ, self._node)
             waiting.register(self._door, selectors.EVENT_READ)
@@ -89,7 +89,7 @@ class SharedServer(Server):
                     elif not self._hear(key.data):
                         waiting.unregister(key.data.connection)
                         self._let_go(key.data)
-        self._close()
+        self.close()
 
     def _let_in(self, waiting: selectors.BaseSelector) -> None:
         try:
@@ -119,7 +119,7 @@ class SharedServer(Server):
         if not received:
             return False
         self._whose = caller.number
-        caller.rest = self._take(caller.rest + received if caller.rest else received)
+        caller.rest = self.take(caller.rest + received if caller.rest else received)
         return True
 
     def _let_go(self, caller: _Caller) -> None:
@@ -128,8 +128,8 @@ class SharedServer(Server):
         with caller.sending:
             caller.connection.close()
         for data_id in self._unfinished.pop(caller.number, ()):
-            if self._store is not None:
-                self._store.files.drop(data_id, lambda _: None)
+            if self.store is not None:
+                self.store.files.drop(data_id, lambda _: None)
 
     # ---- what differs from a drive with one caller -------------------------------------------------
     def _one(self, call: int, drive_id: bytes, payload: memoryview) -> None:
@@ -184,7 +184,7 @@ class SharedServer(Server):
                     caller.connection.shutdown(socket.SHUT_RDWR)  # the serving thread sees that
                     raise
 
-    def _try_open(self, *, fresh: bool = False) -> None:
+    def try_open(self, *, fresh: bool = False) -> None:
         super()._try_open(fresh=fresh)
-        if self._store is not None:
-            self._store.files.arenas = self._arenas
+        if self.store is not None:
+            self.store.files.arenas = self._arenas
