@@ -21,7 +21,8 @@ meantime it takes in what peers tell, and the refreshes of living holders; these
 other (a holder that is over at some servers), so an entry may then have several holders.
 
 An Acquire that arrives after its own Release (they may travel on different channels) would stay for a
-lease with nobody to want it, so releases of unknown attempts are remembered for a while.
+lease with nobody to want it, so releases of unknown attempts are remembered for a while. A recovering server
+remembers all: another peer's table, or a refresh, that still has the lock may be on its way.
 
 Here are the rules; who holds what and who waits is kept by `locks.claims`, so that a step does not depend on
 how many locks there are. Time is the server's monotonic clock, handed in with each step.
@@ -124,12 +125,15 @@ class LockTable:
     def release(self, msg: Release, now_s: float) -> list[Late]:
         """Give back, or stop waiting. Returns what became of waiters."""
         key = (msg.owner, msg.resources)
+        known = True
         if (grant := self.claims.find(key)) is not None:
             self._drop(grant, now_s)
         elif (waiter := self.claims.waiters.get(key)) is not None:
             self._refuse_waiter(waiter, now_s, _RELEASED)
             self._promote(msg.resources, now_s)
-        elif not self._release_one_by_one(msg.owner, msg.resources, now_s):
+        else:
+            known = self._release_one_by_one(msg.owner, msg.resources, now_s)
+        if not known or self._recovery is not None:
             self._released_early[key] = now_s + self.lease_s
             if len(self._released_early) > _MAX_REMEMBERED:
                 self._released_early.popitem(last=False)

@@ -246,6 +246,16 @@ def test_what_peers_told_right_after_a_restart_is_not_taken_in() -> None:
     assert table.size == 1
 
 
+def test_a_lock_that_was_given_back_during_recovery_does_not_return_with_older_news() -> None:
+    table = LockTable(0.0, 2, peers=("n2", "n3", "n4"), writes_only=True)
+    held = LockEntry("object:b/a", _W, _owner(1, "n2"), 0.1)
+    table.learn("n2", [held], 2.1)
+    table.release(Release((held.resource,), held.owner), 2.2)
+    assert not table.refresh(Refresh((held.resource,), held.owner), 2.3).ok
+    table.learn("n3", [held], 2.4, asked_s=2.1)
+    assert isinstance(table.acquire(_ask(2, held.resource), 2.5), Granted)
+
+
 def test_locks_that_are_taken_from_their_holders_are_counted() -> None:
     table = _open()
     for number, node in enumerate(("n1", "n2", "n3", "n4", "n5")):
