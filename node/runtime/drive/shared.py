@@ -185,6 +185,6 @@ class SharedServer(Server):
                     raise
 
     def try_open(self, *, fresh: bool = False) -> None:
-        super()._try_open(fresh=fresh)
+        super().try_open(fresh=fresh)
         if self.store is not None:
             self.store.files.arenas = self._arenas
