@@ -167,6 +167,17 @@ CASES: tuple[Case, ...] = (
         load=_load("--op delete --prepare --prepare-conns 32 --size 4K --conns 32 --count 2000"),
     ),
     *_workers(),
+    *(
+        Case(
+            name=f"delete-each-{conns}{which}",
+            durability="strict",
+            kind="delete-many",
+            load=_load(f"--op delete --conns {conns}"),
+            full=True,
+        )
+        for conns in (1, 32)
+        for which in ("", "-versioned")
+    ),
     Case(name="delete-many", durability="strict", kind="delete-many"),
     Case(name="delete-many-versioned", durability="strict", kind="delete-many"),
     Case(

@@ -6,11 +6,10 @@ import base64
 import hashlib
 import http.client
 import time
-from collections.abc import Callable
 from typing import Any
 
 from bench import machine
-from bench.cluster import DevCluster
+from bench.cluster import ClusterFailed, DevCluster
 from bench.signer import Query, Signer
 
 KEYS = 1000
@@ -36,15 +35,16 @@ def send(cluster: DevCluster, method: str, path: str, query: Query, body: bytes)
         connection.close()
 
 
-def measure(
-    cluster: DevCluster, name: str, versioned: bool, fill: Callable[[str], object]
-) -> dict[str, Any]:
-    """`fill(bucket)` writes KEYS objects whose names are their numbers."""
-    bucket = f"bench-{name}"
-    made = send(cluster, "PUT", f"/{bucket}", (), b"")[0]
+def create(cluster: DevCluster, bucket: str, *, versioned: bool) -> None:
+    status, answer = send(cluster, "PUT", f"/{bucket}", (), b"")
     if versioned:
-        made = send(cluster, "PUT", f"/{bucket}", [("versioning", "")], _VERSIONED)[0]
-    fill(bucket)
+        status, answer = send(cluster, "PUT", f"/{bucket}", [("versioning", "")], _VERSIONED)
+    if status != 200:
+        raise ClusterFailed(f"{bucket}: {answer}")
+
+
+def measure(cluster: DevCluster, bucket: str) -> dict[str, Any]:
+    """Of a bucket with KEYS objects whose names are their numbers."""
     keys = "".join(f"<Object><Key>{number:08d}</Key></Object>" for number in range(KEYS))
     document = f"<Delete><Quiet>true</Quiet>{keys}</Delete>".encode()
     time.sleep(_SETTLED_S)
@@ -54,7 +54,7 @@ def measure(
     took_s = time.perf_counter() - began
     time.sleep(_SETTLED_S)
     user, system = machine.cpu_between(before, machine.cpu_ticks(pids))
-    errors = answer.count("<Error>") + (made != 200) + (status != 200)
+    errors = answer.count("<Error>") + (status != 200)
     return {
         "server_cpu_ms_per_op": round((user + system) * 1e3 / KEYS, 3),
         "max_ms": round(took_s * 1e3, 1),

@@ -123,19 +123,25 @@ def idle_memory(cluster: DevCluster) -> Figures:
 
 
 def delete_many(cluster: DevCluster, case: Case, turn: int) -> Figures:
-    """An operation is a key."""
-
-    def fill(bucket: str) -> None:
-        argv = ["--bucket", bucket, "--prefix", "", "--op", "put", "--size", "4K"]
-        made = load(
-            cluster,
-            [*endpoints(cluster, None), *argv, "--conns", "16", "--count", str(deletes.KEYS)],
-        )
-        if made["errors"]:
-            raise CaseFailed(f"filling: {made['error_kinds']}")
-
-    versioned = case.name.endswith("versioned")
-    return deletes.measure(cluster, f"{case.name}-{turn}", versioned, fill)
+    """An operation is a key. A case with a load deletes the same keys by a request each."""
+    bucket = f"bench-{case.name}-{turn}"
+    deletes.create(cluster, bucket, versioned=case.name.endswith("versioned"))
+    keys = [
+        *endpoints(cluster, None),
+        "--bucket",
+        bucket,
+        "--prefix",
+        "",
+        "--count",
+        str(deletes.KEYS),
+    ]
+    made = load(cluster, [*keys, "--op", "put", "--size", "4K", "--conns", "16"])
+    if made["errors"]:
+        raise CaseFailed(f"filling: {made['error_kinds']}")
+    if case.load:
+        pids = ",".join(map(str, cluster.pids()))
+        return load(cluster, [*keys, *case.load, "--server-pids", pids])
+    return deletes.measure(cluster, bucket)
 
 
 def listing(cluster: DevCluster, case: Case, prefix: str) -> Figures:

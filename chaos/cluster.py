@@ -90,6 +90,14 @@ class Cluster:
                 raise LabError(f"the server of node {node} ended; it said:\n{said}")
         return all(self.see.healthy(n) for n in self.world.nodes)
 
+    def locks_are_redundant(self) -> bool:
+        """A node that has just started takes writes some seconds before its lock server counts."""
+        try:
+            said = [self.see.s3_get(n, "/health/cluster?maintenance=true") for n in self.alive()]
+        except WireError:
+            return False
+        return not any(b"lock servers are missing" in answer.body for answer in said)
+
     def repaired(self) -> bool:
         depths = [self.see.gauge(n, "holdfast_repair_queue_depth") for n in self.alive()]
         return all(depth == 0 for depth in depths)
@@ -111,6 +119,7 @@ class Cluster:
             if not self.world.powered(node):
                 self.world.poweron(node)
         wait_for("all nodes take writes", self.ready, START_S)
+        wait_for("every lock server grants", self.locks_are_redundant, START_S)
         for peer in self.world.nodes:
             closed = partial(self.breakers_everywhere, peer, CLOSED)
             wait_for(f"breakers of node {peer} are closed", closed, 30)

@@ -135,6 +135,7 @@ def dark(world: DevWorld, node: int) -> Iterator[None]:
     finally:
         world.start(node)
         world.wait_ready(node)
+        world.wait_redundant()
 
 
 def check_access(page: Page) -> None:

@@ -102,6 +102,8 @@ class DevWorld:
         for node in self.pool(1):
             self.start(node)
         self.wait_ready(*self.pool(1))
+        if self.pool_size > 2:
+            self.wait_redundant()
 
     def down(self) -> None:
         for node in list(self.processes):
@@ -156,6 +158,10 @@ class DevWorld:
 
     def wait_ready(self, *nodes: int, what: str = "ready/write") -> None:
         self.until(lambda: all(self.ready(node, what) for node in nodes), f"{nodes} to be {what}")
+
+    def wait_redundant(self) -> None:
+        """Until any node may be lost: one that has just started takes writes before its lock server counts."""
+        self.wait_ready(*self.processes, what="cluster?maintenance=true")
 
     def until(self, condition: Callable[[], bool], what: str, bound_s: float = START_S) -> None:
         end = time.monotonic() + bound_s

@@ -67,7 +67,6 @@ def open_files(world: DevWorld, node: int) -> set[str]:
 def test_all_nodes_are_restarted_in_their_processes_while_clients_write(world: DevWorld) -> None:
     writer = Writer(world)
     before = {node: open_files(world, node) for node in world.numbers}
-    world.wait_ready(1, what="cluster?maintenance=true")  # it was formed a moment ago
     writer.start()
     try:
         said = world.command("node", "restart", "--all", bound_s=400)

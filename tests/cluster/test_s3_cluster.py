@@ -463,7 +463,7 @@ def test_a_killed_node_costs_no_request_of_the_others_and_comes_back(
         time.sleep(4)
         world.start(4)
         world.wait_ready(4)
-        time.sleep(1)
+        world.wait_redundant()
     print(f"killed node: {len(load.acknowledged)} writes, longest {load.longest_s:.2f} s")
     assert not load.failures, load.failures[:5]
     assert len(load.acknowledged) > 20
@@ -481,6 +481,7 @@ def test_a_frozen_node_costs_no_request_of_the_others(world: DevWorld, bucket: s
     assert not load.failures, load.failures[:5]
     load.check(1)
     world.wait_ready(1, 2, 3, 4)
+    world.wait_redundant()
     load.check(4)
 
 

@@ -1,12 +1,15 @@
 """Nodes that start again in the middle of writes."""
 
 import asyncio
+import random
+from itertools import permutations
 
 import pytest
 
 from tests.sim.test_sim_world import put
-from tests.sim.world import World, simulate
+from tests.sim.world import Box, World, simulate
 
+LARGE = bytes(1_200_000)
 SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(1, 12))]
 
 
@@ -32,3 +35,58 @@ def test_a_restarted_lock_server_keeps_no_lock_that_nobody_holds(seed: int) -> N
         assert table.snapshot(world.now) == []
 
     assert simulate(scenario, seed=seed).anomalies == []
+
+
+def failures_while_nodes_take_turns(seed: int) -> list[str]:
+    """Each node is lost as soon as the cluster can spare it, while every client has keys of its own."""
+    rng, failed = random.Random(seed), []
+
+    async def client(world: World, number: int) -> None:
+        box = world.boxes[at := 1 + number % 4]
+        while True:
+            await asyncio.sleep(rng.uniform(0.0, 0.4))
+            if not is_ready(box):
+                continue
+            method = rng.choice(("PUT", "PUT", "PUT", "GET", "DELETE"))
+            body = b"" if method != "PUT" else LARGE if rng.random() < 0.05 else b"small"
+            cuts, began = box.cuts, world.now
+            path = f"/bucket/{number}-{cuts}-{rng.randrange(3)}"
+            answer = await world.client.request(at, method, path, body=body)
+            if answer.status not in (200, 204, 404) and box.cuts == cuts:
+                failed.append(f"{began:.3f} to {world.now:.3f} {method} {path}: {answer.code}")
+
+    async def scenario(world: World) -> None:
+        await world.start()
+        assert (await world.client.request(1, "PUT", "/bucket")).status == 200
+        for pair in permutations(world.network.hosts, 2):  # as on a busy machine
+            world.network.clog[pair] = rng.uniform(0.0, 0.02)
+        clients = [asyncio.ensure_future(client(world, number)) for number in range(8)]
+        for number in rng.sample(list(world.boxes), 4):
+            await asyncio.sleep(rng.uniform(0.0, 2.0))
+            away_s = rng.choice((0.0, 0.5, 1.0, 2.0, 4.0))
+            if rng.random() < 0.6:
+                world.power_off(number)
+                await asyncio.sleep(away_s)
+                world.power_on(number)
+            else:
+                world.kill(number, away_s + 0.3)
+            await world.until(lambda: all(map(may_be_spared, world.boxes.values())), 120)
+        await asyncio.sleep(6.0)
+        for each in clients:
+            each.cancel()
+
+    world = simulate(scenario, seed=seed)
+    return failed + world.anomalies
+
+
+def is_ready(box: Box) -> bool:
+    return box.serving and box.node.health.ready_write()[0]
+
+
+def may_be_spared(box: Box) -> bool:
+    return box.serving and box.node.health.cluster(True)[0]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_no_request_fails_while_one_node_after_the_other_is_lost(seed: int) -> None:
+    assert failures_while_nodes_take_turns(seed) == []
