@@ -61,7 +61,7 @@ class CrashDrive(MemoryDrive):
     @property
     def unsynced(self) -> int:
         """Batches and unfinished files that a power-off decides about."""
-        return self.disk.engine.unsynced + len(self._stages)
+        return self.disk.engine.unsynced + len(self.stages)
 
     # ---- serving ---------------------------------------------------------------------------------
     def _serve(self, frame: bytes, answered: Callable[[verbs.Reply], None]) -> None:
@@ -69,7 +69,7 @@ class CrashDrive(MemoryDrive):
         counted = name != "Check"  # the drive state check is no part of any story
         if counted and not self.watch.before(name, name not in _READING):
             return
-        reply, waits = self._answer(frame)
+        reply, waits = self.answer(frame)
         self._write_out()
         if counted:
             self.watch.after()
@@ -149,7 +149,7 @@ class CrashDrive(MemoryDrive):
                 engine.forget_unsynced()
             case Unsynced.TORN:
                 engine.forget_unsynced(rng.randint(0, engine.unsynced))
-        for data_id, written in self._stages.items():
+        for data_id, written in self.stages.items():
             if unsynced is not Unsynced.LOST:
                 # A file that a record names is rebuilt beside itself, and stays as it is.
                 self.disk.files.setdefault(data_id, _left(written, unsynced, rng))
@@ -163,7 +163,7 @@ class CrashDrive(MemoryDrive):
         if let_go:
             self._remains.add(let_go)()
         for data_id in self._remains.due(all_of_them=True):
-            if data_id not in self._stages:
+            if data_id not in self.stages:
                 self.disk.files.pop(data_id, None)
 
     def leftovers(self) -> list[str]:
@@ -171,7 +171,7 @@ class CrashDrive(MemoryDrive):
         catalog = self.catalog
         found = [f"undecided write of {key!r}" for key in catalog.undecided]
         found += [f"staged file {data_id.hex()}" for data_id in catalog.staged]
-        found += [f"half-written file {data_id.hex()}" for data_id in self._stages]
+        found += [f"half-written file {data_id.hex()}" for data_id in self.stages]
         found += [
             f"file {data_id.hex()} without a record"
             for data_id in self.disk.files
