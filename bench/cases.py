@@ -70,7 +70,8 @@ def _large() -> list[Case]:
         common = f"--size {size} --conns {conns} --count {count}"
         for op, load in (
             ("put", f"--op put {common}"),
-            ("get", f"--op get --prepare --keys {conns} {common}"),
+            # Several keys: a node has data shards of some, and has to decode the others.
+            ("get", f"--op get --prepare --keys {max(conns, 4)} {common}"),
         ):
             found.append(
                 Case(

@@ -14,6 +14,7 @@ the catalog ("inline"), as block 0.
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from xxhash import xxh3_64_digest, xxh3_64_intdigest, xxh3_128_digest
@@ -30,7 +31,9 @@ __all__ = [
     "MAGIC",
     "ShardHeader",
     "seal",
+    "seal_all_inline",
     "seal_inline",
+    "verified",
     "verify",
     "verify_inline",
 ]
@@ -154,11 +157,7 @@ def seal(frame: memoryview, *, data_id: bytes, shard: int, block: int) -> None:
 
 def verify(frame: Buffer, *, data_id: bytes, shard: int, block: int) -> bool:
     """True if the frame is whole and is this block of this shard of this data. Copies nothing."""
-    if len(frame) < CHECKSUM_BYTES:
-        return False
-    view = memoryview(frame)
-    expected = xxh3_128_digest(view[CHECKSUM_BYTES:], seed=_seed(data_id, shard, block))
-    return view[:CHECKSUM_BYTES] == expected
+    return bool(verified({shard: frame}, data_id=data_id, block=block))
 
 
 def seal_inline(payload: Buffer, *, data_id: bytes, shard: int) -> bytes:
@@ -171,11 +170,36 @@ def verify_inline(frame: Buffer, *, data_id: bytes, shard: int) -> bool:
     return verify(frame, data_id=data_id, shard=shard, block=0)
 
 
+def seal_all_inline(payloads: Iterable[Buffer], *, data_id: bytes) -> list[bytes]:
+    """`seal_inline` of shards 0, 1, and so on."""
+    _check_id(data_id)
+    return [
+        xxh3_128_digest(payload, xxh3_64_intdigest(_SEED.pack(data_id, shard, 0))) + payload
+        for shard, payload in enumerate(payloads)
+    ]
+
+
+def verified(frames: Mapping[int, Buffer], *, data_id: bytes, block: int) -> dict[int, memoryview]:
+    """The payloads of the frames that `verify`, by shard; the others are left out. Copies nothing."""
+    _check_id(data_id)
+    good = {}
+    for shard, frame in frames.items():
+        payload = memoryview(frame)[CHECKSUM_BYTES:]
+        seed = xxh3_64_intdigest(_SEED.pack(data_id, shard, block))
+        if xxh3_128_digest(payload, seed) == frame[:CHECKSUM_BYTES]:
+            good[shard] = payload
+    return good
+
+
 def _seed(data_id: bytes, shard: int, block: int) -> int:
+    _check_id(data_id)
+    return xxh3_64_intdigest(_SEED.pack(data_id, shard, block))
+
+
+def _check_id(data_id: bytes) -> None:
     # struct would silently cut or pad an id of another length, and two ids would share a seed.
     if len(data_id) != DATA_ID_BYTES:
         raise FrameError(f"data id of {len(data_id)} bytes, not {DATA_ID_BYTES}")
-    return xxh3_64_intdigest(_SEED.pack(data_id, shard, block))
 
 
 def _header_checksum(body: bytes) -> bytes:

@@ -73,10 +73,9 @@ class StripeLayout:
 
     def block_bytes(self, stripe: int) -> int:
         """Payload length of each of a stripe's n blocks: the length of its rows."""
-        carried = self.stripe_bytes(stripe)
-        if stripe < self.stripes - 1:
+        if 0 < (stripe + 1) * self.stripe_data_bytes < self.size_bytes:
             return self.full_block_bytes
-        return -(-carried // self.k)
+        return -(-self.stripe_bytes(stripe) // self.k)
 
     def frame_bytes(self, stripe: int) -> int:
         """Length of a stripe's frame in each shard: checksum and payload."""
@@ -117,5 +116,5 @@ class StripeLayout:
         return slices
 
     def _check(self, stripe: int) -> None:
-        if not 0 <= stripe < self.stripes:
+        if not 0 <= stripe * self.stripe_data_bytes < self.size_bytes:
             raise LayoutError(f"stripe {stripe} of {self.stripes}")

@@ -118,7 +118,7 @@ class LockTable:
         if len(resources) == 1 and resources[0] not in self.claims.entries:
             if self.claims.size >= self._max_entries:
                 return _FULL
-            self._grant(key, msg.mode, now_s)
+            self.claims.grant(key, msg.mode, now_s, now_s + self.lease_s)
             return self._granted
         return self._acquire_contended(key, msg, now_s)
 
@@ -127,7 +127,8 @@ class LockTable:
         key = (msg.owner, msg.resources)
         known = True
         if (grant := self.claims.find(key)) is not None:
-            self._drop(grant, now_s)
+            if self.claims.drop(grant):
+                self._promote(msg.resources, now_s)
         elif (waiter := self.claims.waiters.get(key)) is not None:
             self._refuse_waiter(waiter, now_s, _RELEASED)
             self._promote(msg.resources, now_s)
@@ -137,7 +138,7 @@ class LockTable:
             self._released_early[key] = now_s + self.lease_s
             if len(self._released_early) > _MAX_REMEMBERED:
                 self._released_early.popitem(last=False)
-        return self._take_late()
+        return self._take_late() if self._late else []
 
     def refresh(self, msg: Refresh, now_s: float) -> Refreshed:
         """Begin a new lease for what the owner holds here; says what it does not hold (any more)."""

@@ -227,6 +227,7 @@ DRIVE_DOUBT_S = (
     3.0  # files synced so long before a failed sync are read again: since the last good check
 )
 DRIVE_SYNC_HERE_S = 0.0005  # a log sync that takes less is not worth another thread
+DRIVE_FRAME_HERE_S = 0.002  # nor is a read or a write of a shard file
 DRIVE_LAZY_SYNC_S = 0.5  # flags and queue rows are durable after this at the latest
 DRIVE_STAGE_IDLE_S = 6 * 3600.0  # an unfinished shard file that nobody writes to is dropped
 ATTEMPT_LIFE_S = (

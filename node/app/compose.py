@@ -411,6 +411,7 @@ class Node:
         cluster = await self.forming.run()
         topology = build_topology(self.settings, cluster)
         self.engine = Engine(self, topology)
+        self.inbound.handlers |= self.engine.handlers
         self.forming.on_change(self._on_format)
         await self.engine.start(partial(jobs, self))
         self.log.info(
@@ -587,10 +588,10 @@ class Node:
         async def admin(context: PeerContext, payload: bytes) -> bytes:
             return await self.facts.on_admin(context, payload)
 
-        def later(method: Method) -> Callable[[PeerContext, bytes], Any]:
-            return lambda context, payload: self._ready().handlers[method](context, payload)
+        def not_yet(_context: PeerContext, _payload: bytes) -> bytes:
+            raise NotReady("the node is not ready yet")
 
-        engine = {method: later(method) for method in _ENGINE_METHODS}
+        engine = dict.fromkeys(_ENGINE_METHODS, not_yet)  # until it brings its own
         return {**engine, Method.FORMING: forming, Method.INFO: info, Method.ADMIN: admin}
 
     def _ready(self) -> Engine:

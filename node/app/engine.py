@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from functools import partial
 from typing import Any, Protocol
 
 from locks.driver import LockService
@@ -167,9 +168,8 @@ class Engine:
         self.cluster.own_drives = gate.online
         self.cluster.own_filling = gate.filling
         self.cluster.own_avoided = self._avoided
-        step = node.metrics.peer_step
-        self.cluster.avoided_for_reads = lambda peer: step(peer) >= Step.AVOIDED_FOR_READS
-        self.cluster.avoided_for_writes = lambda peer: step(peer) >= Step.AVOIDED_FOR_WRITES
+        self.cluster.avoided_for_reads = partial(node.metrics.peers_from, Step.AVOIDED_FOR_READS)
+        self.cluster.avoided_for_writes = partial(node.metrics.peers_from, Step.AVOIDED_FOR_WRITES)
         self.lock_service = LockService(
             self.locks.transport,
             clock,

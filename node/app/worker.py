@@ -26,7 +26,7 @@ from node.app.audited import Lines
 from node.app.compose import Node
 from node.app.crew import letters
 from node.app.crew.channel import Line
-from node.app.crew.crew import NOBODY, opened
+from node.app.crew.crew import NOBODY
 from node.app.crew.letters import Subject
 from node.app.crew.relay import Relay
 from node.app.crew.told_epochs import ToldEpochs
@@ -305,7 +305,7 @@ def _pass_on(done: asyncio.Future[bytes], found: asyncio.Future[Reply]) -> None:
     if (error := done.exception()) is not None:
         found.set_exception(error)
         return
-    reply = decode_message(opened(done.result())[1])
+    reply = decode_message(done.result())
     if isinstance(reply, Request):
         found.set_exception(TargetFailed("the lock server answered with a request"))
     else:

@@ -8,15 +8,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from node.errors import PreconditionFailed, QuorumLost
+from node.errors import PreconditionFailed
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Part, Record
 from node.quorum.coordinator import Writer
-from node.quorum.lookup import Found, Lookup
-from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
+from node.quorum.lookup import Lookup
+from node.quorum.sets import SYSTEM_BUCKET, Cluster
 from node.runtime.ports import Rng
 from node.shards import stripes
+from node.shards.inline import inline_bytes
 
 OnBad = Callable[[int, str], None]  # (slot, reason: "rotten", "missing")
 
@@ -116,41 +117,3 @@ def expecting(expected: int | None) -> Callable[[Record | None], None] | None:
             raise DocumentConflict(f"version {version} is there, {expected} was expected")
 
     return condition
-
-
-async def inline_bytes(
-    lookup: Lookup, found: Found, on_bad: OnBad = lambda slot, reason: None, *, deadline: float
-) -> bytes:
-    """The data of an inline version that was looked up with its shards.
-
-    Where some of those are lost or rotten, the other drives are asked as well. QuorumLost.
-    """
-    try:
-        return _joined(found, on_bad)
-    except stripes.NotEnoughShards:
-        assert found.record is not None
-        again = await lookup.find(
-            found.view, found.key, inline=True, everywhere=True, deadline=deadline
-        )
-        if again.record is None or again.record.epoch != found.record.epoch:
-            raise QuorumLost("the object changed while its shards were gathered") from None
-        try:
-            return _joined(again, lambda slot, reason: None)
-        except stripes.NotEnoughShards as error:
-            raise QuorumLost(f"the object cannot be read now: {error}") from error
-
-
-def _joined(found: Found, on_bad: OnBad) -> bytes:
-    record = found.record
-    assert record is not None and record.inline
-    if not record.size:
-        return b""
-    view: SetView = found.view
-    part = record.parts[0]
-    slots = {view.shard_at(slot, record.rotation): slot for slot in found.holders}
-    shards = {shard: data for shard, slot in slots.items() if (data := found.shard(slot))}
-    good = stripes.verified(shards, part.data_id, 0)
-    for shard, slot in slots.items():
-        if shard not in good:
-            on_bad(slot, "rotten" if shard in shards else "missing")
-    return stripes.joined(good, record.size, record.k, record.n)

@@ -54,12 +54,12 @@ class Detector:
     __slots__ = (
         "_deviation_s",
         "_last_beat_at",
-        "_life_at",
         "_mean_s",
         "_rules",
         "_talking_since",
         "_unheard_s",
         "lag_s",
+        "life_at",
         "status",
     )
 
@@ -67,7 +67,7 @@ class Detector:
         self.status = Status.UNKNOWN
         self.lag_s = 0.0
         self._rules = rules
-        self._life_at = now
+        self.life_at = now  # set by any message: evidence of life, if the peer is not dead already
         self._last_beat_at: float | None = None
         self._mean_s = rules.interval_s
         self._deviation_s = 0.0
@@ -81,19 +81,15 @@ class Detector:
             self._deviation_s += _WEIGHT * (abs(gap_s - self._mean_s) - self._deviation_s)
             self._mean_s += _WEIGHT * (gap_s - self._mean_s)
         self._last_beat_at = now
-        self._life_at = now
+        self.life_at = now
         self.lag_s = lag_s
         self._unheard_s = 0.0 if unheard_s is None else unheard_s
         self.status = self._judge(now)
         return self.status
 
-    def life(self, now: float) -> None:
-        """Some other message came: evidence of life, if the peer is not dead already."""
-        self._life_at = max(self._life_at, now)
-
     def forgive(self, seconds: float, now: float) -> None:
         """Our own loop stood still for so long: that silence was ours."""
-        self._life_at = min(now, self._life_at + seconds)
+        self.life_at = min(now, self.life_at + seconds)
         if self._last_beat_at is not None:
             self._last_beat_at = min(now, self._last_beat_at + seconds)
         if seconds >= self._rules.suspect_s:
@@ -105,22 +101,18 @@ class Detector:
             self.status = self._judge(now)
         return self.status
 
-    def silence_s(self, now: float) -> float:
-        """Since the last sign of life."""
-        return now - self._life_at
-
     def suspicion(self, now: float) -> float:
         """0: just heard; 1: as good as dead."""
         if self.status is Status.UNKNOWN:
             return 1.0
         if self.status is Status.DEAD:
             return 1.0
-        silence = (now - self._life_at) / self._dead_after_s()
+        silence = (now - self.life_at) / self._dead_after_s()
         return min(1.0, max(silence, self.lag_s / self._rules.max_lag_s))
 
     def _judge(self, now: float) -> Status:
         rules = self._rules
-        silence_s = now - self._life_at
+        silence_s = now - self.life_at
         if max(silence_s, self.lag_s, self._unheard_s) < rules.suspect_s:
             return Status.UP  # as nearly always: no bound below is shorter
         dead_s = self._dead_after_s()

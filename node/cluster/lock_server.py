@@ -13,7 +13,7 @@ import contextlib
 import zlib
 
 import locks.server
-from locks.messages import Granted, Reply, Request
+from locks.messages import Reply, Request
 from locks.messages import decode as decode_message
 from locks.messages import encode as encode_message
 from locks.server_driver import LockServerDriver
@@ -96,11 +96,6 @@ class LockServer:
     def answer(self, data: bytes) -> Reply | asyncio.Future[Reply]:
         """To an encoded request: at once, or a future where somebody waits in the queue."""
         return self._driver.handle(decode_request(data))
-
-    @staticmethod
-    def encoded(reply: Reply) -> tuple[bool, bytes]:
-        """-> (granted, encoded reply)."""
-        return type(reply) is Granted, encode_message(reply)
 
     def tell_encoded(self, data: bytes) -> None:
         """A request whose answer nobody waits for."""

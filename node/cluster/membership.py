@@ -140,6 +140,7 @@ class Membership:
         self._rules = rules or DetectorRules()
         self._peers = {name: _Peer(name, Detector(self._rules, now), now) for name in peers}
         self._alive: tuple[str, ...] = ()  # every request asks for them several times
+        self.changes = 0  # of peers' states so far: what follows from these holds until the next
         self._callbacks: list[OnChange] = []
         self._versions: dict[str, int] = {}
         self._tick_at = now  # read by the pulse's thread
@@ -224,7 +225,12 @@ class Membership:
     def is_quiet(self, peer: str) -> bool:
         """Nothing came from it for QUIET_AFTER_S: no verdict, only a reason to prefer others."""
         known = self._peers.get(peer)
-        return known is None or known.detector.silence_s(self._clock.monotonic()) >= QUIET_AFTER_S
+        return known is None or self._clock.monotonic() - known.detector.life_at >= QUIET_AFTER_S
+
+    def quiet(self) -> list[str]:
+        """All of whom that is so."""
+        now = self._clock.monotonic()
+        return [p.name for p in self._peers.values() if now - p.detector.life_at >= QUIET_AFTER_S]
 
     def is_suspect(self, peer: str) -> bool:
         """Silent for longer than a busy machine explains, or dead."""
@@ -329,9 +335,7 @@ class Membership:
         """A batch or a piece of a transfer came from the peer."""
         known = self._peers.get(peer)
         if known is not None:
-            now = self._clock.monotonic()
-            known.heard_at = now
-            known.detector.life(now)
+            known.heard_at = known.detector.life_at = self._clock.monotonic()
 
     def _open(self, data: bytes, sender: str | None) -> pb.Beat:
         sealed = pb.Sealed()
@@ -395,6 +399,7 @@ class Membership:
     # ---- what follows ------------------------------------------------------------------------------------------
     def _changed(self, peer: _Peer, old: Status, new: Status) -> None:
         peer.changed_at = self._clock.monotonic()
+        self.changes += 1
         self._alive = tuple(
             name
             for name, each in self._peers.items()

@@ -138,7 +138,7 @@ class Vouching:
     # ---- this node's drives ------------------------------------------------------------------------
     async def _hear_drive(self, drive: bytes, *, vouch: bool = False) -> None:
         first = drive not in self._kept
-        kept = self._kept.get(drive, Marks())
+        kept = Marks() if first else self._kept[drive]
         news = self._known.beyond(kept)
         verb = verbs.Remember(news, vouch=vouch, tell=first)
         deadline = self._clock.monotonic() + WATERMARK_ASK_S
@@ -150,7 +150,8 @@ class Vouching:
             self._gate.look(drive)
             return
         assert isinstance(reply, verbs.Remembered)
-        self._kept[drive] = Marks((*kept, *news))
+        kept.learn_all(news)
+        self._kept[drive] = kept
         if first:
             self._learn(reply.others, self._me)
         if not reply.vouched:

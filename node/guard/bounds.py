@@ -12,34 +12,14 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections.abc import Callable
+from functools import partial
 
 from node.runtime.ports import Clock
 
+Cancel = Callable[[], object]  # of a bound; again, or after it was reached, is harmless
+
 TICK_S = 0.01
 _ROUND_UP = 0.999999  # what lies on a slot's time but for the last digits belongs to that slot
-
-
-class Bound:
-    """One bound. `action` runs when it is reached."""
-
-    __slots__ = ("_slot", "action")
-
-    def __init__(self, slot: dict[Bound, None], action: Callable[[], None]) -> None:
-        self._slot = slot
-        self.action = action
-
-    def cancel(self) -> None:
-        """Again, or after it was reached, is harmless."""
-        self._slot.pop(self, None)
-        self.action = _done
-
-    def reach(self) -> None:
-        action, self.action = self.action, _done
-        action()
-
-
-def _done() -> None:
-    """In place of an action: who keeps its bound would else lie in a circle with it, and its answer with them."""
 
 
 class Bounds:
@@ -47,12 +27,13 @@ class Bounds:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._slots: dict[int, dict[Bound, None]] = {}
+        self._slots: dict[int, dict[int, Callable[[], None]]] = {}
+        self._count = 0
         self._order: list[int] = []  # a heap of the slots there are
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = 0
 
-    def add(self, at: float, action: Callable[[], None]) -> Bound:
+    def add(self, at: float, action: Callable[[], None]) -> Cancel:
         """`action()` once clock.monotonic() has reached `at`."""
         number = int(at / TICK_S + _ROUND_UP)
         slot = self._slots.get(number)
@@ -61,9 +42,9 @@ class Bounds:
             heapq.heappush(self._order, number)
             if self._timer is None or number < self._timer_at:
                 self._arm()
-        bound = Bound(slot, action)
-        slot[bound] = None
-        return bound
+        self._count += 1
+        slot[self._count] = action
+        return partial(slot.pop, self._count, None)
 
     def _arm(self) -> None:
         if self._timer is not None:
@@ -78,7 +59,7 @@ class Bounds:
         while self._order and self._order[0] * TICK_S <= now:
             slot = self._slots.pop(heapq.heappop(self._order))
             while slot:
-                slot.popitem()[0].reach()
+                slot.popitem()[1]()
         while self._order and not self._slots[self._order[0]]:
             del self._slots[heapq.heappop(self._order)]
         if self._order and self._timer is None:

@@ -43,6 +43,9 @@ class BreakerState(enum.IntEnum):
     OPEN = 2
 
 
+CLOSED = BreakerState.CLOSED  # every call asks for it, and members of enums are slow to look up
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BreakerRules:
     """`slow_share` of `slow_window` calls that took `slow_s` or longer open the breaker."""
@@ -94,7 +97,7 @@ class Breaker:
 
     def admit(self, now: float) -> int:
         """REFUSED, PASS, or the ticket of a probe. Every admitted call must end in one result."""
-        if self.state is BreakerState.CLOSED:
+        if self.state is CLOSED:
             return PASS
         if self.state is BreakerState.OPEN:
             if now < self._reopen_at:
@@ -108,7 +111,7 @@ class Breaker:
 
     def would_refuse(self, now: float) -> bool:
         """Whether `admit` would refuse, without taking the probe's place."""
-        if self.state is BreakerState.CLOSED:
+        if self.state is CLOSED:
             return False
         if self.state is BreakerState.OPEN:
             return now < self._reopen_at
@@ -117,12 +120,12 @@ class Breaker:
     def is_idle(self, now: float) -> bool:
         """Whether a probe has been allowed for a while, and no call came to be it."""
         waited_s = now - self._reopen_at
-        closed = self.state is BreakerState.CLOSED
+        closed = self.state is CLOSED
         return not closed and not self._probe and waited_s >= self._rules.open_cap_s
 
-    def succeeded(self, ticket: int, now: float, seconds: float) -> None:
-        """The target answered, after `seconds`."""
-        if self.state is BreakerState.CLOSED:
+    def succeeded(self, ticket: int, now: float, seconds: float) -> bool:
+        """The target answered, after `seconds`; -> whether that changes the state."""
+        if self.state is CLOSED:
             self._failures = 0
             self._calls += 1
             if seconds >= self._rules.slow_s:
@@ -132,12 +135,15 @@ class Breaker:
                 self._calls = self._slow = 0
                 if too_slow and self._permit():
                     self._open(now, 0.0)
+                    return True
         elif ticket > PASS and ticket == self._probe:
             self._close()
+            return True
+        return False
 
     def failed(self, ticket: int, now: float, jitter: float) -> None:
         """The target is to blame. `jitter` is in [0, 1)."""
-        if self.state is BreakerState.CLOSED:
+        if self.state is CLOSED:
             self._failures += 1
             if self._failures >= self._rules.failures and self._permit():
                 self._open(now, jitter)

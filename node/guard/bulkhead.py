@@ -67,7 +67,8 @@ class Bulkhead:
         """Give the place to the next in the queue."""
         self.running -= weight
         assert self.running >= 0
-        self._admit()
+        if self._queue:
+            self._admit()
 
     def _admit(self) -> None:
         while self._queue and self.running + self._queue[0][0] <= self._max_running:

@@ -9,12 +9,13 @@ answers are handed over as they are. Those that come later are still judged, by 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
-from functools import partial
+from collections.abc import Callable
 from typing import Any, Generic, Protocol, TypeVar
 
+import msgspec
+
 from node.errors import DeadlineExceeded, HoldfastError
-from node.guard.bounds import Bound, Bounds
+from node.guard.bounds import Bounds, Cancel
 from node.guard.observer import Observer
 from node.guard.targets import Target, UnderWay
 from node.runtime.ports import Clock
@@ -31,7 +32,7 @@ class Guard(Protocol):
     observer: Observer
     bounds: Bounds
 
-    def answered(self, target: Target, ticket: int, now: float, seconds: float) -> None: ...
+    def publish(self, target: Target) -> None: ...
     def classify(
         self,
         target: Target | None,
@@ -49,8 +50,8 @@ class Call:
     __slots__ = (
         "began",
         "blames",
-        "bound",
         "bound_s",
+        "cancel_bound",
         "future",
         "guard",
         "name",
@@ -69,7 +70,7 @@ class Call:
     bound_s: float
     blames: bool  # whether an expiry is the target's fault
     future: asyncio.Future[Any]
-    bound: Bound | None
+    cancel_bound: Cancel | None
 
     def expire(self) -> None:
         future = self.future
@@ -83,8 +84,8 @@ class Call:
             self.future.set_exception(error)
 
     def finished(self, future: asyncio.Future[Any]) -> None:
-        if self.bound is not None:
-            self.bound.cancel()
+        if self.cancel_bound is not None:
+            self.cancel_bound()
         self.row.running -= 1
         guard = self.guard
         now = guard.clock.monotonic()
@@ -100,8 +101,8 @@ class Call:
             error = future.exception()
             if error is None:
                 outcome = "ok"
-                if target is not None:
-                    guard.answered(target, self.ticket, now, seconds)
+                if target is not None and target.breaker.succeeded(self.ticket, now, seconds):
+                    guard.publish(target)
             else:
                 outcome = guard.classify(
                     target, self.ticket, error, seconds, expired_blames=self.blames
@@ -116,121 +117,74 @@ class _Pending:
 PENDING = _Pending()
 
 
-class CallGroup(Generic[T]):
-    """Made by Guard.call_group. `future` ends with made(answers): an answer, a HoldfastError or PENDING each."""
+class CallGroup(msgspec.Struct, Generic[T], eq=False):
+    """Made by Guard.call_group. `future` ends with made(answers): an answer, a HoldfastError or PENDING each.
 
-    __slots__ = (
-        "_able",
-        "_answers",
-        "_began",
-        "_blames",
-        "_bound",
-        "_bound_s",
-        "_guard",
-        "_late",
-        "_late_s",
-        "_left",
-        "_made",
-        "_name",
-        "_path",
-        "_row",
-        "_sent",
-        "future",
-    )
+    `stand_in` gives what takes the place of the last two.
+    """
 
-    def __init__(
-        self,
-        guard: Guard,
-        path: str,
-        name: str,
-        row: UnderWay,
-        count: int,
-        made: Callable[[Sequence[Any]], T],
-        *,
-        began: float,
-        bound_s: float,
-        blames: bool,
-        late_s: float,
-    ) -> None:
-        self.future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        self._guard = guard
-        self._path = path
-        self._name = name
-        self._row = row
-        self._made = made
-        self._began = began
-        self._bound_s = bound_s
-        self._blames = blames
-        self._late_s = late_s
-        self._answers: list[Any] = [PENDING] * count
-        self._sent: list[tuple[Target, int, Answered] | None] = [None] * count  # with its ticket
-        self._left = count
-        self._able = count  # that did not fail: a refusal does not tell how long an answer takes
-        self._bound: Bound | None = None
-        self._late: Bound | None = None
+    guard: Guard
+    path: str
+    name: str
+    row: UnderWay
+    made: Callable[[tuple[Any, ...]], T]
+    stand_in: Callable[[Any], Any] | None
+    began: float
+    bound_s: float
+    blames: bool  # whether an expiry is the target's fault
+    late_s: float
+    future: asyncio.Future[T]
+    answers: list[Any]
+    sent: dict[int, tuple[Target, int, Answered]] = {}  # under way, each with its ticket
+    took_s: list[float] = []  # of good answers that the observer has not heard of
+    good: int = 0
+    cancel_bound: Cancel | None = None  # None: it is still being sent
+    cancel_late: Cancel | None = None
 
-    def launch(self, index: int, target: Target, ticket: int, send: Send) -> None:
-        """Sends one call off. Its answer may come at once."""
-        answered: Answered = partial(self._judge, index)
-        self._sent[index] = target, ticket, answered
-        self._row.running += 1
-        target.waiting[answered] = answered
-        send(answered)
-
-    def refuse(self, index: int, outcome: str, error: HoldfastError) -> None:
-        """One call of it is not sent."""
-        self._guard.observer.guard_outcome(self._path, self._name, outcome, 0.0)
-        self._take(index, error)
-
-    def watch(self) -> None:
-        """All calls of it are under way or refused."""
-        if self._left:
-            self._bound = self._guard.bounds.add(self._began + self._bound_s, self._expire)
-        elif not self._answers:
-            self._deliver()
-
-    def _judge(self, index: int, answer: Any) -> None:
-        sent = self._sent[index]
-        if sent is None:
+    def answered(self, index: int, answer: Any) -> None:
+        if index not in self.sent:
             return  # its bound was reached, or its target declared dead
-        self._sent[index] = None
-        self._row.running -= 1
-        guard = self._guard
-        target, ticket, answered = sent
-        target.waiting.pop(answered, None)
+        target, ticket, answered = self.sent.pop(index)
+        del target.waiting[answered]
+        self.row.running -= 1
+        self.answers[index] = answer
+        guard = self.guard
         now = guard.clock.monotonic()
-        seconds = now - self._began
+        seconds = now - self.began
         if isinstance(answer, BaseException):
-            outcome = guard.classify(target, ticket, answer, seconds, expired_blames=self._blames)
+            outcome = guard.classify(target, ticket, answer, seconds, expired_blames=self.blames)
+            guard.observer.guard_outcome(self.path, self.name, outcome, seconds)
         else:
-            outcome = "ok"
-            guard.answered(target, ticket, now, seconds)
-        guard.observer.guard_outcome(self._path, self._name, outcome, seconds)
-        self._take(index, answer)
+            self.good += 1
+            self.took_s.append(seconds)
+            if target.breaker.succeeded(ticket, now, seconds):
+                guard.publish(target)
+        if self.cancel_bound is None:
+            return
+        if not self.sent:
+            self.cancel_bound()
+            self.deliver()
+        elif self.cancel_late is None and len(self.sent) <= self.good:
+            # Failures do not count: a refusal does not tell how long an answer takes.
+            self.cancel_late = guard.bounds.add(now + self.late_s, self.deliver)
 
-    def _take(self, index: int, answer: Any) -> None:
-        self._answers[index] = answer
-        self._left -= 1
-        self._able -= isinstance(answer, HoldfastError)
-        if not self._left:
-            if self._bound is not None:
-                self._bound.cancel()
-            self._deliver()
-        elif self._late is None and self._left <= self._able // 2:
-            at = self._guard.clock.monotonic() + self._late_s
-            self._late = self._guard.bounds.add(at, self._deliver)
+    def expire(self) -> None:
+        text = f"{self.path} {self.name}: no answer in {self.bound_s:.3g} s"
+        for index in tuple(self.sent):
+            self.answered(index, DeadlineExceeded(text))
 
-    def _expire(self) -> None:
-        text = f"{self._path} {self._name}: no answer in {self._bound_s:.3g} s"
-        for index in range(len(self._sent)):
-            self._judge(index, DeadlineExceeded(text))
-
-    def _deliver(self) -> None:
-        if self._late is not None:
-            self._late.cancel()
+    def deliver(self) -> None:
+        if self.cancel_late is not None:
+            self.cancel_late()
+        if self.took_s:
+            self.guard.observer.guard_outcome(self.path, self.name, "ok", *self.took_s)
+            self.took_s.clear()
         if self.future.done():
             return
+        answers = tuple(self.answers)
+        if self.good < len(answers) and self.stand_in is not None:
+            answers = tuple(map(self.stand_in, answers))
         try:
-            self.future.set_result(self._made(self._answers))
+            self.future.set_result(self.made(answers))
         except Exception as error:  # the caller's, not the target's whose answer came last
             self.future.set_exception(error)

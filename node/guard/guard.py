@@ -19,7 +19,9 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from functools import partial
 from typing import Any, TypeVar
 
 from node.errors import (
@@ -33,9 +35,8 @@ from node.errors import (
     Unavailable,
 )
 from node.guard.bounds import Bounds
-from node.guard.breaker import PASS, REFUSED, Breaker, BreakerRules, BreakerState
-from node.guard.calls import Call, CallGroup, Send
-from node.guard.deadline import bound_s, narrower
+from node.guard.breaker import CLOSED, PASS, REFUSED, Breaker, BreakerRules, BreakerState
+from node.guard.calls import PENDING, Call, CallGroup, Send
 from node.guard.observer import NullObserver, Observer
 from node.guard.policy import Call as CallPolicy
 from node.guard.policy import Policy
@@ -83,8 +84,8 @@ class Guard:
         self._rng = rng
         self._enabled = enabled
         self._targets: dict[tuple[str, str, str], Target] = {}
-        self._rows: dict[tuple[str, str], Row] = {}  # of `run`
-        self._calls: dict[tuple[str, str], UnderWay] = {}  # of `start` and `call_group`
+        self.rows: dict[tuple[str, str], Row] = {}  # of `run`
+        self.calls = defaultdict[tuple[str, str], UnderWay](UnderWay)  # of `start` and `call_group`
         self._may_open: Callable[[Target], bool] | None = None
         self.requests = Requests()
         self.bounds = Bounds(clock)
@@ -103,7 +104,7 @@ class Guard:
             rules = RULES.get(klass, RULES.get(kind, _DEFAULT_RULES))
             target = found = Target(kind, name, klass, Breaker(rules, permit))
             self._targets[key] = target
-            self._publish(target)
+            self.publish(target)
         return found
 
     def targets(self, kind: str | None = None) -> tuple[Target, ...]:
@@ -153,14 +154,14 @@ class Guard:
             return begin()
         loop = asyncio.get_running_loop()
         now = self.clock.monotonic()
-        bound = bound_s(now, policy.attempt_s, deadline)
+        bound = min(policy.attempt_s, deadline - now)
         if bound <= 0:
             return self._refuse(loop, path, name, DeadlineExceeded(f"{path} {name}: no time left"))
-        row = self._calls.get((path, name)) or self._calls.setdefault((path, name), UnderWay())
+        row = self.calls[path, name]
         if row.running >= policy.most:
             return self._refuse(loop, path, name, Shed(f"{path} {name}: {row.running} under way"))
         ticket = PASS
-        if target is not None and target.breaker.state is not BreakerState.CLOSED:
+        if target is not None and target.breaker.state is not CLOSED:
             try:
                 ticket = self._admit(target, now)
             except TargetDown as down:
@@ -186,10 +187,10 @@ class Guard:
             target.waiting[call] = call.fail
         if future.done():
             # Judged here and now: whoever asks in a circle may never let the loop run callbacks.
-            call.bound = None
+            call.cancel_bound = None
             call.finished(future)
         else:
-            call.bound = self.bounds.add(now + bound, call.expire)
+            call.cancel_bound = self.bounds.add(now + bound, call.expire)
             future.add_done_callback(call.finished)
         return future
 
@@ -199,50 +200,56 @@ class Guard:
         name: str,
         policy: CallPolicy,
         sends: Sequence[tuple[Target, Send] | HoldfastError],
-        made: Callable[[Sequence[Any]], T],
+        made: Callable[[tuple[Any, ...]], T],
         *,
+        stand_in: Callable[[Any], Any] | None = None,
         late_s: float,
         deadline: float,
     ) -> asyncio.Future[T]:
         """One guarded attempt at each of several targets; -> made(their answers, in order).
 
         `sends`: the target and how to send to it, or why nothing is sent there. In place of an answer stands
-        the HoldfastError that it failed with, or PENDING where one stays behind the others by `late_s`.
+        the HoldfastError that it failed with, or PENDING where one stays behind the others by `late_s`; or what
+        `stand_in` makes of these.
         """
         now = self.clock.monotonic()
-        bound = bound_s(now, policy.attempt_s, deadline) if self._enabled else policy.attempt_s
-        row = self._calls.get((path, name)) or self._calls.setdefault((path, name), UnderWay())
-        call_group = CallGroup(
-            self,
-            path,
-            name,
-            row,
-            len(sends),
-            made,
-            began=now,
-            bound_s=bound,
-            blames=bound >= BLAME_SHARE * policy.attempt_s,
-            late_s=late_s,
+        bound = min(policy.attempt_s, deadline - now) if self._enabled else policy.attempt_s
+        row = self.calls[path, name]
+        blames = bound >= BLAME_SHARE * policy.attempt_s
+        future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+        answers: list[Any] = [PENDING] * len(sends)
+        group = CallGroup(
+            self, path, name, row, made, stand_in, now, bound, blames, late_s, future, answers
         )
-        most = policy.most
         for index, item in enumerate(sends):
-            if isinstance(item, HoldfastError):
-                call_group.refuse(index, _outcome(item), item)
-                continue
-            target, send = item
             try:
+                if isinstance(item, HoldfastError):
+                    raise item
+                target, send = item
                 if bound <= 0:
                     raise DeadlineExceeded(f"{path} {name}: no time left")
-                if row.running >= most:
+                if row.running >= policy.most:
                     raise Shed(f"{path} {name}: {row.running} under way")
-                well = target.breaker.state is BreakerState.CLOSED or not self._enabled
+                well = target.breaker.state is CLOSED or not self._enabled
                 ticket = PASS if well else self._admit(target, now)
             except HoldfastError as error:
-                call_group.refuse(index, _outcome(error), error)
-            else:
-                call_group.launch(index, target, ticket, send)
-        call_group.watch()
-        return call_group.future
+                self.observer.guard_outcome(path, name, _outcome(error), 0.0)
+                answers[index] = error.with_traceback(
+                    None
+                )  # which would hold all that was to be sent
+                continue
+            answered = partial(group.answered, index)
+            group.sent[index] = target, ticket, answered
+            target.waiting[answered] = answered
+            row.running += 1
+            send(answered)  # which may answer at once
+        if not group.sent:
+            group.deliver()
+            return future
+        group.cancel_bound = self.bounds.add(now + bound, group.expire)
+        if len(group.sent) <= group.good:
+            group.cancel_late = self.bounds.add(now + late_s, group.deliver)
+        return future
 
     def _refuse(
         self, loop: asyncio.AbstractEventLoop, path: str, name: str, error: HoldfastError
@@ -308,8 +315,8 @@ class Guard:
         if not self._enabled:
             return await attempt(deadline)
         clock = self.clock
-        deadline = narrower(deadline, clock.monotonic(), policy.total_s)
-        row = self._rows.get((path, name)) or self._row(path, name, policy)
+        deadline = min(deadline, clock.monotonic() + policy.total_s)
+        row = self.rows.get((path, name)) or self._row(path, name, policy)
         began = clock.monotonic()
         outcome = "error"
         try:
@@ -382,7 +389,7 @@ class Guard:
         deadline: float,
     ) -> T:
         now = self.clock.monotonic()
-        bound = bound_s(now, policy.attempt_s, deadline)
+        bound = min(policy.attempt_s, deadline - now)
         if bound <= 0:
             raise DeadlineExceeded(f"{path} {name}: no time left")
         ticket = 0 if target is None else self._admit(target, now)
@@ -448,15 +455,8 @@ class Guard:
 
     def succeeded(self, target: Target, ticket: int, seconds: float) -> None:
         """The target answered."""
-        self.answered(target, ticket, self.clock.monotonic(), seconds)
-
-    def answered(self, target: Target, ticket: int, now: float, seconds: float) -> None:
-        """The same, by who knows the time."""
-        breaker = target.breaker
-        before = breaker.state
-        breaker.succeeded(ticket, now, seconds)
-        if breaker.state is not before:
-            self._publish(target)
+        if target.breaker.succeeded(ticket, self.clock.monotonic(), seconds):
+            self.publish(target)
 
     def classify(
         self,
@@ -494,14 +494,15 @@ class Guard:
 
     def _moved(self, target: Target, before: BreakerState) -> None:
         if target.breaker.state is not before:
-            self._publish(target)
+            self.publish(target)
 
-    def _publish(self, target: Target) -> None:
+    def publish(self, target: Target) -> None:
+        """Its breaker's state has changed."""
         if target.kind == "peer":
             self.observer.breaker_state(target.name, target.klass, int(target.breaker.state))
 
     def _row(self, path: str, name: str, policy: Policy) -> Row:
-        row = self._rows[(path, name)] = Row(path, name, policy)
+        row = self.rows[(path, name)] = Row(path, name, policy)
         return row
 
 

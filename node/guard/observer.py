@@ -6,7 +6,9 @@ from typing import Protocol
 
 
 class Observer(Protocol):
-    def guard_outcome(self, path: str, name: str, outcome: str, seconds: float) -> None: ...
+    def guard_outcome(self, path: str, name: str, outcome: str, *seconds: float) -> None:
+        """Calls that ended alike, and how long each took."""
+        ...
 
     def breaker_state(self, peer: str, klass: str, state: int) -> None:
         """0 closed, 1 half-open, 2 open."""
@@ -20,7 +22,7 @@ class Observer(Protocol):
 class NullObserver:
     """Reports nothing."""
 
-    def guard_outcome(self, path: str, name: str, outcome: str, seconds: float) -> None:
+    def guard_outcome(self, path: str, name: str, outcome: str, *seconds: float) -> None:
         pass
 
     def breaker_state(self, peer: str, klass: str, state: int) -> None:

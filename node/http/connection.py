@@ -59,7 +59,7 @@ class Register(Protocol):
 
 
 class HttpConnection(asyncio.Protocol):
-    """One connection. `app` is an ASGI application; one with `refuses` is asked by it for what has no chance."""
+    """One connection. `app` is an ASGI application; one with `refuses` is asked by it about each long body."""
 
     transport: asyncio.Transport
     flow: Flow
@@ -301,7 +301,7 @@ class HttpConnection(asyncio.Protocol):
         self._unanswered.append((exchange, scope))
         if len(self._unanswered) > 1:
             self.flow.pause_reading()
-        elif not self._refused_at_once(exchange, scope):
+        elif (body.length or 0) <= limits.MIB or not self._refused_at_once(exchange, scope):
             self._start(exchange, scope)
 
     def on_body(self, body: bytes) -> None:

@@ -110,7 +110,8 @@ class Exchange:
             return
         self._chunks.append(data)
         self._buffered += len(data)
-        if not self._is_wanted or self._buffered > limits.CLIENT_READ_AHEAD_BYTES:
+        is_ahead = not self._is_wanted or self._buffered > limits.CLIENT_READ_AHEAD_BYTES
+        if is_ahead and self.left_to_come != 0:
             self._flow.pause_reading()
         self._wake()
 

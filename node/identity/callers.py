@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+import msgspec
+
 from iam.model import ANONYMOUS, Principal
 from iam.sigv4 import Authentication, Verified
 
@@ -32,8 +34,7 @@ class Caller:
 NOBODY = Caller(access_key="", name="", anonymous=True)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Authenticated:
+class Authenticated(msgspec.Struct, frozen=True, kw_only=True):
     """A request whose claim holds. `verification` seeds an aws-chunked body, None for anonymous."""
 
     caller: Caller

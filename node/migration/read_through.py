@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast
 
 from node.buckets.registry import Buckets
@@ -104,8 +105,11 @@ class ReadThrough:
         """A write, whose conditions are about what clients see."""
 
         async def asked(bucket: str, key: str, /, *args: P.args, **how: P.kwargs) -> T:
-            conditions = cast(Conditions, how.get("conditions", NO_CONDITIONS))
-            await self._copy_for(bucket, key, conditions, cast(float, how["deadline"]))
+            conditions = how.get("conditions", NO_CONDITIONS)
+            if conditions is not NO_CONDITIONS:
+                await self._copy_for(
+                    bucket, key, cast(Conditions, conditions), cast(float, how["deadline"])
+                )
             return await use_case(bucket, key, *args, **how)
 
         return asked
@@ -184,17 +188,17 @@ class ReadThrough:
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Reading:
-        async def ask() -> Reading:
-            return await self._objects.get(
-                bucket,
-                key,
-                byte_range=byte_range,
-                part_number=part_number,
-                version=version,
-                customer_key=customer_key,
-                conditions=conditions,
-                deadline=deadline,
-            )
+        ask = partial(
+            self._objects.get,
+            bucket,
+            key,
+            byte_range=byte_range,
+            part_number=part_number,
+            version=version,
+            customer_key=customer_key,
+            conditions=conditions,
+            deadline=deadline,
+        )
 
         async def pass_on(wanted: Wanted) -> Reading:
             self._fetcher.begin(bucket, wanted)

@@ -7,17 +7,18 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Protocol
 
+import msgspec
+
 from node.errors import HoldfastError
 from node.model.encryption import Encryption
 from node.protocol.record import Record
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BodyResult:
+class BodyResult(msgspec.Struct, frozen=True, kw_only=True):
     """What a body turned out to be, once its last byte was digested and everything it promised was verified."""
 
     md5_hex: str
-    checksums: dict[str, str] = field(default_factory=dict)  # algorithm -> base64
+    checksums: dict[str, str] = {}  # algorithm -> base64
 
 
 class Body(Protocol):

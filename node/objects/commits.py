@@ -60,7 +60,7 @@ class Commits:
                     staged=staged,
                     condition=condition,
                     skip_absent=skip_absent,
-                    former=view.previous_placement(info.name, key),
+                    former=view.previous_placement(info.name, key) if view.moving else None,
                     deadline=deadline,
                 )
             except NoSuchBucket:

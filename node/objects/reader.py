@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Protocol
 
-from node.buckets.documents import inline_bytes
 from node.buckets.encryption import Encrypter, OpenedReading
 from node.buckets.registry import Buckets
 from node.errors import (
@@ -22,9 +22,10 @@ from node.model.versions import public_id
 from node.objects.cold import ColdData, ColdReading
 from node.objects.versions import Home, Versions
 from node.protocol import verbs
-from node.protocol.record import Kind, Record
+from node.protocol.record import Kind, Record, catalog_key
 from node.quorum.lookup import Found, Lookup
 from node.quorum.sets import Cluster
+from node.shards.inline import inline_bytes
 from node.shards.reader import MemoryReading, ObjectReading
 from node.shards.streams import ShardSources
 
@@ -66,13 +67,13 @@ class Reader:
     ) -> Found:
         """The current version, or the one with this id. NoSuchKey, NoSuchVersion, IsDeleteMarker."""
         view = self._cluster.view(bucket, key)
-        home = Home(view, bucket, key)
         if version:
-            return await self._find_version(home, version, inline, deadline)
-        name, former = home.catalog_key, home.former
-        if former is None:
+            return await self._find_version(Home(view, bucket, key), version, inline, deadline)
+        name = catalog_key(bucket, key)
+        if not view.moving:
             found = await self._lookup.find(view, name, inline=inline, deadline=deadline)
         else:
+            former = view.previous_placement(bucket, key)
             found = await self._lookup.locate(view, name, former, inline=inline, deadline=deadline)
         record = found.record
         if record is not None and record.kind == Kind.MARKER:
@@ -108,8 +109,7 @@ class Reader:
         record = found.record
         assert record is not None
 
-        def on_bad(slot: int, reason: str) -> None:
-            self._on_bad(found, slot, reason)
+        on_bad = partial(self._on_bad, found)
 
         if record.inline:
             data = await inline_bytes(self._lookup, found, on_bad, deadline=deadline)

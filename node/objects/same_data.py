@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 
-from node.buckets.documents import inline_bytes
 from node.protocol.record import Kind, Record
 from node.quorum.lookup import Found, Lookup
 from node.repair.parts import PartMender
 from node.shards import stripes
+from node.shards.inline import inline_bytes
 
 Shards = Mapping[int, bytes]
 Commit = Callable[[Shards | None], Awaitable[Record]]

@@ -34,7 +34,7 @@ class Objects:
         buckets = BucketCases(parts)
         self.list_buckets, self.usage = buckets.list_buckets, buckets.usage
         self.create_bucket, self.delete_bucket = buckets.create_bucket, buckets.delete_bucket
-        self.head_bucket, self.known_bucket = buckets.head_bucket, buckets.known_bucket
+        self.head_bucket, self.known_bucket = buckets.head_bucket, parts.buckets.get
         self.configure_bucket = buckets.configure_bucket
 
         reads = Reads(parts)
@@ -85,7 +85,7 @@ class Objects:
 
     def log_access(self, bucket: str, line: Callable[[BucketInfo], str]) -> None:
         info = self._parts.buckets.remembered(bucket)
-        if info is not None:
+        if info is not None and info.settings:
             self.access_log.note(info, line)
 
     async def deliver(

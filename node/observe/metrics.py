@@ -133,15 +133,15 @@ class Metrics(Catalog):
                 self.cascade(pattern)
 
     # ---- the guard -------------------------------------------------------------------------------------
-    def guard_outcome(self, path: str, name: str, outcome: str, seconds: float) -> None:
+    def guard_outcome(self, path: str, name: str, outcome: str, *seconds: float) -> None:
         row = self._guard_rows.get((path, name, outcome))
         if row is None:
             latency = None if outcome in INSTANT_OUTCOMES else self.guard_seconds.cell(path, name)
             row = _Outcome(self.guard_outcomes.cell(path, name, outcome), latency)
             self._guard_rows[path, name, outcome] = row
-        row.count.value += 1.0
+        row.count.value += len(seconds)
         if row.latency is not None:
-            row.latency.observe(seconds)
+            row.latency.observe(*seconds)
 
     def breaker_state(self, peer: str, klass: str, state: int) -> None:
         """0 closed, 1 half-open, 2 open."""
@@ -429,9 +429,9 @@ class Metrics(Catalog):
             *(f"one failure pulls another along: {name}" for name in cascades),
         ]
 
-    def peer_step(self, peer: str) -> Step:
-        member = self.peers_condition.members.get(peer)
-        return Step.PREFERRED if member is None else member.step
+    def peers_from(self, step: Step) -> list[str]:
+        """Those that do so badly, or worse."""
+        return [name for name, peer in self.peers_condition.members.items() if peer.step >= step]
 
     def drive_step(self, drive: str) -> Step:
         """`drive`: a local drive's path."""

@@ -26,7 +26,6 @@ from google.protobuf.message import DecodeError
 
 from node import limits
 from node.errors import Shed, TargetFailed
-from node.guard.deadline import for_callee
 from node.rpc import auth
 from node.rpc.errors import (
     BAD_MESSAGE,
@@ -42,7 +41,7 @@ from node.rpc.link import Identity
 from node.rpc.methods import Method
 from node.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.ports import Clock, Rng, WireStream
-from node.runtime.turns import after_what_waits
+from node.runtime.turns import after_what_waits, wake
 
 T = TypeVar("T")
 
@@ -52,6 +51,8 @@ TRANSFER_IDLE_S = limits.BODY_PROGRESS_TIMEOUT_S + 10.0
 STANDSTILL_S = 1.0
 # A handler's coroutine bounds itself by its deadline; this ends one that does not.
 OVERTIME_S = 1.0
+# For each ms of a caller's patience. A tenth less, so that a handler's own error arrives first.
+_OF_BOUND_S = 0.0009
 
 
 class PeerContext(msgspec.Struct, frozen=True, kw_only=True):
@@ -66,7 +67,7 @@ class PeerContext(msgspec.Struct, frozen=True, kw_only=True):
 Answer = bytes | Awaitable[bytes]
 Handler = Callable[[PeerContext, bytes], Answer]
 UploadHandler = Callable[[PeerContext, bytes, AsyncIterator[bytes]], Awaitable[bytes]]
-DownloadHandler = Callable[[PeerContext, bytes], AsyncIterator[bytes]]
+DownloadHandler = Callable[[PeerContext, bytes], AsyncIterator[bytes | memoryview]]
 
 
 def answer_hello(_context: PeerContext, _payload: bytes) -> bytes:
@@ -235,7 +236,7 @@ class Inbound:
             peer=session.peer,
             incarnation=session.incarnation,
             request_id=opening.request_id,
-            deadline=for_callee(self.clock.monotonic(), opening.bound_ms),
+            deadline=self.clock.monotonic() + opening.bound_ms * _OF_BOUND_S,
         )
         self.set_request_id(opening.request_id)
         return session, context, opening.header
@@ -309,7 +310,7 @@ class _Transfer:
                 return
             yield data
 
-    async def send(self, data: bytes) -> None:
+    async def send(self, data: bytes | memoryview) -> None:
         await self._bounded(self._stream.send(data))
 
     async def _bounded(self, step: Awaitable[T]) -> T:
@@ -392,13 +393,13 @@ class _Session:
 
     def _dispatch(self, call: pb.Call, received_at: float) -> None:
         inbound = self.inbound
-        inbound.set_request_id(call.request_id)
-        call_id = call.id
+        call_id, request_id = call.id, call.request_id
+        inbound.set_request_id(request_id)
         context = PeerContext(
             peer=self.peer,
             incarnation=self.incarnation,
-            request_id=call.request_id,
-            deadline=for_callee(received_at, call.bound_ms),
+            request_id=request_id,
+            deadline=received_at + call.bound_ms * _OF_BOUND_S,
         )
         try:
             handler = inbound.handlers.get(call.method)  # type: ignore[call-overload]
@@ -408,18 +409,19 @@ class _Session:
                 raise Shed(f"{self._running} calls of {self.peer} run here")
             answer = handler(context, call.payload)
             if isinstance(answer, bytes):
-                self._reply(call_id, answer)
+                if call_id:
+                    self._reply(call_id, answer)
                 return
-            pending = self._pending(answer, call.bound_ms)
+            pending = (
+                answer if isinstance(answer, asyncio.Future) else self._run(answer, call.bound_ms)
+            )
         except Exception as error:  # the chokepoint: whatever a handler raises becomes an answer
             self._reply_error(call_id, error)
             return
         self._running += 1
         pending.add_done_callback(partial(self._answered, call_id))
 
-    def _pending(self, answer: Awaitable[bytes], bound_ms: int) -> asyncio.Future[bytes]:
-        if isinstance(answer, asyncio.Future):
-            return answer
+    def _run(self, answer: Awaitable[bytes], bound_ms: int) -> asyncio.Future[bytes]:
         loop = asyncio.get_running_loop()
         coroutine = answer if inspect.iscoroutine(answer) else _awaited(answer)
         task = loop.create_task(coroutine)
@@ -448,8 +450,9 @@ class _Session:
     def _reply(self, call_id: int, payload: bytes, error: str = "", detail: str = "") -> None:
         if call_id and self._open:
             self._replies.append((call_id, payload, error, detail))
-            if self._gate is not None and not self._gate.done():
-                self._gate.set_result(None)
+            if self._gate is not None:
+                after_what_waits(self._gate.get_loop(), wake, self._gate)
+                self._gate = None
 
     def _reply_error(self, call_id: int, error: BaseException) -> None:
         self._reply(call_id, b"", *encode_error(error))
@@ -461,7 +464,6 @@ class _Session:
                 if not self._replies:
                     self._gate = loop.create_future()
                     await self._gate
-                    await after_what_waits()
                 await self._stream.send(self._outgoing.seal(self._gather()))
         except Exception:  # whatever it is, a session without a writer must not stand
             self._stream.abort()  # wakes the reader, which ends the session

@@ -36,11 +36,11 @@ class StorageHandlers:
 
     def prepare(self, context: PeerContext, payload: bytes) -> asyncio.Future[bytes]:
         ask = messages.decode_prepare(payload)
-        return self._member.prepare(ask, messages.encode, deadline=context.deadline)
+        return self._member.prepare(ask, deadline=context.deadline)
 
     def commit(self, context: PeerContext, payload: bytes) -> asyncio.Future[bytes]:
         ask = messages.decode_commit(payload)
-        return self._member.commit(ask, messages.encode, deadline=context.deadline)
+        return self._member.commit(ask, deadline=context.deadline)
 
     def finish(self, context: PeerContext, payload: bytes) -> bytes:
         self._member.finish(messages.decode_finish(payload), deadline=context.deadline)
@@ -67,7 +67,7 @@ class StorageHandlers:
             raise
         return messages.encode(messages.Replies(answers))
 
-    def download(self, _context: PeerContext, header: bytes) -> AsyncIterator[bytes]:
+    def download(self, _context: PeerContext, header: bytes) -> AsyncIterator[bytes | memoryview]:
         return shards.serve_download(self._gate, self._arena, self._clock, header)
 
 

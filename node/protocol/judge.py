@@ -44,7 +44,7 @@ class Answer:
     held: tuple[Held, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Verdict:
     outcome: Outcome
     epoch: bytes = b""

@@ -85,7 +85,8 @@ def encode(record: Record) -> bytes:
 
 def decode(data: bytes) -> Record:
     """The record in `data`; RecordError when it is rotten, cut off, of a newer format or none at all."""
-    _verify(data)
+    if len(data) < 10 or xxhash.xxh3_64_digest(data[:-8]) != data[-8:]:
+        raise RecordError("record fails its checksum")
     try:
         if data[0] != FORMAT:
             return _decoder.decode(_migrated(data[0], data[1:-8]))
@@ -96,17 +97,15 @@ def decode(data: bytes) -> Record:
 
 def decode_for_drive(data: bytes) -> Record | Measure:
     """`decode`, for half the price where the record names no shard files."""
-    _verify(data)
-    try:
-        measure = measure_of(data)
-    except msgspec.MsgspecError as error:
-        raise RecordError(f"what stands there is no record: {error}") from error
-    return decode(data) if measure.kind == _OBJECT and not measure.inline else measure
-
-
-def _verify(data: bytes) -> None:
-    if len(data) < 10 or xxhash.xxh3_64_digest(data[:-8]) != data[-8:]:
-        raise RecordError("record fails its checksum")
+    body = data[:-8]
+    if body.startswith(_HEAD) and xxhash.xxh3_64_digest(body) == data[-8:]:
+        try:
+            measure = _measures.decode(body[1:])
+        except msgspec.MsgspecError as error:
+            raise RecordError(f"what stands there is no record: {error}") from error
+        if measure.inline or measure.kind != _OBJECT:
+            return measure
+    return decode(data)
 
 
 def _migrated(version: int, body: bytes) -> bytes:

@@ -11,9 +11,16 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING
 
 import msgspec
 from xxhash import xxh3_128_digest
+
+# A framed inline shard. It is decoded as a view of its message: each hand on its way would else copy it.
+if TYPE_CHECKING:
+    Shard = bytes | memoryview
+else:
+    Shard = memoryview
 
 
 class DriveFault(enum.StrEnum):
@@ -56,7 +63,7 @@ class Commit(msgspec.Struct, array_like=True, frozen=True, tag=3):
 
     key: bytes
     record: bytes
-    shard: bytes = b""  # framed inline shard
+    shard: Shard = b""
     view: int = 0
 
 
@@ -433,7 +440,7 @@ class HeldEntry(msgspec.Struct, array_like=True, frozen=True):
     base: bytes
     decided: bool
     record: bytes
-    shard: bytes = b""
+    shard: Shard = b""
     bare: bool = False  # its inline shard was lost before it came here
 
 

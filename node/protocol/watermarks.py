@@ -49,7 +49,13 @@ class Watermarks:
 
     def beyond(self, other: Watermarks) -> tuple[Watermark, ...]:
         """Those that would be news to `other`."""
-        return tuple(mark for mark in self if other.lacks(mark))
+        differing = [
+            Watermark(drive, *item)
+            for drive, numbers in self._numbers.items()
+            if numbers != other._numbers.get(drive)
+            for item in numbers.items()
+        ]
+        return tuple(filter(other.lacks, differing))
 
     def lacks(self, mark: Watermark) -> bool:
         numbers = self._numbers.get(mark.drive, {})

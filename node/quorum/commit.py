@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from locks.messages import decode as decode_lock
@@ -16,7 +17,7 @@ from node.protocol.record import Record
 from node.quorum import messages
 from node.quorum.fan_out import FanOut
 from node.quorum.latencies import Work
-from node.quorum.sets import Cluster, Members, SetView, voted
+from node.quorum.sets import Cluster, Members, SetView
 
 
 class ShardsMissing(OutcomeUnknown):
@@ -56,6 +57,8 @@ class Attempt:
         self.record = record
         self.quorum = max(record.k, view.n // 2 + 1)
         self.yes: set[int] = set()
+        self.accepted = False
+        self.is_smooth = True  # all answers so far were a grant and a yes of every drive
         self.no: set[int] = set()
         self.gone: set[int] = set()  # refused by the bucket's generation
         # Refused by drives that were opened since it began: they may have had it.
@@ -75,12 +78,16 @@ class Attempt:
         self._staged = staged
         self.source: tuple[bytes, bytes] | None = None  # as in verbs.CommitCopy; of a group's alone
         self._round: Round | None = None
+        self._locks: list[tuple[str, bytes]] = []  # what lock servers said, for the round
         self._regardless_until: float | None = None  # the lock does not matter any more
         self.asked = 0  # drives, each counted once
         self._asked: dict[str, tuple[Members, tuple[int, ...]]] = {}
         self._latest: dict[str, tuple[int, ...]] = {}  # the slots that a node was asked for last
         self._silent: set[int] = set()  # their node answered without them
-        self._fan_out: FanOut[str, Any] = FanOut()  # what `voted` reads
+        self._fan_out: FanOut[str, Any] = FanOut(
+            partial(cluster.speeds.note, Work.COMMIT), cluster.clock.monotonic
+        )
+        self.pending = self._fan_out.pending  # the nodes that have yet to answer
 
     def slots_of(self, member: Members) -> tuple[int, ...]:
         """Those of a member's slots that can take the commit."""
@@ -94,19 +101,27 @@ class Attempt:
             if slots:
                 self._send(member, slots, b"", deadline)
 
-    def send_locking(
-        self, members: Iterable[Members], lock: bytes, round_: Round, *, deadline: float
-    ) -> None:
-        """The drives of a node are asked only where its lock server grants `lock`; `round_` hears of it."""
-        self._round = round_
+    def send_locking(self, members: Sequence[Members], lock: bytes, *, deadline: float) -> None:
+        """The drives of a node are asked only where its lock server grants `lock`."""
         for member in members:
-            self._send(member, self.slots_of(member), lock, deadline)
+            self._send(
+                member,
+                member.slots if self._staged is None else self.slots_of(member),
+                lock,
+                deadline,
+            )
+
+    def tell(self, round_: Round) -> None:
+        """What the lock servers have said, and will."""
+        self._round = round_
+        self.take()
 
     def send_skipped(self, *, deadline: float) -> None:
         """Asks the drives that were left out because the lock was not granted there, also those of late answers."""
         self._regardless_until = deadline
-        skipped, self.skipped = self.skipped, []
-        self.send(skipped, deadline=deadline)
+        if self.skipped:
+            skipped, self.skipped = self.skipped, []
+            self.send(skipped, deadline=deadline)
 
     def send_again(self, lock: bytes, *, deadline: float) -> None:
         """To living drives whose vote was lost. They may have taken it: drives and lock servers say the same twice."""
@@ -138,7 +153,6 @@ class Attempt:
         else:
             items = tuple([(drive_of[slot], self.as_verb()) for slot in slots])
             answer = self._cluster.verbs_at(member, items, deadline=deadline)
-        self._cluster.speeds.watch(Work.COMMIT, member.node, answer)
         self._fan_out.add(member.node, answer)
 
     def _note_asked(self, member: Members, slots: tuple[int, ...]) -> None:
@@ -164,23 +178,17 @@ class Attempt:
         self._fan_out.errors[node] = error
 
     # ---- votes ---------------------------------------------------------------------------------------
-    @property
-    def pending(self) -> bool:
-        return bool(self._fan_out.pending)
 
     def waits_for_any(self, quiet: Callable[[str], bool]) -> bool:
         """Whether a node that is not `quiet` has yet to answer."""
         return not all(map(quiet, self._fan_out.pending))
 
-    @property
-    def accepted(self) -> bool:
-        return len(self.yes) >= self.quorum
-
     def outlives_a_site(self) -> bool:
         """Whether the object could be read without any one site, of those that parity can make up for."""
         k, n = self.record.k, self.view.n
-        return all(
-            len(self.yes - site) >= k for site in self.view.slots_by_site if len(site) <= n - k
+        sites = self.view.slots_by_site
+        return len(sites) == 1 or all(
+            len(self.yes - site) >= k for site in sites if len(site) <= n - k
         )
 
     @property
@@ -232,6 +240,10 @@ class Attempt:
         """Waits until `enough()`, asked after each answer, or the time is up, or nothing is to come."""
         return self._fan_out.until(self._judged(enough), timeout_s)
 
+    def while_smooth(self, timeout_s: float) -> Coroutine[Any, Any, bool]:
+        """The same until it is accepted, or anything else than a yes has come."""
+        return self._fan_out.until(self.take, timeout_s)
+
     def all_but(
         self, quiet: Callable[[str], bool], enough: Callable[[], bool]
     ) -> Coroutine[Any, Any, None]:
@@ -240,28 +252,36 @@ class Attempt:
 
     def _judged(self, enough: Callable[[], bool]) -> Callable[[], bool]:
         def judged() -> bool:
-            self._take()
+            self.take()
             return enough()
 
         return judged
 
-    def _take(self) -> None:
+    def take(self) -> bool:
+        """Counts the answers that have come; -> whether it is accepted, or not smooth any more."""
         results = self._fan_out.results
         while results:
             node = next(iter(results))
-            answer = voted(results.pop(node))
-            member, slots = self._asked[node][0], self._latest[node]
-            if answer.lock and self._round is not None:
-                self._round.on_reply(node, decode_lock(answer.lock))  # type: ignore[arg-type]
+            said, slots = results.pop(node), self._latest[node]
+            answer = (
+                messages.decode_replies(said) if isinstance(said, bytes) else messages.Replies(said)
+            )
+            if answer.lock:
+                self._locks.append((node, answer.lock))
                 if slots and not answer.replies:
+                    member = self._asked[node][0]
                     if self._regardless_until is None:
                         self.skipped.append(member)
                     else:
                         self._send(member, slots, b"", self._regardless_until)
             self.count(slots, answer.replies)
         if self._round is not None:
+            for node, said in self._locks:
+                self._round.on_reply(node, decode_lock(said))  # type: ignore[arg-type]
+            self._locks.clear()
             for node in self._fan_out.errors:
                 self._round.on_error(node)
+        return self.accepted or not self.is_smooth or bool(self._fan_out.errors)
 
     def count(self, slots: tuple[int, ...], replies: tuple[bytes, ...]) -> None:
         """What the drives of one node said, in the order of `slots`."""
@@ -269,7 +289,9 @@ class Attempt:
             self.yes.update(slots)
             self._silent.difference_update(slots)
             self.highest = max(self.highest, self.record.epoch)
+            self.accepted = len(self.yes) >= self.quorum
             return
+        self.is_smooth = False
         said: dict[bytes, list[int]] = {}  # drives of a node mostly say the same
         for slot, data in zip(slots, replies, strict=False):
             said.setdefault(data, []).append(slot)
@@ -288,6 +310,7 @@ class Attempt:
                 elif reply.fault == verbs.DriveFault.IO:
                     self._silent.update(alike)
                 self._faults |= dict.fromkeys(alike, f"{reply.fault} {reply.detail}")
+        self.accepted = len(self.yes) >= self.quorum
 
     def _refusals(self, vote: verbs.Committed) -> set[int]:
         if vote.bucket_gone:

@@ -25,7 +25,6 @@ import contextlib
 from collections.abc import Callable, Collection, Mapping
 from typing import Protocol
 
-from locks.messages import LockMode
 from locks.round import Round, RoundState
 from node.errors import (
     LockContended,
@@ -51,9 +50,9 @@ from node.protocol.record import Kind, Record
 from node.quorum import messages
 from node.quorum.commit import Attempt
 from node.quorum.epochs import Guess, KnownEpochs
-from node.quorum.key_locks import KeyLocks, Locked, lock_class, resource_of
+from node.quorum.key_locks import KeyLocks, Locked, lock_class, resource_of, round_of
 from node.quorum.lookup import Found, Lookup
-from node.quorum.sets import SYSTEM_BUCKET, Cluster, Members, SetView
+from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 
 # Of uploads, parts and older versions nobody counts the epochs.
 _UNNUMBERED = ("multipart/", "part/", records.VERSION_PREFIX)
@@ -111,7 +110,11 @@ class Writer:
         that the key may not have left yet; what lies there counts until something lies in `view`.
         """
         key = key or records.catalog_key(*name)
-        if self.epochs.began(view.index, key, view.revision) and condition is not vacant:
+        if (
+            former is not None
+            and self.epochs.began(view.index, key, view.revision)
+            and condition is not vacant
+        ):
             former = None  # the key has left it
         guess = self._guess(view, name, key, condition, skip_absent) if former is None else None
         attempt: Attempt | None = None
@@ -226,14 +229,36 @@ class Writer:
         view = attempt.view
         # Drives remember what they took for longer than this: later votes would prove nothing.
         deadline = min(deadline, self._clock.monotonic() + ATTEMPT_LIFE_S)
-        round_ = Round(self._cluster.lock_servers, LockMode.WRITE)
-        members = self.locks.members(view, round_)
-        able = sum(len(attempt.slots_of(member)) for member in members)
-        if len(members) < round_.quorum or able < attempt.quorum:
+        reach = self._cluster.reach(view)
+        able = sum(map(len, map(attempt.slots_of, reach.lock_servers)))
+        if not reach.can_lock or able < attempt.quorum:
             return None
         resource = resource_of(name)
         acquire, release = self.locks.requests(resource, deadline)
-        attempt.send_locking(members, acquire, round_, deadline=deadline)
+        attempt.send_locking(reach.lock_servers, acquire, deadline=deadline)
+        if able == view.n:
+            try:
+                await attempt.while_smooth(deadline - self._clock.monotonic())
+            except asyncio.CancelledError:
+                self.locks.unlock(Locked(resource, release))
+                raise
+        if attempt.accepted:
+            attempt.send_skipped(deadline=deadline)
+            return Locked(resource, release)
+        return await self._contend(attempt, name, round_of(reach), acquire, release, deadline)
+
+    async def _contend(
+        self,
+        attempt: Attempt,
+        name: tuple[str, str],
+        round_: Round,
+        acquire: bytes,
+        release: bytes,
+        deadline: float,
+    ) -> Locked | None:
+        """The rest of `_at_once` where not everybody says yes: then it matters who has the lock."""
+        view, resource = attempt.view, resource_of(name)
+        attempt.tell(round_)
 
         def enough() -> bool:
             if attempt.accepted:
@@ -346,18 +371,20 @@ class Writer:
             await self._hear(attempt, lambda: attempt.is_decided, b"", deadline)
         if attempt.accepted or (not attempt.refused and await self._came_true(attempt, deadline)):
             wanted = min(attempt.record.k + view.drives_per_node, attempt.asked)
-            full = len(self._cluster.living(view)) == len(view.members)
+            full = self._cluster.reach(view).slots == view.n
 
             def comfortable() -> bool:
                 return full and len(attempt.yes) >= wanted and attempt.outlives_a_site()
 
-            await attempt.until(
-                lambda: comfortable() or not attempt.waits_for_any(self._cluster.is_quiet),
-                STRAGGLER_BOUND_S,
-            )
+            attempt.take()
             if attempt.pending and not comfortable():
-                # Somebody keeps silent: the client's next write of this key must not wait for that.
-                self.locks.unlock(locked)
+                await attempt.until(
+                    lambda: comfortable() or not attempt.waits_for_any(self._cluster.is_quiet),
+                    STRAGGLER_BOUND_S,
+                )
+                if attempt.pending and not comfortable():
+                    # Somebody keeps silent: the client's next write of this key must not wait for that.
+                    self.locks.unlock(locked)
             self._observer.stripe_margin(view.index, len(attempt.yes) - attempt.record.k)
             if attempt.pending:
                 self._observer.straggler("commit")
@@ -417,7 +444,9 @@ class Writer:
             await attempt.until(lambda: not attempt.pending, UNLOCK_PATIENCE_S)
             if attempt.pending:
                 self.locks.unlock(locked)
-        await attempt.until(lambda: not attempt.pending, FINISH_PATIENCE_S)
+        if attempt.pending:
+            await attempt.until(lambda: not attempt.pending, FINISH_PATIENCE_S)
+        attempt.take()
         deadline = self._clock.monotonic() + FINISH_PATIENCE_S
         self._finish(attempt.view, locked, deadline, attempt)
 
@@ -438,8 +467,7 @@ class Writer:
                 is_object=record.kind == Kind.OBJECT,
             )
         if word.epoch or word.release:
-            members = [view.by_node.get(n) or Members(n, (), ()) for n in self._cluster.not_dead()]
-            self._cluster.finish(members, word, deadline=deadline)
+            self._cluster.finish(self._cluster.reach(view).not_dead, word, deadline=deadline)
         self.locks.let_go(locked)
 
 

@@ -17,8 +17,8 @@ writes ask first until it would have been right again.
 from __future__ import annotations
 
 from collections import OrderedDict
-from dataclasses import dataclass
-from typing import NamedTuple
+
+import msgspec
 
 from node.limits import EPOCHS_GUESS_SHARE, EPOCHS_KEPT
 from node.protocol import epoch as ep
@@ -27,14 +27,13 @@ _WEIGHT = 1 / 16  # of one write in the share of right guesses
 _SHARES = 1024
 
 
-class _Written(NamedTuple):
+class _Written(msgspec.Struct, frozen=True, gc=False):
     epoch: bytes
     is_object: bool
     here: bool  # by this node
 
 
-@dataclass(frozen=True, slots=True)
-class Guess:
+class Guess(msgspec.Struct, frozen=True):
     """A base to try. `kind` is counted by itself: (bucket, whether a write of the key is remembered)."""
 
     base: bytes

@@ -11,6 +11,8 @@ from collections.abc import Callable, Hashable, Mapping
 from functools import partial
 from typing import Generic, TypeVar
 
+from node.errors import DeadlineExceeded
+
 K = TypeVar("K", bound=Hashable)
 T = TypeVar("T")
 _LOOK_S = 0.05  # how often `all_but` looks who is silent
@@ -23,10 +25,15 @@ def _never() -> bool:
 class FanOut(Generic[K, T]):
     """Answers by key. Futures may be added while others are waited for."""
 
-    def __init__(self) -> None:
+    def __init__(
+        self, took: Callable[[K, float], None] | None = None, monotonic: Callable[[], float] = float
+    ) -> None:
+        """`took(key, seconds)` hears how long each answer took by `monotonic`; one that fails at once says nothing."""
         self.results: dict[K, T] = {}
         self.errors: dict[K, BaseException] = {}
         self.pending: set[K] = set()
+        self._took = took
+        self._monotonic = monotonic
         self._loop = asyncio.get_running_loop()
         self._waiter: asyncio.Future[bool] | None = None
         self._enough: Callable[[], bool] = _never
@@ -36,9 +43,9 @@ class FanOut(Generic[K, T]):
         assert key not in self.pending
         self.pending.add(key)
         if future.done():
-            self._on_done(key, future)
+            self._on_done(key, self._monotonic(), future)
         else:
-            future.add_done_callback(partial(self._on_done, key))
+            future.add_done_callback(partial(self._on_done, key, self._monotonic()))
 
     def add_all(self, futures: Mapping[K, asyncio.Future[T]]) -> None:
         for key, future in futures.items():
@@ -55,7 +62,7 @@ class FanOut(Generic[K, T]):
         assert self._waiter is None
         waiter: asyncio.Future[bool] = self._loop.create_future()
         self._waiter, self._enough = waiter, enough
-        timer = self._loop.call_later(timeout_s, self._wake, False)
+        timer = self._loop.call_later(timeout_s, self._time_is_up)
         try:
             return await waiter
         finally:
@@ -69,21 +76,21 @@ class FanOut(Generic[K, T]):
         while not enough() and not all(map(silent, self.pending)):
             await self.until(enough, _LOOK_S)
 
-    def _wake(self, outcome: bool) -> None:
+    def _time_is_up(self) -> None:
         if self._waiter is not None and not self._waiter.done():
-            self._waiter.set_result(outcome)
+            self._waiter.set_result(False)
 
-    def _on_done(self, key: K, future: asyncio.Future[T]) -> None:
+    def _on_done(self, key: K, began: float, future: asyncio.Future[T]) -> None:
         self.pending.discard(key)
-        if future.cancelled():
-            self.errors[key] = asyncio.CancelledError()
-        elif (error := future.exception()) is not None:
-            self.errors[key] = error
-        else:
+        error = asyncio.CancelledError() if future.cancelled() else future.exception()
+        if error is None:
             self.results[key] = future.result()
             self.errors.pop(key, None)
+        else:
+            self.errors[key] = error
+        if self._took is not None and (error is None or isinstance(error, DeadlineExceeded)):
+            self._took(key, self._monotonic() - began)
         if self._waiter is not None:
-            if self._enough():
-                self._wake(True)
-            elif not self.pending:
-                self._wake(False)
+            enough = self._enough()
+            if (enough or not self.pending) and not self._waiter.done():
+                self._waiter.set_result(enough)

@@ -66,7 +66,7 @@ class Together:
         if not drafts:
             return []
         attempts = [self._attempt(view, draft) for draft in drafts]
-        able = self._cluster.reachable_slots(view)
+        able = self._cluster.reach(view).slots
         needed = max(attempt.quorum for attempt in attempts)
         if able < needed:
             return [QuorumLost(f"{able} drives can take the writes, {needed} are needed")] * len(

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection
-from dataclasses import dataclass, field
 from typing import Protocol
+
+import msgspec
 
 from locks.driver import HeldLock, LockService
 from locks.errors import LockError, LockTimeout
@@ -25,7 +26,7 @@ from node.quorum import messages
 from node.quorum.epochs import KnownEpochs
 from node.quorum.fan_out import FanOut
 from node.quorum.lookup import Lookup
-from node.quorum.sets import SYSTEM_BUCKET, Cluster, Members, SetView, prepared
+from node.quorum.sets import SYSTEM_BUCKET, Cluster, Members, Reach, SetView
 
 
 class LockTimeouts(Protocol):
@@ -36,8 +37,7 @@ class LockTimeouts(Protocol):
         ...
 
 
-@dataclass(slots=True)
-class Locked:
+class Locked(msgspec.Struct):
     """A key whose lock is held, and what is known of its highest epochs."""
 
     resource: str
@@ -45,7 +45,7 @@ class Locked:
         bytes  # encoded Release, b"" when `held` is released instead, or nothing is held any more
     )
     held: HeldLock | None = None
-    states: dict[int, verbs.State] = field(default_factory=dict)
+    states: dict[int, verbs.State] = {}
     highest: bytes = ep.ZERO
 
     @property
@@ -99,10 +99,10 @@ class KeyLocks:
         bound = min(LOCK_ATTEMPT_S, deadline - self._clock.monotonic())
         resource = resource_of(name)
         request, release = self.requests(resource, deadline)
-        round_ = Round(self._cluster.lock_servers, LockMode.WRITE)
-        fan_out: FanOut[str, messages.Prepared | bytes] = FanOut()
+        fan_out: FanOut[str, bytes] = FanOut()
         states: dict[int, verbs.State] = {}
-        members = self.members(view, round_)
+        reach = self._cluster.reach(view)
+        members, round_ = reach.lock_servers, round_of(reach)
         wanted = view.read_quorum if epochs else 0
         for member in members:
             fan_out.add(
@@ -192,28 +192,16 @@ class KeyLocks:
             raise
         return locked
 
-    def members(self, view: SetView, round_: Round) -> list[Members]:
-        """Every reachable lock server, with its drives of the set; the dead ones are counted as failed."""
-        asked = set(round_.to_ask())
-        reachable = {self._cluster.me, *self._cluster.membership.alive()}
-        found = []
-        for node in self._cluster.lock_servers:
-            if node in reachable and node in asked:
-                found.append(view.by_node.get(node) or Members(node, (), ()))
-            else:
-                round_.on_error(node)
-        return found
-
     def _take_prepared(
         self,
         view: SetView,
-        fan_out: FanOut[str, messages.Prepared | bytes],
+        fan_out: FanOut[str, bytes],
         round_: Round,
         states: dict[int, verbs.State],
     ) -> None:
         while fan_out.results:
             node = next(iter(fan_out.results))
-            answer = prepared(fan_out.results.pop(node))
+            answer = messages.decode_prepared(fan_out.results.pop(node))
             if answer.lock:
                 round_.on_reply(node, decode_lock(answer.lock))  # type: ignore[arg-type]
             member = view.by_node.get(node)
@@ -255,6 +243,16 @@ class KeyLocks:
             locked.held = None
         if self._lingering.get(locked.resource) is locked:
             del self._lingering[locked.resource]
+
+
+def round_of(reach: Reach) -> Round:
+    """One in which the living lock servers are asked; the others count as failed."""
+    round_ = Round(reach.all_lock_servers, LockMode.WRITE)
+    living = {member.node for member in reach.lock_servers}
+    for node in round_.to_ask():
+        if node not in living:
+            round_.on_error(node)
+    return round_
 
 
 def resource_of(name: tuple[str, str]) -> str:

@@ -19,14 +19,13 @@ to is found by node.observe.condition.
 
 from __future__ import annotations
 
-import asyncio
 import enum
 import statistics
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Protocol
+from itertools import repeat
+from typing import Protocol
 
-from node.errors import DeadlineExceeded
 from node.limits import (
     HEDGE_CEILING_S,
     HEDGE_FLOOR_S,
@@ -78,17 +77,10 @@ class _Answers:
     __slots__ = ("count", "judged", "seconds", "streak")
 
     def __init__(self) -> None:
-        self.seconds: list[float] = []
+        self.seconds: deque[float] = deque(maxlen=SPEED_SAMPLES)
         self.count = 0
         self.judged = 0  # of `count`, when they were last judged
         self.streak = 0
-
-    def note(self, seconds: float) -> None:
-        if self.count < SPEED_SAMPLES:
-            self.seconds.append(seconds)
-        else:
-            self.seconds[self.count % SPEED_SAMPLES] = seconds
-        self.count += 1
 
 
 class Speeds:
@@ -98,28 +90,17 @@ class Speeds:
         self._answers = {work: defaultdict[str, _Answers](_Answers) for work in Work}  # by node
         self._bounds_s: dict[Work, dict[str, float]] = {work: {} for work in Work}  # by site
         self._slow_until: dict[tuple[str, Work], float] = {}
-        self._slow: frozenset[str] = frozenset()
+        self.slow: frozenset[str] = frozenset()  # as of the last judgement
 
     def note(self, work: Work, node: str, seconds: float) -> None:
         """An answer came."""
-        self._answers[work][node].note(seconds)
-
-    def watch(self, work: Work, node: str, answer: asyncio.Future[Any]) -> None:
-        """Notes how long `answer` takes from now on; one that fails at once says nothing."""
-        began = self._clock.monotonic()
-
-        def answered(done: asyncio.Future[Any]) -> None:
-            if done.cancelled():
-                return
-            error = done.exception()
-            if error is None or isinstance(error, DeadlineExceeded):
-                self.note(work, node, self._clock.monotonic() - began)
-
-        answer.add_done_callback(answered)
+        answers = self._answers[work][node]
+        answers.seconds.append(seconds)
+        answers.count += 1
 
     def is_slow(self, node: str) -> bool:
         """As of the last judgement."""
-        return node in self._slow
+        return node in self.slow
 
     def bound_s(self, work: Work, nodes: Iterable[str] | None = None) -> float:
         """How long to wait for an answer before others are asked or it is done without.
@@ -127,8 +108,8 @@ class Speeds:
         `nodes`: those that are waited for, since the farthest of them counts; None: any.
         """
         known = self._bounds_s[work]
-        sites = known if nodes is None else {self._site_of(node) for node in nodes}
-        return max((known.get(site, CEILINGS_S[work]) for site in sites), default=CEILINGS_S[work])
+        sites, ceiling_s = known if nodes is None else map(self._site_of, nodes), CEILINGS_S[work]
+        return max(map(known.get, sites, repeat(ceiling_s)), default=ceiling_s)
 
     def judge(self, observer: SpeedObserver) -> None:
         """Twice a second."""
@@ -144,9 +125,9 @@ class Speeds:
             observer.late_after(work, self.bound_s(work))
             for node, usual_s in usual.items():
                 observer.answer_time(node, work, usual_s)
-        self._slow = frozenset(n for (n, _), until in self._slow_until.items() if until > now)
+        self.slow = frozenset(n for (n, _), until in self._slow_until.items() if until > now)
         for node in set().union(*self._answers.values()):
-            observer.peer_slow(node, node in self._slow)
+            observer.peer_slow(node, node in self.slow)
 
     def _judge(
         self, work: Work, site: str, usual: Mapping[str, float], others_s: float, now: float

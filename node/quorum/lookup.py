@@ -12,8 +12,13 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from functools import partial
+from itertools import repeat
+from operator import attrgetter
 from typing import Protocol
+
+import msgspec
 
 from node.errors import DeadlineExceeded, PlacementChanged, QuorumLost, Undecided
 from node.protocol import epoch as ep
@@ -21,10 +26,13 @@ from node.protocol import record as records
 from node.protocol import verbs
 from node.protocol.judge import Answer, Held, Outcome, Verdict, judge
 from node.protocol.record import Kind, Record
+from node.quorum import messages
 from node.quorum.batches import Without, ask_slots
 from node.quorum.fan_out import FanOut
 from node.quorum.latencies import Work
-from node.quorum.sets import Cluster, Members, SetView, replies
+from node.quorum.sets import Cluster, Members, SetView
+
+_highest = attrgetter("highest")
 
 _SETTLE_ROUNDS = 6
 _ROUNDS_BEFORE_WAITING = 2  # judgements without the late ones before these are waited for again
@@ -48,15 +56,18 @@ class Found:
     @property
     def highest(self) -> bytes:
         """The highest top of all answers: the base of a write on what was found."""
-        return max([state.highest for state in self.answers.values()], default=ep.ZERO)
+        return max(map(_highest, self.answers.values()), default=ep.ZERO)
 
-    def shard(self, slot: int) -> bytes:
-        """The framed inline shard that a holder sent (b"" when it was not asked for)."""
+    def shards(self) -> dict[int, verbs.Shard]:
+        """The framed inline shards that holders sent, by slot."""
         assert self.record is not None
-        for entry in self.answers[slot].entries:
-            if entry.epoch == self.record.epoch:
-                return entry.shard
-        return b""
+        epoch, answers = self.record.epoch, self.answers
+        return {
+            slot: entry.shard
+            for slot in self.holders
+            for entry in answers[slot].entries
+            if entry.shard and entry.epoch == epoch
+        }
 
 
 class Rebuilder(Protocol):
@@ -67,32 +78,29 @@ class Rebuilder(Protocol):
         ...
 
 
-@dataclass(slots=True)
-class _Asked:
+class _Asked(msgspec.Struct):
     """The answers of one lookup so far."""
 
     view: SetView
     key: bytes
-    states: dict[int, verbs.State] = field(default_factory=dict)
-    quorums: dict[bytes, int] = field(default_factory=dict)
-    encoded: dict[bytes, bytes] = field(default_factory=dict)
-    decoded: dict[bytes, Record] = field(default_factory=dict)
-    cleared: dict[int, bytes] = field(default_factory=dict)  # rule 0, see `judge`
+    states: dict[int, verbs.State] = {}
+    quorums: dict[bytes, int] = {}
+    encoded: dict[bytes, bytes] = {}
+    decoded: dict[bytes, Record] = {}
+    cleared: dict[int, bytes] = {}  # rule 0, see `judge`
 
-    def take(self, member: Members, answer: tuple[bytes, ...]) -> None:
-        for slot, data in zip(member.slots, answer, strict=False):
-            reply = verbs.decode_reply(data)
-            if isinstance(reply, verbs.State):
-                self.take_state(slot, reply)
-
-    def take_state(self, slot: int, state: verbs.State) -> None:
-        self.states[slot] = state
-        self.cleared.pop(slot, None)
-        for entry in state.entries:
-            if entry.epoch not in self.quorums:
-                record = self.decoded[entry.epoch] = records.decode(entry.record)
-                self.quorums[entry.epoch] = max(record.k, self.view.n // 2 + 1)
-                self.encoded[entry.epoch] = entry.record
+    def take(self, answers: Iterable[tuple[int, verbs.Reply]]) -> None:
+        """What drives said, by slot."""
+        for slot, state in answers:
+            if not isinstance(state, verbs.State):
+                continue
+            self.states[slot] = state
+            self.cleared.pop(slot, None)
+            for entry in state.entries:
+                if entry.epoch not in self.quorums:
+                    record = self.decoded[entry.epoch] = records.decode(entry.record)
+                    self.quorums[entry.epoch] = max(record.k, self.view.n // 2 + 1)
+                    self.encoded[entry.epoch] = entry.record
 
     def clear(self, epoch: bytes) -> list[int]:
         """Rule 0: -> the slots to ask again; what the others said of their floors is answered up to `epoch`."""
@@ -133,6 +141,7 @@ class Lookup:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
+        self._took = partial(cluster.speeds.note, Work.READ)
         self.rebuilder: Rebuilder | None = None  # set by compose: heal needs lookup as well
         self.hedged: Callable[[str], None] = lambda cls: None  # counts them; set by compose
 
@@ -153,9 +162,9 @@ class Lookup:
         `fence`: raise every answering drive's top to this epoch first (a conditional writer's fence).
         """
         asked = _Asked(view, key)
-        fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
+        fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
         queue = self._cluster.reachable(view)
-        if sum(len(m.slots) for m in queue) < view.read_quorum:
+        if self._cluster.reach(view).slots < view.read_quorum:
             raise QuorumLost("too few drives are reachable to read")
         question = verbs.Fence(key, fence) if fence else verbs.Read(key, inline)
         verb = verbs.encode(question)
@@ -179,7 +188,7 @@ class Lookup:
                         # Their shards are needed: the quiet are waited for, or this would go round for ever.
                         late_rounds = max(late_rounds, _ROUNDS_BEFORE_WAITING)
                         continue
-                    if not any(found.shard(slot) for slot in found.holders):
+                    if not found.shards():
                         # They answered a fence, which brings no shards along.
                         await self._ask_slots(
                             asked, sorted(found.holders), verbs.Read(key, True), deadline
@@ -265,8 +274,7 @@ class Lookup:
         told = await ask_slots(self._cluster, view, wanted, deadline=deadline, without=without)
         for slot, answers in told.items():
             for one, state in zip(asked.values(), answers, strict=True):
-                if isinstance(state, verbs.State):
-                    one.take_state(slot, state)
+                one.take([(slot, state)])
 
     def _settled(self, every: Iterable[_Asked]) -> dict[bytes, Found]:
         """Of those whose answers leave nothing open."""
@@ -290,7 +298,7 @@ class Lookup:
     async def states(self, view: SetView, key: bytes, *, deadline: float) -> dict[int, verbs.State]:
         """What R drives or more say of a key, for who needs no verdict on it. QuorumLost."""
         asked = _Asked(view, key)
-        fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
+        fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
         question, wanted = verbs.Read(key), view.read_quorum
         queue = self._cluster.reachable(view)
         await self._ask(
@@ -360,24 +368,31 @@ class Lookup:
         """
         view = asked.view
 
-        def promised() -> int:
-            waiting = sum([len(m.slots) for m in view.members if m.node in fan_out.pending])
-            return len(asked.states) + waiting
-
         def enough() -> bool:
             while fan_out.results:
                 node = next(iter(fan_out.results))
-                asked.take(view.by_node[node], replies(fan_out.results.pop(node)))
+                said = fan_out.results.pop(node)
+                told = messages.decode_in_place(said).replies if isinstance(said, bytes) else said
+                asked.take(
+                    zip(view.by_node[node].slots, map(verbs.decode_reply, told), strict=False)
+                )
             return len(asked.states) >= wanted
 
-        def only_quiet_left() -> bool:
-            if patient or len(asked.states) < view.read_quorum:
-                return False
-            return all(map(self._cluster.is_quiet, fan_out.pending))
+        def or_only_quiet_left() -> bool:
+            if enough():
+                return True
+            can_judge = len(asked.states) >= view.read_quorum
+            return can_judge and all(map(self._cluster.is_quiet, fan_out.pending))
 
+        done = enough if patient or wanted <= view.read_quorum else or_only_quiet_left
         while not enough():
-            while queue and promised() < wanted:
-                self._send(fan_out, view, queue.pop(0), verb, deadline)
+            promised = len(asked.states)
+            for node in fan_out.pending:
+                promised += len(view.by_node[node].slots)
+            while queue and promised < wanted:
+                member = queue.pop(0)
+                self._send(fan_out, member, verb, deadline)
+                promised += len(member.slots) if member.node in fan_out.pending else 0
             if not fan_out.pending:
                 return
             left = deadline - self._clock.monotonic()
@@ -386,11 +401,11 @@ class Lookup:
             # The quorum is enough to judge; the rest of `wanted` gets the adaptive bound only.
             if len(asked.states) >= view.read_quorum:
                 bound = min(left, late_s)
-            if await fan_out.until(lambda: enough() or only_quiet_left(), bound):
+            if await fan_out.until(done, bound):
                 return
             if queue and fan_out.pending:
                 self.hedged("lookup")
-                self._send(fan_out, view, queue.pop(0), verb, deadline)
+                self._send(fan_out, queue.pop(0), verb, deadline)
             elif left <= bound or len(asked.states) >= view.read_quorum:
                 return
 
@@ -423,15 +438,12 @@ class Lookup:
     def _send(
         self,
         fan_out: FanOut[str, tuple[bytes, ...] | bytes],
-        view: SetView,
         member: Members,
         verb: bytes,
         deadline: float,
     ) -> None:
-        items = tuple([(drive, verb) for drive in member.drives])
-        answer = self._cluster.verbs_at(member, items, deadline=deadline)
-        self._cluster.speeds.watch(Work.READ, member.node, answer)
-        fan_out.add(member.node, answer)
+        items = tuple(zip(member.drives, repeat(verb)))
+        fan_out.add(member.node, self._cluster.verbs_at(member, items, deadline=deadline))
 
     def _found(self, asked: _Asked, verdict: Verdict) -> Found:
         return Found(
@@ -450,7 +462,7 @@ class Lookup:
         record = found.record
         if record is None or record.kind != Kind.OBJECT or not record.inline or not record.size:
             return True
-        return len([slot for slot in found.holders if found.shard(slot)]) >= record.k
+        return len(found.shards()) >= record.k
 
     async def _ask_slots(
         self,
@@ -467,9 +479,7 @@ class Lookup:
         told = await ask_slots(
             self._cluster, asked.view, wanted, deadline=deadline, without=without
         )
-        for slot, (reply,) in told.items():
-            if isinstance(reply, verbs.State):
-                asked.take_state(slot, reply)
+        asked.take((slot, reply) for slot, (reply,) in told.items())
 
     async def _try_without_the_late(
         self,

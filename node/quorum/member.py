@@ -11,10 +11,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import repeat
 from typing import TypeVar
 
+from locks.messages import Granted
 from locks.messages import Reply as LockReply
+from locks.messages import encode as encode_lock
 from node.cluster.lock_server import LockServer
 from node.limits import DECIDED_GATHER, DECIDED_GATHER_S, DECIDED_RIDE_S, LATE_WITH_MANY_S
 from node.protocol import verbs
@@ -46,86 +49,43 @@ class Member:
         self._decided_due = False  # they go with the next verbs
 
     def prepare(
-        self, ask: messages.Prepare, made: Callable[[messages.Prepared], T], *, deadline: float
-    ) -> asyncio.Future[T]:
-        """Lock, then read, in this order: what is read is not older than the grant."""
-        if not ask.lock:
-            return self._read(ask, b"", made, deadline)
-        answer = self._locks.answer(ask.lock)
-        if not isinstance(answer, asyncio.Future):
-            return self._prepared(ask, *self._locks.encoded(answer), made, deadline)
-        return self._when(answer, lambda won, said: self._prepared(ask, won, said, made, deadline))
+        self, ask: messages.Prepare, lock: LockReply | None = None, *, deadline: float
+    ) -> asyncio.Future[bytes]:
+        """Lock, then read, in this order: what is read is not older than the grant. -> an encoded Prepared.
 
-    def _when(
-        self,
-        answer: asyncio.Future[LockReply],
-        go_on: Callable[[bool, bytes], asyncio.Future[T]],
-    ) -> asyncio.Future[T]:
-        """The caller waits in the queue for the lock, or the lock server is another process."""
-
-        async def wait() -> T:
-            return await go_on(*self._locks.encoded(await answer))
-
-        task = asyncio.get_running_loop().create_task(wait())
-        self._waiting.add(task)
-        task.add_done_callback(self._waiting.discard)
-        return task
-
-    def _prepared(
-        self,
-        ask: messages.Prepare,
-        granted: bool,
-        reply: bytes,
-        made: Callable[[messages.Prepared], T],
-        deadline: float,
-    ) -> asyncio.Future[T]:
-        if granted:
-            return self._read(ask, reply, made, deadline)
-        refused: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        refused.set_result(made(messages.Prepared(reply)))
-        return refused
-
-    def _read(
-        self,
-        ask: messages.Prepare,
-        reply: bytes,
-        made: Callable[[messages.Prepared], T],
-        deadline: float,
-    ) -> asyncio.Future[T]:
+        `lock`: the lock server's answer, once it has come.
+        """
+        said = b""
+        if ask.lock:
+            answer = lock or self._locks.answer(ask.lock)
+            if isinstance(answer, asyncio.Future):
+                return self._when(answer, partial(self.prepare, ask, deadline=deadline))
+            said = encode_lock(answer)
+            if type(answer) is not Granted:
+                return _at_once(messages.Prepared(said))
         read = verbs.encode(verbs.Read(ask.key))
         return self._gate.together(
             [(drive, read) for drive in ask.drives],
-            lambda states: made(messages.Prepared(reply, states)),
+            lambda states: messages.encode(messages.Prepared(said, states)),
             operation="Read",
             deadline=deadline,
         )
 
     def commit(
-        self, ask: messages.CommitAt, made: Callable[[messages.Replies], T], *, deadline: float
-    ) -> asyncio.Future[T]:
-        """With a lock request the drives are asked only where it is granted at once.
+        self, ask: messages.CommitAt, lock: LockReply | None = None, *, deadline: float
+    ) -> asyncio.Future[bytes]:
+        """With a lock request the drives are asked only where it is granted at once. -> encoded Replies.
 
         Nobody waits in the queue with data in hand: who does not get the lock now comes again.
         """
-        if not ask.lock:
-            return self._commit(ask, True, b"", made, deadline)
-        answer = self._locks.answer(ask.lock)
-        if not isinstance(answer, asyncio.Future):
-            return self._commit(ask, *self._locks.encoded(answer), made, deadline)
-        return self._when(answer, lambda won, said: self._commit(ask, won, said, made, deadline))
-
-    def _commit(
-        self,
-        ask: messages.CommitAt,
-        granted: bool,
-        lock: bytes,
-        made: Callable[[messages.Replies], T],
-        deadline: float,
-    ) -> asyncio.Future[T]:
-        if not granted:
-            refused: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-            refused.set_result(made(messages.Replies((), lock)))
-            return refused
+        said = b""
+        if ask.lock:
+            answer = lock or self._locks.answer(ask.lock)
+            if isinstance(answer, asyncio.Future):
+                return self._when(answer, partial(self.commit, ask, deadline=deadline))
+            said = encode_lock(answer)
+            if type(answer) is not Granted:
+                return _at_once(messages.Replies((), said))
         if self._decided_due:
             self._tell_decided()  # drives that are woken anyway
         return self._gate.together(
@@ -133,10 +93,23 @@ class Member:
                 (drive, verbs.encode(verbs.Commit(ask.key, ask.record, shard, ask.view)))
                 for drive, shard in ask.drives
             ],
-            lambda answers: made(messages.Replies(answers, lock)),
+            lambda answers: messages.encode(messages.Replies(answers, said)),
             operation="Commit",
             deadline=deadline,
         )
+
+    def _when(
+        self, answer: asyncio.Future[LockReply], go_on: Callable[[LockReply], asyncio.Future[bytes]]
+    ) -> asyncio.Future[bytes]:
+        """The caller waits in the queue for the lock, or the lock server is another process."""
+
+        async def wait() -> bytes:
+            return await go_on(await answer)
+
+        task = asyncio.get_running_loop().create_task(wait())
+        self._waiting.add(task)
+        task.add_done_callback(self._waiting.discard)
+        return task
 
     def verbs(
         self,
@@ -241,15 +214,15 @@ class Member:
         gathered, self._decided = self._decided, {}
         for drives, marks in gathered.items():
             verb = verbs.encode(verbs.Decided.of(marks))
-            told = self._gate.together(
+            self._gate.together(
                 [(drive, verb) for drive in drives],
                 len,
                 operation="Decided",
                 deadline=self._decided_until,
             )
-            told.add_done_callback(_consume)
 
 
-def _consume(future: asyncio.Future[int]) -> None:
-    if not future.cancelled():
-        future.exception()
+def _at_once(answer: messages.Prepared | messages.Replies) -> asyncio.Future[bytes]:
+    future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+    future.set_result(messages.encode(answer))
+    return future

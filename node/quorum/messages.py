@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import msgspec
 
+from node.protocol.verbs import Shard
+
 
 class Prepare(msgspec.Struct, array_like=True, frozen=True):
     """Lock the key, then read it at these drives: one round for both. `lock` is a locks.messages request."""
@@ -32,7 +34,7 @@ class CommitAt(msgspec.Struct, array_like=True, frozen=True):
 
     key: bytes
     record: bytes
-    drives: tuple[tuple[bytes, bytes], ...]
+    drives: tuple[tuple[bytes, Shard], ...]
     view: int = 0  # of the set, as the sender knows it now
     lock: bytes = b""
 
@@ -60,6 +62,12 @@ class Replies(msgspec.Struct, array_like=True, frozen=True):
 
     replies: tuple[bytes, ...]
     lock: bytes = b""
+
+
+class RepliesInPlace(msgspec.Struct, array_like=True, frozen=True):
+    """Replies, as views of their message: those to a read may have shards in them."""
+
+    replies: tuple[memoryview, ...]
 
 
 class ShardWriteHeader(msgspec.Struct, array_like=True, frozen=True):
@@ -97,5 +105,6 @@ decode_commit = msgspec.msgpack.Decoder(CommitAt).decode
 decode_finish = msgspec.msgpack.Decoder(Finish).decode
 decode_verbs = msgspec.msgpack.Decoder(VerbsAt).decode
 decode_replies = msgspec.msgpack.Decoder(Replies).decode
+decode_in_place = msgspec.msgpack.Decoder(RepliesInPlace).decode
 decode_shard_write = msgspec.msgpack.Decoder(ShardWriteHeader).decode
 decode_shard_read = msgspec.msgpack.Decoder(ShardReadHeader).decode

@@ -56,6 +56,19 @@ class Members:
     set_index: int = 0
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Reach:
+    """Whom requests of a set can ask, from one change of a node's state to the next."""
+
+    living: tuple[Members, ...]  # in the set's order
+    nearest: tuple[Members, ...]  # the same: this node, its site, the others
+    slots: int  # of these
+    all_lock_servers: tuple[str, ...]
+    lock_servers: tuple[Members, ...]  # the living ones, each with its drives of the set
+    can_lock: bool  # they are a majority
+    not_dead: tuple[Members, ...]  # all nodes that may hear what is said one way
+
+
 class SetView:
     """One erasure set, indexed the ways a coordinator needs it.
 
@@ -66,6 +79,7 @@ class SetView:
     def __init__(self, erasure_set: ErasureSet, topology: Topology) -> None:
         self._topology = topology
         self.revision = topology.revision
+        self.horizon = ep.horizon(self.revision + 1)  # epochs from here on are of later ones
         self.index = erasure_set.index
         self.number = erasure_set.view
         self.geometry: Geometry = erasure_set.geometry
@@ -89,6 +103,8 @@ class SetView:
         # By a record's rotation: the shard at each slot.
         self.shards = _shards_by_rotation(self.drives_per_node, self.n)
         self.read_quorum = self.n - self.n // 2
+        self.moving = topology.former_weights is not None  # keys may lie in a previous placement
+        self.reach: tuple[int, Topology, Reach] | None = None  # kept by Cluster.reach
         sites = [topology.sites.get(node, "") for node in self.node_of]
         self.slots_by_site = tuple(
             frozenset(slot for slot in range(self.n) if sites[slot] == site)
@@ -97,7 +113,7 @@ class SetView:
 
     def previous_placement(self, bucket: str, key: str) -> SetView | None:
         """The other set in which a key that belongs here may still lie."""
-        if self._topology.former_weights is None:
+        if not self.moving:
             return None
         found = self._topology.previous_placement(bucket, key)
         return None if found is None else SetView(found, self._topology)
@@ -134,8 +150,8 @@ class Cluster:
         self.own_filling: Callable[[], int] = lambda: 0  # of those that are being filled
         self.own_avoided: Callable[[], int] = lambda: 0  # of those that reads prefer others to
         # Doing badly, though alive: others are preferred to it for reads, and not waited for in writes.
-        self.avoided_for_reads: Callable[[str], bool] = lambda _node: False
-        self.avoided_for_writes: Callable[[str], bool] = lambda _node: False
+        self.avoided_for_reads: Callable[[], Collection[str]] = tuple
+        self.avoided_for_writes: Callable[[], Collection[str]] = tuple
         # What other processes of this node go by, which serve its clients: their oldest view and placement.
         self.workers_go_by: Callable[[], tuple[int, int]] = lambda: (_NEWEST, _NEWEST)
         self._tasks: set[asyncio.Future[Any]] = set()
@@ -172,11 +188,11 @@ class Cluster:
 
     def view_number_of(self, view: SetView) -> int:
         """How often drives of a set were replaced, as this node knows by now."""
-        return self.current(view).number
+        return self._by_index.get(view.index, view).number
 
     def check_placement(self, highest: bytes, view: SetView) -> None:
         """PlacementChanged where a drive has heard of a newer placement than `view` goes by."""
-        if ep.revision(highest) > view.revision:  # heartbeats tell this node within a moment
+        if highest >= view.horizon:  # heartbeats tell this node within a moment
             raise PlacementChanged("objects are moving to other drives; try again")
 
     def is_in_charge(self) -> bool:
@@ -201,21 +217,45 @@ class Cluster:
         mine = self.membership.published(LEVEL)
         return min([mine, *(versions.get(LEVEL, OLDEST) for versions in told)]) >= level
 
+    def reach(self, view: SetView) -> Reach:
+        """As of now."""
+        known, changes = view.reach, self.membership.changes
+        if known is None or known[0] != changes or known[1] is not self.topology:
+            known = view.reach = changes, self.topology, self._reach(view)
+        return known[2]
+
+    def _reach(self, view: SetView) -> Reach:
+        def members(nodes: Iterable[str]) -> tuple[Members, ...]:
+            return tuple(view.by_node.get(node) or Members(node, (), ()) for node in nodes)
+
+        alive, is_far = {self.me, *self.membership.alive()}, self.topology.is_far
+        living = members(node for node in view.by_node if node in alive)
+        lock_servers = members(node for node in self.lock_servers if node in alive)
+        return Reach(
+            living=living,
+            nearest=tuple(sorted(living, key=lambda m: (m.node != self.me, is_far(m.node)))),
+            slots=sum(len(member.slots) for member in living),
+            all_lock_servers=self.lock_servers,
+            lock_servers=lock_servers,
+            can_lock=len(lock_servers) > len(self.lock_servers) // 2,
+            not_dead=members(self.not_dead()),
+        )
+
     def living(self, view: SetView) -> list[Members]:
         """Members not known dead, in the set's order."""
-        alive = {self.me, *self.membership.alive()}
-        return [member for member in view.members if member.node in alive]
+        return list(self.reach(view).living)
 
     def reachable(self, view: SetView) -> list[Members]:
         """The living ones in the order to ask them: this node, its site, the others; quiet and slow ones last."""
-        found, is_far = self.living(view), self.topology.is_far
-        found.sort(key=lambda m: (self.is_asked_last(m.node), m.node != self.me, is_far(m.node)))
+        found = list(self.reach(view).nearest)
+        if last := self._asked_last():
+            found.sort(key=lambda member: member.node in last)
         return found
 
     def all_talk(self, view: SetView) -> bool:
         """Whether no member is dead, or silent so that it may be."""
-        all_live = len(self.living(view)) == len(view.members)
-        return all_live and not any(map(self.is_silent, view.by_node))
+        all_live = self.reach(view).slots == view.n
+        return all_live and view.by_node.keys().isdisjoint(self.membership.quiet())
 
     def not_dead(self) -> tuple[str, ...]:
         """Every node that may hear what is said one way."""
@@ -225,32 +265,25 @@ class Cluster:
         """Whether nobody waits for a node: it has kept silent for a while, or is known to be slow."""
         if self.speeds.is_slow(node):
             return True
-        return self.is_silent(node) or (node != self.me and self.avoided_for_writes(node))
+        return self.is_silent(node) or (node != self.me and node in self.avoided_for_writes())
 
     def is_silent(self, node: str) -> bool:
         """Whether nothing was heard of a node for a while: it may be dark."""
         return node != self.me and self.membership.is_quiet(node)
 
-    def is_asked_last(self, node: str) -> bool:
-        """Whether reads prefer the others."""
-        return self.is_quiet(node) or (node != self.me and self.avoided_for_reads(node))
+    def _asked_last(self) -> frozenset[str]:
+        """Nodes that reads prefer others to."""
+        return self.speeds.slow.union(self.membership.quiet(), self.avoided_for_reads())
 
     def asked_last(self, view: SetView) -> frozenset[int]:
         """Slots that reads leave alone while others suffice, by how the drive does or how its node does."""
         found = self._masked(view, DRIVES_AVOIDED, self.own_avoided)
-        return found.union(*(m.slots for m in view.members if self.is_asked_last(m.node)))
-
-    def reachable_slots(self, view: SetView) -> int:
-        return sum([len(member.slots) for member in self.living(view)])
+        last = self._asked_last()
+        return found.union(*(m.slots for m in view.members if m.node in last))
 
     def can_be_brought(self, view: SetView, held: int, k: int, needed: int) -> bool:
         """Whether data that `held` drives have can get to as many as are needed, out of k shards of it."""
         return held >= k and len(self.online(view)) >= needed
-
-    def can_lock(self) -> bool:
-        """Whether a majority of the lock servers is not known dead."""
-        reachable = {self.me, *self.membership.alive()}.intersection(self.lock_servers)
-        return len(reachable) > len(self.lock_servers) // 2
 
     def online(self, view: SetView) -> frozenset[int]:
         """Slots whose drive serves, as its node's heartbeats say."""
@@ -309,30 +342,26 @@ class Cluster:
     # ---- requests to one member, as futures -----------------------------------------------------
     def prepare(
         self, member: Members, key: bytes, lock: bytes, *, epochs: bool = True, deadline: float
-    ) -> asyncio.Future[messages.Prepared | bytes]:
-        """`epochs`: read the highest ones, too. A result of type bytes is an encoded Prepared (see `prepared`)."""
+    ) -> asyncio.Future[bytes]:
+        """`epochs`: read the highest ones, too. -> an encoded Prepared."""
         ask = messages.Prepare(lock, key, member.drives if epochs else ())
         if member.node == self.me:
-            return self.member.prepare(ask, _same, deadline=deadline)
-        return self.peers.call(  # type: ignore[return-value]
-            member.node, Method.PREPARE, messages.encode(ask), deadline=deadline
-        )
+            return self.member.prepare(ask, deadline=deadline)
+        return self.peers.call(member.node, Method.PREPARE, messages.encode(ask), deadline=deadline)
 
     def commit(
         self, member: Members, ask: messages.CommitAt, *, deadline: float
-    ) -> asyncio.Future[messages.Replies | bytes]:
-        """A result of type bytes is an encoded Replies."""
+    ) -> asyncio.Future[bytes]:
+        """-> encoded Replies."""
         if member.node == self.me:
-            return self.member.commit(ask, _same, deadline=deadline)
-        return self.peers.call(  # type: ignore[return-value]
-            member.node, Method.COMMIT, messages.encode(ask), deadline=deadline
-        )
+            return self.member.commit(ask, deadline=deadline)
+        return self.peers.call(member.node, Method.COMMIT, messages.encode(ask), deadline=deadline)
 
     def verbs_at(
         self, member: Members, items: tuple[tuple[bytes, bytes], ...], *, deadline: float
     ) -> asyncio.Future[tuple[bytes, ...] | bytes]:
         if member.node == self.me:
-            return self.member.verbs(items, _same, deadline=deadline)
+            return self.member.verbs(items, tuple, deadline=deadline)
         return self.peers.call(  # type: ignore[return-value]
             member.node,
             Method.VERBS,
@@ -369,22 +398,8 @@ def _shards_by_rotation(drives_per_node: int, n: int) -> tuple[tuple[int, ...], 
     )
 
 
-def prepared(answer: messages.Prepared | bytes) -> messages.Prepared:
-    return messages.decode_prepared(answer) if isinstance(answer, bytes) else answer
-
-
-def voted(answer: messages.Replies | tuple[bytes, ...] | bytes) -> messages.Replies:
-    if isinstance(answer, tuple):
-        return messages.Replies(answer)
-    return messages.decode_replies(answer) if isinstance(answer, bytes) else answer
-
-
 def replies(answer: tuple[bytes, ...] | bytes) -> tuple[bytes, ...]:
     return messages.decode_replies(answer).replies if isinstance(answer, bytes) else answer
-
-
-def _same(answer: T) -> T:
-    return answer
 
 
 def _consume(future: asyncio.Future[Any]) -> None:

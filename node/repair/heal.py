@@ -10,6 +10,7 @@ import contextlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from erasure.frame import verified
 from erasure.stripe import StripeLayout
 from node.buckets.pace import Pace
 from node.buckets.pause import PauseSwitch
@@ -351,11 +352,10 @@ class Healer:
             return {}
         view, part = found.view, record.parts[0]
         good = {
-            view.shard_at(slot, record.rotation): shard
-            for slot in found.holders
-            if (shard := found.shard(slot))
+            view.shard_at(slot, record.rotation): bytes(shard)
+            for slot, shard in found.shards().items()
         }
-        whole = stripes.verified(good, part.data_id, 0)
+        whole = verified(good, data_id=part.data_id, block=0)
         wanted = {slot: view.shard_at(slot, record.rotation) for slot in slots}
         if whole.keys() >= set(wanted.values()):
             return {slot: good[shard] for slot, shard in wanted.items()}

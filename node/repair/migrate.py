@@ -12,7 +12,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from erasure.geometry import Geometry
-from node.buckets.documents import inline_bytes
 from node.buckets.registry import Buckets, write_renewed
 from node.errors import HoldfastError, NoSuchBucket, TargetFailed
 from node.limits import SYNC_BUDGET_S
@@ -25,6 +24,7 @@ from node.quorum.coordinator import Writer
 from node.quorum.lookup import Found, Lookup
 from node.quorum.sets import Cluster, SetView
 from node.shards.bodies import ReadingBody
+from node.shards.inline import inline_bytes
 from node.shards.reader import MemoryReading, ObjectReading
 from node.shards.streams import ShardSources
 from node.shards.writer import Intake, Stored

@@ -9,8 +9,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from node.errors import HoldfastError, TargetDown
+from node.guard.breaker import CLOSED
 from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS, assert_tables
 from node.guard.targets import Target
@@ -67,7 +69,6 @@ class Peers:
         self._guard = guard
         self._clock = clock
         self._request_id = request_id
-        self._on_life: Callable[[str], None] = nobody
         self._troubles: dict[str, Trouble] = {}
         self._linked_once: set[str] = set()
         self._on_trouble: Callable[[str, Trouble], None] | None = None
@@ -85,7 +86,7 @@ class Peers:
                     rng=rng,
                     on_ready=self._ready,
                     on_lost=self._lost,
-                    on_life=self._alive,
+                    on_life=nobody,
                 )
                 guard.target("peer", peer, lane)
             for method in Method:
@@ -104,7 +105,8 @@ class Peers:
 
     def on_life(self, heard: Callable[[str], None]) -> None:
         """`heard(peer)` is called for every batch that comes from a peer: it is evidence of life."""
-        self._on_life = heard
+        for link in self.links.values():
+            link.on_life = heard
 
     def on_trouble(self, notice: Callable[[str, Trouble], None]) -> None:
         """`notice(peer, trouble)` is called when the reason why a peer is not linked changes: log it."""
@@ -162,13 +164,12 @@ class Peers:
         link, target = route
         policy = _POLICIES[method]
         expires_at = min(deadline, self._clock.monotonic() + policy.attempt_s)
-        request_id = self._request_id()
         return self._guard.start(
             PATH,
             _NAMES[method],
             policy,
             target,
-            lambda: link.submit(method, payload, expires_at, request_id),
+            partial(link.submit, method, payload, expires_at, self._request_id()),
             deadline=deadline,
         )
 
@@ -179,7 +180,7 @@ class Peers:
             return
         link, target = route
         now = self._clock.monotonic()
-        if not target.breaker.would_refuse(now):
+        if target.breaker.state is CLOSED or not target.breaker.would_refuse(now):
             link.tell(method, payload, now + _POLICIES[method].attempt_s, self._request_id())
 
     async def open_upload(self, peer: str, header: bytes, *, deadline: float) -> Upload:
@@ -208,13 +209,11 @@ class Peers:
         )
 
     # ---- what links report -----------------------------------------------------------------------------
-    def _alive(self, peer: str) -> None:
-        self._on_life(peer)
 
     def _ready(self, link: Link) -> None:
         self._troubles.pop(link.peer, None)
         self._linked_once.add(link.peer)
-        self._on_life(link.peer)
+        link.on_life(link.peer)
         self._guard.probe_succeeded(self._guard.target("peer", link.peer, link.lane))
 
     def _lost(self, link: Link, error: HoldfastError) -> None:

@@ -18,6 +18,7 @@ import enum
 from collections.abc import Callable
 from dataclasses import dataclass
 
+import msgspec
 from google.protobuf.message import DecodeError
 
 from node import limits
@@ -27,7 +28,7 @@ from node.rpc.errors import BAD_MESSAGE, STALE_INCARNATION, WRONG_TARGET, PeerRe
 from node.rpc.methods import Lane, Method
 from node.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.ports import Clock, Rng, Wire, WireConnection, WireStream
-from node.runtime.turns import after_what_waits
+from node.runtime.turns import after_what_waits, wake
 
 CONNECT_S: dict[Lane, float] = {
     Lane.HEARTBEAT: 1.0,
@@ -66,22 +67,12 @@ class Session:
     openings: auth.OpeningSeal
 
 
-class _Outgoing:
-    __slots__ = ("expires_at", "future", "method", "payload", "request_id")
-
-    def __init__(
-        self,
-        method: int,
-        payload: bytes,
-        expires_at: float,
-        request_id: str,
-        future: asyncio.Future[bytes] | None,
-    ) -> None:
-        self.method = method
-        self.payload = payload
-        self.expires_at = expires_at
-        self.request_id = request_id
-        self.future = future
+class _Outgoing(msgspec.Struct):
+    method: int
+    payload: bytes
+    expires_at: float
+    request_id: str
+    future: asyncio.Future[bytes] | None
 
 
 class Link:
@@ -110,7 +101,7 @@ class Link:
         self._rng = rng
         self._on_ready = on_ready
         self._on_lost = on_lost
-        self._on_life = on_life
+        self.on_life = on_life
         self._queue: collections.deque[_Outgoing] = collections.deque()
         self._waiting: dict[int, asyncio.Future[bytes]] = {}
         self._next_id = 1
@@ -139,7 +130,8 @@ class Link:
                 future.set_exception(Shed(f"{self.peer} ({self.lane}): too many calls wait"))
                 return future
         self._queue.append(_Outgoing(method, payload, expires_at, request_id, future))
-        self._open_gate()
+        if self._gate is not None or self._told is not None:
+            self._open_gate()
         return future
 
     def tell(self, method: Method, payload: bytes, expires_at: float, request_id: str) -> None:
@@ -157,9 +149,9 @@ class Link:
         if self._told is not None:
             self._told.cancel()
             self._told = None
-        gate = self._gate
-        if gate is not None and not gate.done():
-            gate.set_result(None)
+        if self._gate is not None:
+            after_what_waits(self._gate.get_loop(), wake, self._gate)
+            self._gate = None
 
     def _sweep(self) -> None:
         """Forget calls that ended otherwise (their bound, their caller): a peer may never answer them."""
@@ -250,7 +242,7 @@ class Link:
     async def _rest(self, seconds: float) -> None:
         loop = asyncio.get_running_loop()
         pause = self._pause = loop.create_future()
-        timer = loop.call_later(seconds * self._rng.uniform(0.8, 1.0), _wake, pause)
+        timer = loop.call_later(seconds * self._rng.uniform(0.8, 1.0), wake, pause)
         try:
             await pause
         finally:
@@ -343,19 +335,17 @@ class Link:
             name=f"link writer {self.peer} {self.lane}",
         )
         try:
-            await self._read(stream, auth.Seal(key, auth.TO_CALLER))
+            seal = auth.Seal(key, auth.TO_CALLER)
+            while (message := await stream.receive()) is not None:
+                self._take(seal.open(message))
         finally:
             writer.cancel()
             await asyncio.gather(writer, return_exceptions=True)
 
-    async def _read(self, stream: WireStream, seal: auth.Seal) -> None:
-        while (message := await stream.receive()) is not None:
-            self._take(seal.open(message))
-
     def _take(self, body: memoryview) -> None:
         """The answers of one message. What that was parsed into is freed with it, so it is never parsed into again."""
         batch = pb.Batch.FromString(body)  # type: ignore[arg-type]  # it takes any buffer
-        self._on_life(self.peer)
+        self.on_life(self.peer)
         for reply in batch.replies:
             future = self._waiting.pop(reply.id, None)
             if future is None or future.done():
@@ -372,7 +362,6 @@ class Link:
                 if not self._queue:
                     self._gate = loop.create_future()
                     await self._gate
-                    await after_what_waits()
                 body = self._gather()
                 if body:
                     await stream.send(seal.seal(body))
@@ -408,8 +397,3 @@ class Link:
             )
             size += len(outgoing.payload) + CALL_OVERHEAD_BYTES
         return batch.SerializeToString() if size else b""
-
-
-def _wake(pause: asyncio.Future[None]) -> None:
-    if not pause.done():
-        pause.set_result(None)

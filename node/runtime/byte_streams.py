@@ -27,6 +27,7 @@ from typing import cast
 
 from node import limits
 from node.errors import HoldfastError, TargetFailed
+from node.runtime.buffers import uncleared
 from node.runtime.tls import Certificates, Material, as_file
 
 CONNECT_S = 2.0
@@ -64,7 +65,7 @@ class Pipe(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
         self._head = memoryview(bytearray(_HEAD.size))
         self._kind = Frame.DATA
-        self._body: bytearray | None = None  # None: a head is being received
+        self._body: bytearray | memoryview | None = None  # None: a head is being received
         self._room = self._head
         self._got = 0
         self._frames: deque[tuple[Frame, bytes]] = deque()
@@ -156,7 +157,7 @@ class Pipe(asyncio.BufferedProtocol):
             if kind not in _KINDS or length > limits.PEER_MAX_MESSAGE_BYTES:
                 self.abort()
                 return
-            self._kind, self._body = Frame(kind), bytearray(length)
+            self._kind, self._body = Frame(kind), uncleared(length)
             if length:
                 self._room = memoryview(self._body)
                 return

@@ -160,9 +160,6 @@ class DriveProcess(DriveLink):
             f"unlink_after_s={settings.unlink_after_s}",
         ]
 
-    def _heard(self) -> None:
-        self._pause_s = DRIVE_RESPAWN_MIN_S
-
     def _lost(self, why: str) -> None:
         """Starts the process again later, unless the node stops."""
         if self._socket is None:
@@ -171,6 +168,8 @@ class DriveProcess(DriveLink):
         if self._process is not None:
             self._dead.append(self._process)
             self._process = None
+        if self._has_answered:
+            self._pause_s = DRIVE_RESPAWN_MIN_S
         super()._lost(why)
         if not self._stopped:
             self._plan_respawn()

@@ -10,21 +10,16 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import struct
 from collections.abc import Callable
 from functools import partial
 
 from node.errors import HoldfastError, Shed, TargetFailed
-from node.limits import (
-    DRIVE_MESSAGE_BYTES,
-    DRIVE_QUEUE_CALLS,
-    GATHER_TURNS,
-)
+from node.limits import DRIVE_QUEUE_CALLS
+from node.runtime.drive.inbox import HEAD, Garbled, Inbox
+from node.runtime.turns import after_what_waits
 
 Answered = Callable[[bytes | HoldfastError], None]
 
-_HEAD = struct.Struct(">II")
-_RECEIVE_BYTES = 256 * 1024
 _FAILED_TAG = 100  # node.protocol.verbs.Failed
 _VECTOR = 512  # buffers per system call, below any IOV_MAX
 _SOCKET_BYTES = 1024 * 1024
@@ -53,7 +48,7 @@ class DriveLink:
         self._out: list[bytes] = []
         self._flush_planned = False
         self._writing = False  # the socket was full: waiting for room
-        self._rest = b""
+        self._has_answered = False  # on this connection
 
     @property
     def running(self) -> bool:
@@ -89,18 +84,10 @@ class DriveLink:
             return
         call = self._next_call = (self._next_call + 1) & 0xFFFFFFFF
         self._calls[call] = answered
-        self._out.append(_HEAD.pack(len(frame) + 4, call))
-        self._out.append(frame)
+        self._out += HEAD.pack(len(frame) + 4, call), frame
         if not self._flush_planned and not self._writing:
             self._flush_planned = True
-            loop.call_soon(self._gather, GATHER_TURNS)
-
-    def _gather(self, turns: int) -> None:
-        """Stands back for some turns of the loop (node.runtime.turns), then sends what there is."""
-        if turns and self._loop is not None:
-            self._loop.call_soon(self._gather, turns - 1)
-        else:
-            self._flush()
+            after_what_waits(loop, self._flush)
 
     def _flush(self) -> None:
         self._flush_planned = False
@@ -115,8 +102,11 @@ class DriveLink:
             except OSError as error:
                 self._lost(f"drive process: {error.strerror}")
                 return
+            if sent == sum(map(len, batch)):
+                del self._out[:_VECTOR]
+                continue
             done = 0
-            while done < len(batch) and sent >= len(batch[done]):
+            while sent >= len(batch[done]):
                 sent -= len(batch[done])
                 done += 1
             del self._out[:done]
@@ -131,52 +121,37 @@ class DriveLink:
             self._writing = True
             self._loop.add_writer(connection.fileno(), self._flush)
 
-    def _readable(self) -> None:
-        connection = self._socket
-        if connection is None:
-            return
+    def _readable(self, inbox: Inbox) -> None:
         try:
-            received = connection.recv(_RECEIVE_BYTES)
+            answers = inbox.receive()
         except BlockingIOError:
+            return
+        except EOFError:
+            self._lost("drive process ended")
+            return
+        except Garbled as error:
+            self.restart()
+            self._lost(f"drive process: {error}")
             return
         except OSError as error:
             self._lost(f"drive process: {error.strerror}")
             return
-        if not received:
-            self._lost("drive process ended")
-            return
-        self._heard()
-        data = self._rest + received if self._rest else received
-        at, end = 0, len(data)
-        calls = self._calls
-        ended: list[tuple[Answered, bytes]] = []
-        while end - at >= 8:
-            length, call = _HEAD.unpack_from(data, at)
-            if not 6 <= length <= DRIVE_MESSAGE_BYTES:
-                self.restart()
-                self._lost(f"drive process: a message of {length} bytes")
-                return
-            if end - at < 4 + length:
-                break
+        self._has_answered = True
+        for call, body in answers:
+            reply = body.tobytes()
             # The tag behind the array's head: Failed answers concern whoever watches the drive, too.
-            if data[at + 9] == _FAILED_TAG and self.on_failed is not None:
-                self.on_failed(data[at + 8 : at + 4 + length])
-            answered = calls.pop(call, None)
+            if reply[1] == _FAILED_TAG and self.on_failed is not None:
+                self.on_failed(reply)
+            answered = self._calls.pop(call, None)  # what the last one did may have ended them all
             if answered is not None:
-                ended.append((answered, data[at + 8 : at + 4 + length]))
-            at += 4 + length
-        self._rest = data[at:]
-        for answered, reply in ended:  # what they do may end or restart the process
-            answered(reply)
-
-    def _heard(self) -> None:
-        """The process has answered."""
+                answered(reply)
 
     # ---- the connection comes and goes ---------------------------------------------------------------
     def _connected(self, connection: socket.socket) -> None:
         assert self._loop is not None, "not started"
         self._socket = connection
-        self._loop.add_reader(connection.fileno(), self._readable)
+        self._has_answered = False
+        self._loop.add_reader(connection.fileno(), self._readable, Inbox(connection, least_bytes=2))
         if self.on_change is not None:
             self.on_change(True)
 
@@ -192,7 +167,6 @@ class DriveLink:
         connection.close()
         self._writing = False
         self._out.clear()
-        self._rest = b""
         calls, self._calls = self._calls, {}
         for answered in calls.values():
             answered(TargetFailed(f"{self.path}: {why}"))

@@ -17,6 +17,7 @@ import sys
 import threading
 
 from node.config.reserve import Reserve
+from node.runtime.drive.inbox import Garbled
 from node.runtime.drive.serve import Server
 from node.runtime.drive.shared import SharedServer
 from node.runtime.drive.store import DriveOptions
@@ -51,7 +52,7 @@ def main(arguments: list[str]) -> None:
             SharedServer(options, connection, arena, witness, door).run()
         else:
             Server(options, connection, arena, witness).run()
-    except SystemExit as left:
+    except Garbled as left:
         print(f"drive {path}: {left}", file=sys.stderr, flush=True)
         status = 1
     finally:

@@ -24,7 +24,7 @@ class Clock(Protocol):
 
 
 class Rng(Protocol):
-    def bytes(self, count: int) -> bytes:
+    def bytes(self, count: int, /) -> bytes:
         """Unpredictable bytes."""
         ...
 

@@ -31,11 +31,10 @@ class SystemClock:
 
 
 class SystemRng:
+    bytes = staticmethod(os.urandom)
+
     def __init__(self) -> None:
         self._random = secrets.SystemRandom()
-
-    def bytes(self, count: int) -> bytes:
-        return secrets.token_bytes(count)
 
     def uniform(self, low: float, high: float) -> float:
         return self._random.uniform(low, high)

@@ -2,21 +2,30 @@
 
 from __future__ import annotations
 
-import types
-from collections.abc import Generator
+import asyncio
+from collections.abc import Callable
 
 from node.limits import BACKGROUND_TICK_S, GATHER_TURNS
 
 
-@types.coroutine
-def after_what_waits() -> Generator[None, None, None]:
-    """Returns some turns of the loop later: at once when it is idle, else when waiting input was taken.
+def after_what_waits(
+    loop: asyncio.AbstractEventLoop, action: Callable[..., None], *arguments: object
+) -> None:
+    """`action(*arguments)` some turns of the loop later: at once when it is idle, else when waiting input was taken.
 
     A writer that stands back before it takes its batch sends fewer and larger ones under load, and
     every batch costs its receiver a wake-up; when little is to do, turns cost microseconds.
     """
-    for _ in range(GATHER_TURNS):
-        yield  # a turn, as asyncio.sleep(0) takes it
+    soon: Callable[..., object] = loop.call_soon
+    soon(
+        *(soon,) * GATHER_TURNS, action, *arguments
+    )  # each turn plans the next, without the interpreter
+
+
+def wake(waiting: asyncio.Future[None]) -> None:
+    """Unless it was called off meanwhile."""
+    if not waiting.done():
+        waiting.set_result(None)
 
 
 def in_company(now: float, pause_s: float) -> float:

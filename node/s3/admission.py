@@ -173,21 +173,23 @@ class Line:
         self._least = room // lane.most
         self._clock = clock
         self._lends_from = 0.0
-        self._freed = 0
+        self.freed = 0
         # (when, places freed until then), while all are taken
         self._counts: list[tuple[float, int]] = []
 
     def weight_of(self, cost_bytes: int) -> int:
         return min(max(cost_bytes, self._least, 1), self._room)
 
-    def try_enter(self, weight: int) -> bool:
-        if self.places.free < weight:
+    def try_enter(self, cost_bytes: int) -> int:
+        """-> the weight that was taken; 0: there is no room now."""
+        weight = self.weight_of(cost_bytes)
+        if self.places.running + weight > self._room:
             self._recall(weight)
-        if self.places.try_enter(weight):
-            if self.places.free >= weight:
-                self._counts.clear()
-            return True
-        return False
+        if not self.places.try_enter(weight):
+            return 0
+        if self._counts and self.places.free >= weight:
+            self._counts.clear()
+        return weight
 
     def try_lend(self, nbytes: int) -> bool:
         return self._clock.monotonic() >= self._lends_from and self.places.try_enter(nbytes)
@@ -200,10 +202,6 @@ class Line:
             if self.places.free >= wanted:
                 return
             client.recall()
-
-    def leave(self, weight: int) -> None:
-        self._freed += 1
-        self.places.leave(weight)
 
     def is_hopeless(self, weight: int) -> bool:
         """Whether a request would be refused as soon as it asked."""
@@ -253,7 +251,7 @@ class Line:
         now = self._clock.monotonic()
         counts = self._counts
         if not counts or now - counts[-1][0] >= _COUNTED_S:
-            counts.append((now, self._freed))
+            counts.append((now, self.freed))
             del counts[:-2]
         since, before = counts[0]
         is_known = now - since >= limits.STUCK_AFTER_S
@@ -263,7 +261,7 @@ class Line:
             return self._ended_s(place, now) if is_known else self._soonest_s(place)
         if not is_known:
             return 0.0
-        freed = self._freed - before
+        freed = self.freed - before
         return place * (now - since) / freed if freed else _FOREVER_S
 
     def _ended_s(self, place: int, now: float) -> float:
@@ -335,7 +333,8 @@ class Admission:
         `cost_bytes`: what it may hold in memory; `size_bytes`: what its client sends or takes.
         """
         line = self.lines[traffic]
-        weight = await self._take(line, cost_bytes)
+        weight = line.try_enter(cost_bytes) or await self._wait(line, cost_bytes)
+        self._observer.admission(traffic, "running", 1)
         client = Client(self._clock, line, weight, size_bytes)
         line.clients.add(client)
         return client
@@ -355,27 +354,28 @@ class Admission:
     ) -> None:
         """The request turns out to be of another class. It keeps its place until it has one there."""
         line = self.lines[traffic]
-        weight = await self._take(line, cost_bytes)
+        weight = line.try_enter(cost_bytes) or await self._wait(line, cost_bytes)
+        self._observer.admission(traffic, "running", 1)
         self.leave(client)
         client.begin(line, weight, size_bytes)
         line.clients.add(client)
 
-    async def _take(self, line: Line, cost_bytes: int) -> int:
+    async def _wait(self, line: Line, cost_bytes: int) -> int:
         weight = line.weight_of(cost_bytes)
-        if not line.try_enter(weight):
-            self._observer.admission(line.traffic, "waiting", 1)
-            try:
-                await line.wait(weight)
-            except Shed:
-                self._observer.refused(line.traffic)
-                raise
-            finally:
-                self._observer.admission(line.traffic, "waiting", -1)
-        self._observer.admission(line.traffic, "running", 1)
+        self._observer.admission(line.traffic, "waiting", 1)
+        try:
+            await line.wait(weight)
+        except Shed:
+            self._observer.refused(line.traffic)
+            raise
+        finally:
+            self._observer.admission(line.traffic, "waiting", -1)
         return weight
 
     def leave(self, client: Client) -> None:
-        client.keep(0)
+        if client.lent_bytes:
+            client.keep(0)
         client.line.clients.discard(client)
-        client.line.leave(client.weight)
+        client.line.freed += 1
+        client.line.places.leave(client.weight)
         self._observer.admission(client.line.traffic, "running", -1)

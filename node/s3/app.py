@@ -33,6 +33,7 @@ from node.s3.shapes import Services
 
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
+_OF_MINIO = b"/minio/"
 _READS = frozenset({"GET", "HEAD"})
 _NO = frozenset({"", "0", "false", "no", "off"})
 
@@ -65,7 +66,7 @@ class Settings(Protocol):
 
 
 class OtherFace(Protocol):
-    """Another API on the same port (node.query, node.madmin)."""
+    """Another API on the same port (node.query, node.madmin): at the root, or below /minio/."""
 
     def takes(self, scope: Scope) -> bool: ...
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None: ...
@@ -84,14 +85,17 @@ class S3App(FastAPI):
     domains: tuple[str, ...]
 
     def refuses(self, scope: Scope) -> bool:
-        return self.pipeline.refuses(scope) and not self._is_own(scope)
+        return self.pipeline.refuses(scope)  # uploads: no page of ours takes any
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] == "http" and not self._is_own(scope):
-            for other in (self.query, self.madmin):
-                if other is not None and other.takes(scope) and not self._names_bucket(scope):
-                    await other(scope, receive, send)
-                    return
+        if scope["type"] == "http" and not (
+            scope["path"] in self.own_paths and self._is_own(scope)
+        ):
+            if scope["raw_path"] == b"/" or scope["raw_path"].startswith(_OF_MINIO):
+                for other in (self.query, self.madmin):
+                    if other is not None and other.takes(scope) and not self._names_bucket(scope):
+                        await other(scope, receive, send)
+                        return
             await self.pipeline(scope, receive, send)
         elif self.relay is not None:
             await self.relay(scope, receive, send)
@@ -99,13 +103,11 @@ class S3App(FastAPI):
             await super().__call__(scope, receive, send)
 
     def _is_own(self, scope: Scope) -> bool:
-        """Whether this is for a page of ours: buckets of the same names are for those who sign, and for changes."""
-        return (
-            scope["path"] in self.own_paths
-            and scope["method"] in _READS
-            and not _is_signed(scope)
-            and not self._names_bucket(scope)
-        )
+        """Whether a request to one of `own_paths` is for our page.
+
+        Buckets of the same names are for those who sign, and for changes.
+        """
+        return scope["method"] in _READS and not _is_signed(scope) and not self._names_bucket(scope)
 
     def _names_bucket(self, scope: Scope) -> bool:
         host = next((value for name, value in scope["headers"] if name == b"host"), b"")

@@ -12,8 +12,9 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from iam.sigv4 import RequestParts
@@ -26,6 +27,7 @@ from node.http.asgi import (
     HOPELESS,
     RECEIVE_INTO,
     TLS,
+    Message,
     Receive,
     ReceiveInto,
     Scope,
@@ -48,97 +50,17 @@ from node.s3.messages.body import open_body
 from node.s3.messages.codec import text_header
 from node.s3.messages.headers import CHECKSUM_HEADERS, checksum_algorithm
 from node.s3.ports import Metrics
+from node.s3.responder import XML, Responder
 from node.s3.routing import Router, is_control
 from node.s3.shapes import BodyKind, Operation, Reply, Request, Services
 
 _SERVER = (b"Server", b"Holdfast")
-_XML = (b"Content-Type", b"application/xml")
-_DECLARATION = codec.XML_DECLARATION.encode()
 _SDK_CHECKSUM = "x-amz-sdk-checksum-algorithm"
 _QUIET = frozenset({304, 404, 412, 416})
 
 
 class BrokenBody(Exception):
     """A reply's body could not be completed; the server must break the connection."""
-
-
-class _Responder:
-    """One reply on its way: knows whether it began, and adds what every reply has."""
-
-    __slots__ = (
-        "_common", "_head", "_metrics", "_send", "client", "first_byte_at", "is_late", "sent_bytes", "status",
-    )  # fmt: skip
-
-    def __init__(
-        self, send: Send, common: list[tuple[bytes, bytes]], head: bool, metrics: Metrics
-    ) -> None:
-        self._send = send
-        self._metrics = metrics
-        self._common = common
-        self._head = head
-        self.status = 0
-        self.sent_bytes = 0
-        self.first_byte_at = 0.0
-        self.client: Client | None = None
-        self.is_late = False  # the client was told to wait on, by the beginning of a document
-
-    @property
-    def started(self) -> bool:
-        return self.status != 0
-
-    async def patiently(self, work: Coroutine[Any, Any, Reply]) -> Reply:
-        """Has the client wait for a slow operation as long as it takes."""
-        beat = asyncio.create_task(self._keep_waiting())
-        try:
-            return await work
-        finally:
-            beat.cancel()
-            await asyncio.wait({beat})
-
-    async def _keep_waiting(self) -> None:
-        """Says again and again that an answer will come: blanks in front of the document's root."""
-        while True:
-            await asyncio.sleep(limits.ANSWER_BEAT_S)
-            blank = b" "
-            if not self.is_late:
-                await self.start(200, [_XML])
-                self.is_late = True
-                blank = _DECLARATION
-            await self._send({"type": "http.response.body", "body": blank, "more_body": True})
-
-    async def whole(self, status: int, headers: list[tuple[bytes, bytes]], body: bytes) -> None:
-        if self.is_late:  # an error, too: clients look for it in what begins as a success
-            body = body.removeprefix(_DECLARATION)
-            await self._send({"type": "http.response.body", "body": body, "more_body": False})
-            self.sent_bytes = self._metrics.sent(len(body))
-            return
-        if status not in (204, 304) and not self._head:
-            headers.append((b"Content-Length", str(len(body)).encode()))
-        await self.start(status, headers)
-        await self._send(
-            {"type": "http.response.body", "body": b"" if self._head else body, "more_body": False}
-        )
-        self.sent_bytes = self._metrics.sent(len(body))
-
-    async def start(self, status: int, headers: list[tuple[bytes, bytes]]) -> None:
-        self.status = status
-        await self._send(
-            {
-                "type": "http.response.start",
-                "status": status,
-                "headers": [*self._common, *headers],
-            }
-        )
-
-    async def chunk(self, data: bytes | memoryview, *, more: bool) -> None:
-        assert self.client is not None, "whoever is sent an object was admitted"
-        size = len(data)
-        sending = self._send({"type": "http.response.body", "body": data, "more_body": more})
-        await self.client.watch(sending, lambda _: size)
-        self.sent_bytes += self._metrics.sent(size)
-
-    async def end(self) -> None:
-        await self._send({"type": "http.response.body", "body": b"", "more_body": False})
 
 
 class S3Pipeline:
@@ -188,35 +110,41 @@ class S3Pipeline:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         services = self._services
-        began = scope.get("extensions", {}).get(BEGAN) or services.clock.monotonic()
+        extensions = scope.get("extensions", {})
+        began = extensions.get(BEGAN) or services.clock.monotonic()
         client_ip, scheme = sender(scope, services.trusted_proxies)
         request = Request(
             method=scope["method"],
             raw_path=scope["raw_path"],
             raw_query=scope["query_string"],
             header_list=scope["headers"],
-            receive=receive if ABORT in scope.get("extensions", ()) else bounded(receive),
+            receive=receive if ABORT in extensions else bounded(receive),
             services=services,
             request_id=services.rng.bytes(8).hex().upper(),
             client_ip=client_ip,
             scheme=scheme,
-            tls_version=_tls_version(scope, client_ip),
-            receive_into=scope.get("extensions", {}).get(RECEIVE_INTO),
+            tls_version=_tls_version(scope, client_ip) if TLS in extensions else "",
+            receive_into=extensions.get(RECEIVE_INTO),
         )
-        request.common = self._common_headers(request)
-        responder = _Responder(send, request.common, request.method == "HEAD", self._metrics)
+        request.common = [
+            _SERVER,
+            (b"Date", codec.http_date(int(services.clock.now())).encode("ascii")),
+            (b"x-amz-request-id", request.request_id.encode("ascii")),
+            self._host_header,
+        ]
+        responder = Responder(send, request.common, request.method == "HEAD", self._metrics)
         name = "Unknown"
         fault: Fault | None = None
         request_ids.set(request.request_id)  # each request is a task, so its context is its own
         try:
             operation = self._router.route(request)
             name = operation.name if operation.implemented else "NotImplemented"
-            if HOPELESS in scope.get("extensions", ()):
+            if HOPELESS in extensions:
                 raise self._admission.refusal(Traffic.UPLOAD)
             await self._admitted(request, operation, responder, began)
         except asyncio.CancelledError:
             # The server stops, and its grace is over.
-            if responder.started:
+            if responder.status:
                 self._break_off(scope, responder)
                 raise
             fault = errors.translate(Unavailable("the node is stopping"))
@@ -233,28 +161,18 @@ class S3Pipeline:
         finally:
             self._account(request, responder, name, fault, began)
 
-    def _common_headers(self, request: Request) -> list[tuple[bytes, bytes]]:
-        now_s = int(self._services.clock.now())
-        return [
-            _SERVER,
-            (b"Date", codec.http_date(now_s).encode("ascii")),
-            (b"x-amz-request-id", request.request_id.encode("ascii")),
-            self._host_header,
-        ]
-
     # ---- in -------------------------------------------------------------------------------------------
     async def _admitted(
-        self, request: Request, operation: Operation, responder: _Responder, began: float
+        self, request: Request, operation: Operation, responder: Responder, began: float
     ) -> None:
         admission = self._admission
         size_bytes = _announced(request)
         client = await admission.enter(*demand(operation, size_bytes), size_bytes)
         name = operation.name if operation.implemented else "NotImplemented"
         self._metrics.in_flight(name, 1)
-        received = self._metrics.received
-        request.receive = _watched(client, request.receive, received)
+        request.receive = partial(self._receive, client, request.receive)
         if request.receive_into is not None:
-            request.receive_into = _watched_into(client, request.receive_into, received)
+            request.receive_into = partial(self._receive_into, client, request.receive_into)
         responder.client = client
         try:
             bound = self._bound(request, operation, size_bytes, began)
@@ -273,6 +191,12 @@ class S3Pipeline:
         finally:
             self._metrics.in_flight(name, -1)
             admission.leave(client)
+
+    def _receive(self, client: Client, receive: Receive) -> Awaitable[Message]:
+        return client.watch(receive(), lambda it: self._metrics.received(len(it.get("body", b""))))
+
+    def _receive_into(self, client: Client, into: ReceiveInto, view: memoryview) -> Awaitable[int]:
+        return client.watch(into(view), self._metrics.received)
 
     def _bound(
         self, request: Request, operation: Operation, size_bytes: int, began: float
@@ -347,7 +271,7 @@ class S3Pipeline:
         return bytes(data)
 
     # ---- out ------------------------------------------------------------------------------------------
-    async def _reply(self, responder: _Responder, reply: Reply) -> None:
+    async def _reply(self, responder: Responder, reply: Reply) -> None:
         reading = reply.reading
         if reading is None:
             responder.first_byte_at = self._services.clock.monotonic()
@@ -381,11 +305,11 @@ class S3Pipeline:
         finally:
             await reading.close()
 
-    async def _stream(self, responder: _Responder, reply: Reply, reading: Reading) -> None:
+    async def _stream(self, responder: Responder, reply: Reply, reading: Reading) -> None:
         """Nothing is sent before the first chunk is there: an object that cannot be read is still a 503."""
         left, ended = reading.end - reading.start, False
         async for chunk in reading.chunks(responder.client):
-            if not responder.started:
+            if not responder.status:
                 responder.first_byte_at = self._services.clock.monotonic()
                 await responder.start(reply.status, reply.headers)
             left -= len(chunk)
@@ -397,21 +321,21 @@ class S3Pipeline:
             del chunk  # or it would lie beside the next one
         if left:
             raise BrokenBody(f"the object gave {left} bytes too few")
-        if not responder.started:
+        if not responder.status:
             responder.first_byte_at = self._services.clock.monotonic()
             await responder.start(reply.status, reply.headers)
         if not ended:
             await responder.end()
 
     async def _refuse(
-        self, scope: Scope, request: Request, responder: _Responder, fault: Fault
+        self, scope: Scope, request: Request, responder: Responder, fault: Fault
     ) -> None:
-        if responder.started and not responder.is_late:
+        if responder.status and not responder.is_late:
             self._break_off(scope, responder)
             if ABORT not in scope.get("extensions", {}):
                 raise BrokenBody(fault.code)
             return
-        headers = [] if fault.status == 304 else [_XML]
+        headers = [] if fault.status == 304 else [XML]
         headers += errors.retry_headers(fault.retry_after_s)
         details = fault.details
         if fault.status == 416 and "ActualObjectSize" in details:
@@ -439,22 +363,22 @@ class S3Pipeline:
             )
         await responder.whole(fault.status, headers, body)
 
-    def _break_off(self, scope: Scope, responder: _Responder) -> None:
+    def _break_off(self, scope: Scope, responder: Responder) -> None:
         abort = scope.get("extensions", {}).get(ABORT)
-        if abort is not None and responder.started:
+        if abort is not None and responder.status:
             abort()
 
     def _account(
         self,
         request: Request,
-        responder: _Responder,
+        responder: Responder,
         name: str,
         fault: Fault | None,
         began: float,
     ) -> None:
         seconds = self._services.clock.monotonic() - began
         first = responder.first_byte_at
-        if request.bucket:
+        if request.bucket and (request.known is None or request.known.settings):
             with suppress(HoldfastError):  # a node that waits for its cluster has no logs
                 request.store.log_access(
                     request.bucket,
@@ -516,28 +440,18 @@ def _tls_version(scope: Scope, client_ip: str) -> str:
     return str(scope.get("extensions", {}).get(TLS, "")) if direct else ""
 
 
-def _watched(client: Client, receive: Receive, received: Callable[[int], int]) -> Receive:
-    return lambda: client.watch(receive(), lambda message: received(len(message.get("body", b""))))
-
-
-def _watched_into(
-    client: Client, receive_into: ReceiveInto, received: Callable[[int], int]
-) -> ReceiveInto:
-    return lambda view: client.watch(receive_into(view), received)
-
-
 def _announced(request: Request) -> int:
     """The payload's size by its headers, for the deadline; what is wrong there the body refuses."""
     headers = request.headers
     text = headers.get("x-amz-decoded-content-length") or headers.get("content-length") or ""
-    return min(_length(text.encode("latin-1")), limits.MAX_OBJECT_BYTES)
+    return min(_length(text.encode("latin-1")), limits.MAX_OBJECT_BYTES) if text else 0
 
 
 def _length(text: bytes) -> int:
     return int(text) if text.isdigit() and len(text) < 19 else 0
 
 
-def _usual_s(request: Request, responder: _Responder) -> float:
+def _usual_s(request: Request, responder: Responder) -> float:
     """How long a transfer may take before it is called slow."""
     size = max(_announced(request), responder.sent_bytes)
     return limits.SLOW_REQUEST_S + size / limits.SLOW_BYTES_PER_S

@@ -6,6 +6,7 @@ import re
 from base64 import b64encode
 from collections.abc import Mapping
 from functools import lru_cache
+from itertools import starmap
 from urllib.parse import quote
 
 from iam.model import canonical_id, owner_shown
@@ -68,7 +69,7 @@ def checksum_headers(checksums: Mapping[str, str], kind: str = "") -> Headers:
 
 
 def checksum_type(checksums: Mapping[str, str]) -> str:
-    return "COMPOSITE" if any("-" in value for value in checksums.values()) else "FULL_OBJECT"
+    return "COMPOSITE" if "-" in "".join(checksums.values()) else "FULL_OBJECT"
 
 
 def checksum_kinds(checksums: Mapping[str, str]) -> str:
@@ -95,19 +96,18 @@ def object_headers(request: Request, record: Record) -> Headers:
         last_modified(record.mtime_ns),
         etag_header(record.etag),
         (b"Accept-Ranges", b"bytes"),
-        *own_headers(record),
     ]
+    if record.system or record.version_id:
+        found += own_headers(record)
     stored = record.headers
     if "response-" in "".join(request.query):
         stored = {**stored, **_overrides(request)}
-    found.extend(
-        text_header(_SPELLED.get(name, name.encode("latin-1")), value)
-        for name, value in stored.items()
-    )
+    for name, value in stored.items():
+        found.append(text_header(_SPELLED.get(name) or name.encode("latin-1"), value))
     if "content-type" not in stored:
         found.append((b"Content-Type", b"binary/octet-stream"))
-    found.extend(metadata_header(name, value) for name, value in record.metadata.items())
-    if replicated := status(record):
+    found += starmap(metadata_header, record.metadata.items())
+    if record.system and (replicated := status(record)):
         found.append((b"x-amz-replication-status", replicated.encode()))
     return found
 

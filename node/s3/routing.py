@@ -132,17 +132,17 @@ class Router:
         """Fill bucket, key, query and headers of `request`; returns its row. Raises ClientError."""
         request.headers = header_map(request.header_list)
         request.host = request.headers.get("host", "")
-        site = virtual_bucket(request.host, self._website_domain)
-        if site:
+        if self._website_domain and (site := virtual_bucket(request.host, self._website_domain)):
             return self._page(site, request)
-        if is_control(request):
+        if "x-amz-account-id" in request.headers and is_control(request):
             return self._control(request)
         self._split_path(request)
         bare: frozenset[str] = frozenset()
         if request.raw_query:
             request.query, bare = parse_query(request.raw_query)
             if "X-Amz-Signature" in request.query:
-                _hoist(request.query, request.headers)
+                if not _SIGNATURE.issuperset(request.query):
+                    _hoist(request.query, request.headers)
             elif "AWSAccessKeyId" in request.query:
                 _hoist(request.query, request.headers)
                 for name in sigv2.FIELDS:
@@ -152,7 +152,8 @@ class Router:
         else:
             level = Level.BUCKET if request.bucket else Level.SERVICE
         request.operation = self._pick(level, request, bare)
-        members.check(request.headers)
+        if not members.are_routine(request.headers):
+            members.check(request.headers)
         if request.bucket:
             check_bucket_name(request.bucket)
             check_key(request.key)
@@ -186,7 +187,7 @@ class Router:
 
     def _split_path(self, request: Request) -> None:
         raw = _rooted(request.raw_path)
-        bucket = virtual_bucket(request.host, self._domain)
+        bucket = self._domain and virtual_bucket(request.host, self._domain)
         if bucket:
             request.virtual_host = True
             request.bucket = bucket
@@ -203,9 +204,8 @@ class Router:
         if slot is None:
             raise _method_not_allowed(request)
         query = request.query
-        if (
-            not query or request.method == "OPTIONS"
-        ):  # a preflight has the query of what comes after it
+        # A preflight has the query of what comes after it.
+        if _SIGNATURE.issuperset(query) or request.method == "OPTIONS":
             return self._match(slot.plain, request)
         subresources = self._subresources[level]
         named = query.keys() & subresources

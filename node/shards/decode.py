@@ -13,6 +13,7 @@ import asyncio
 from collections.abc import Callable, Container, Iterable
 
 from erasure.errors import NotEnoughShards
+from erasure.frame import verified
 from erasure.plan import ReadPlan, ShardSource, plan_read, replace
 from erasure.stripe import StripeLayout
 from node.errors import HoldfastError, QuorumLost
@@ -141,26 +142,20 @@ class StripeReader:
     async def _collect(
         self, streams: list[ShardStream], held: list[Frames], good: dict[int, memoryview]
     ) -> None:
-        loop = asyncio.get_running_loop()
-        tasks = [loop.create_task(stream.next(self._lag_s)) for stream in streams]
-        try:
-            answers = await asyncio.gather(*tasks, return_exceptions=True)
-        except BaseException:
-            for task in tasks:  # what came before the reader was called off is nobody's now
-                task.add_done_callback(_release)
-            raise
-        for stream, answer in zip(streams, answers, strict=True):
-            if isinstance(answer, Frames):
-                held.append(answer)
-                self._take(stream, answer, good)
-            elif isinstance(answer, TimeoutError | HoldfastError):
-                late = isinstance(answer, TimeoutError)
-                self._fail(stream.shards, "late" if late else "failed")
+        """Streams fetch by themselves, so they can be waited for in turn, under one bound."""
+        time = asyncio.get_running_loop().time
+        until = time() + self._lag_s
+        for stream in streams:
+            try:
+                frames = await stream.next(until - time())
+            except (TimeoutError, HoldfastError) as error:
+                self._fail(stream.shards, "late" if isinstance(error, TimeoutError) else "failed")
                 self._silent.update(stream.shards)
                 stream.close()
                 self._streams.remove(stream)
             else:
-                raise answer
+                held.append(frames)
+                self._take(stream, frames, good)
 
     def _take(self, stream: ShardStream, frames: Frames, good: dict[int, memoryview]) -> None:
         came = {
@@ -168,7 +163,7 @@ class StripeReader:
             for shard, data in zip(stream.shards, frames.frames, strict=True)
             if data is not None and shard not in self._bad
         }
-        whole = stripes.verified(came, self._part.data_id, frames.stripe)
+        whole = verified(came, data_id=self._part.data_id, block=frames.stripe)
         good |= whole
         missing = [s for s in stream.shards if s not in came and s not in self._bad]
         rotten = [s for s in came if s not in whole]
@@ -204,8 +199,3 @@ class StripeReader:
         for stream in self._streams:
             stream.close()
         self._streams.clear()
-
-
-def _release(task: asyncio.Task[Frames]) -> None:
-    if not task.cancelled() and task.exception() is None:
-        task.result().release()

@@ -18,6 +18,7 @@ import mmap
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
+from erasure.frame import verified
 from erasure.stripe import StripeLayout
 from node.errors import HoldfastError
 from node.limits import (
@@ -31,7 +32,6 @@ from node.limits import (
 from node.model.objects import Room
 from node.protocol.record import Part, Record
 from node.quorum.lookup import Found
-from node.shards import stripes
 from node.shards.decode import OnBad, StripeReader
 from node.shards.streams import Frames, ShardSources
 
@@ -284,7 +284,9 @@ class ObjectReading:
             stream.close()
         try:
             frame = frames.frames[0]
-            whole = {} if frame is None else stripes.verified({row: frame}, part.data_id, stripe)
+            whole = (
+                {} if frame is None else verified({row: frame}, data_id=part.data_id, block=stripe)
+            )
             if row not in whole:
                 self._on_bad(slot, "missing" if frame is None else "rotten")
                 return None

@@ -73,18 +73,19 @@ async def read_frames(
     layout: StripeLayout,
     stripe: int,
     share: Share = Share.CLIENT,
+    lead: int = 0,
 ) -> Frames:
-    """Reads one stripe's frames from local drives into one slab; release it after use."""
+    """Reads one stripe's frames from local drives into one slab, behind `lead` free bytes; release it after use."""
     size, offset = layout.frame_bytes(stripe), layout.frame_offset(stripe)
     now = clock.monotonic()
-    slab = await arena.alloc(size * len(drives), deadline=now + BUFFER_WAIT_S, share=share)
+    slab = await arena.alloc(lead + size * len(drives), deadline=now + BUFFER_WAIT_S, share=share)
     try:
         answers = await gate.together(
             [
                 (
                     drive,
                     verbs.encode(
-                        verbs.ShardRead(data_id, offset, size, slab.offset + index * size)
+                        verbs.ShardRead(data_id, offset, size, slab.offset + lead + index * size)
                     ),
                 )
                 for index, drive in enumerate(drives)
@@ -98,7 +99,9 @@ async def read_frames(
         for index, answer in enumerate(answers):
             reply = verbs.decode_reply(answer)
             whole = isinstance(reply, verbs.Count) and reply.count == size
-            frames.append(slab.view[index * size : (index + 1) * size] if whole else None)
+            frames.append(
+                slab.view[lead + index * size : lead + (index + 1) * size] if whole else None
+            )
     except BaseException:
         slab.release()
         raise
@@ -107,14 +110,27 @@ async def read_frames(
 
 async def serve_download(
     gate: DriveGate, arena: Arena, clock: Clock, header: bytes
-) -> AsyncIterator[bytes]:
-    """A peer's side of a download: reads the next stripe while one is on the wire."""
+) -> AsyncIterator[bytes | memoryview]:
+    """A peer's side of a download: reads the next stripe while one is on the wire.
+
+    A message is valid until the next is asked for.
+    """
     ask = messages.decode_shard_read(header)
     layout = StripeLayout(ask.size, ask.k, ask.stripe_bytes)
 
     def fetch(stripe: int) -> asyncio.Task[Frames]:
         return asyncio.ensure_future(
-            read_frames(gate, arena, clock, ask.data_id, ask.drives, layout, stripe, Share.PEER)
+            read_frames(
+                gate,
+                arena,
+                clock,
+                ask.data_id,
+                ask.drives,
+                layout,
+                stripe,
+                Share.PEER,
+                _MESSAGE.size,
+            )
         )
 
     ahead: asyncio.Task[Frames] | None = fetch(ask.first) if ask.first < ask.last else None
@@ -125,9 +141,10 @@ async def serve_download(
             if stripe + 1 < ask.last:
                 ahead = fetch(stripe + 1)
             try:
-                group = max(1, PEER_FRAME_BYTES // layout.frame_bytes(stripe))
+                size = layout.frame_bytes(stripe)
+                group = max(1, PEER_FRAME_BYTES // size)
                 for first in range(0, len(frames.frames), group):
-                    yield _message(stripe, first, frames.frames[first : first + group])
+                    yield _message(frames, first, group, size)
             finally:
                 frames.release()
     finally:
@@ -135,10 +152,17 @@ async def serve_download(
             ahead.add_done_callback(_release)
 
 
-def _message(stripe: int, first: int, frames: Sequence[bytes | memoryview | None]) -> bytes:
-    mask = sum(1 << index for index, data in enumerate(frames) if data is not None)
-    head = _MESSAGE.pack(stripe, first, len(frames), mask)
-    return b"".join([head, *(data for data in frames if data is not None)])
+def _message(read: Frames, first: int, most: int, size: int) -> bytes | memoryview:
+    """Of so many frames of this size. Those before `first` were sent."""
+    frames = read.frames[first : first + most]
+    there = {index: data for index, data in enumerate(frames) if data is not None}
+    head = _MESSAGE.pack(read.stripe, first, len(frames), sum([1 << index for index in there]))
+    if len(there) < len(frames) or read.slab is None:
+        return b"".join([head, *there.values()])
+    # The frames stay where they are: the head goes in front of them, over the end of what was sent.
+    message = read.slab.view[first * size : len(head) + (first + len(frames)) * size]
+    message[: len(head)] = head
+    return message
 
 
 def _release(task: asyncio.Future[Frames]) -> None:
@@ -184,8 +208,11 @@ class ShardStream:
 
     async def next(self, timeout_s: float) -> Frames:
         """The next stripe's frames; HoldfastError when the stream is broken, TimeoutError when it is late."""
-        async with asyncio.timeout(timeout_s):
-            item = await self._ready.get()
+        if self._ready.empty():
+            async with asyncio.timeout(timeout_s):
+                item = await self._ready.get()
+        else:
+            item = self._ready.get_nowait()
         if isinstance(item, HoldfastError):
             raise item
         item.shards = self.shards

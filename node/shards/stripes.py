@@ -22,7 +22,6 @@ __all__ = [
     "joined",
     "rebuild",
     "row_views",
-    "verified",
 ]
 
 
@@ -66,25 +65,9 @@ def inline_frames(
     size = -(-len(data) // k)  # of the blocks of a single stripe (erasure.stripe)
     padded = memoryview(data if len(data) == size * k else bytes(data).ljust(size * k, b"\0"))
     rows = [padded[at : at + size] for at in range(0, size * k, size)]
-    parity = [bytearray(size) for _ in range(n - k)]
+    parity = list(map(bytearray, [size] * (n - k)))
     get_codec(k, n).encode(rows, parity)
-    payloads: list[memoryview | bytearray] = [*rows, *parity]
-    return [
-        frame.seal_inline(payload, data_id=data_id, shard=shard)
-        for shard, payload in enumerate(payloads)
-    ]
-
-
-def verified(
-    frames: Mapping[int, bytes | memoryview], data_id: bytes, stripe: int
-) -> dict[int, memoryview]:
-    """The payloads of the frames whose checksum is right, by shard; rotten ones are left out."""
-    good = {}
-    for shard, data in frames.items():
-        view = memoryview(data)
-        if frame.verify(view, data_id=data_id, shard=shard, block=stripe):
-            good[shard] = view[CHECKSUM_BYTES:]
-    return good
+    return frame.seal_all_inline((*rows, *parity), data_id=data_id)
 
 
 def fill(target: memoryview, payload: memoryview, data_id: bytes, shard: int, stripe: int) -> None:
@@ -105,7 +88,7 @@ def rebuild(
 
 def inline_data(shards: Mapping[int, bytes], data_id: bytes, size: int, k: int, n: int) -> bytes:
     """The object out of k good inline frames or more; NotEnoughShards when rot left fewer."""
-    return joined(verified(shards, data_id, 0), size, k, n)
+    return joined(frame.verified(shards, data_id=data_id, block=0), size, k, n)
 
 
 def joined(payloads: Mapping[int, memoryview], size: int, k: int, n: int) -> bytes:
@@ -113,4 +96,4 @@ def joined(payloads: Mapping[int, memoryview], size: int, k: int, n: int) -> byt
     missing = [shard for shard in range(k) if shard not in payloads]
     if missing:
         payloads = {**payloads, **rebuild(payloads, k, n, missing)}
-    return b"".join([payloads[row] for row in range(k)])[:size]
+    return b"".join(map(payloads.__getitem__, range(k)))[:size]

@@ -7,7 +7,8 @@ one upload are bounded by what the sinks may lag (STRIPES_IN_FLIGHT) and two her
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass, field
+
+import msgspec
 
 from erasure.geometry import Geometry
 from erasure.stripe import StripeLayout
@@ -36,8 +37,7 @@ from node.shards.staging import Row, ShardWriters, Stripe
 from node.store.drive_gate import DriveGate
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Stored:
+class Stored(msgspec.Struct, frozen=True, kw_only=True):
     """A body that was taken in and is durable or travels with the commit; not visible yet."""
 
     part: Part
@@ -45,8 +45,8 @@ class Stored:
     inline: bool
     shards: dict[int, bytes] | None = None  # framed inline shards by slot
     staged: frozenset[int] | None = None  # slots whose files are durable
-    geometry: Geometry = field(default_factory=lambda: Geometry(k=1, n=1))
-    rotation: int = 0
+    geometry: Geometry
+    rotation: int
 
 
 class Intake:
@@ -64,10 +64,10 @@ class Intake:
 
     def check_writable(self, view: SetView, geometry: Geometry) -> None:
         """Refuses at once, before a byte of the body is asked for, when no write can succeed now."""
-        alive = self._cluster.reachable_slots(view)
-        if alive < geometry.write_quorum or not self._cluster.can_lock():
+        reach = self._cluster.reach(view)
+        if reach.slots < geometry.write_quorum or not reach.can_lock:
             raise QuorumLost(
-                f"{alive} of {view.n} drives are reachable, {geometry.write_quorum} are needed to write"
+                f"{reach.slots} of {view.n} drives are reachable, {geometry.write_quorum} are needed to write"
             )
 
     async def store(

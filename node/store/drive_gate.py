@@ -31,7 +31,7 @@ from functools import partial
 from typing import Protocol, TypeVar
 
 from node.errors import DeadlineExceeded, DriveFailed, HoldfastError, TargetDown, TargetFailed
-from node.guard.breaker import BreakerState
+from node.guard.breaker import CLOSED, BreakerState
 from node.guard.calls import PENDING, Send
 from node.guard.guard import Guard
 from node.guard.policy import DRIVE_OPERATIONS
@@ -292,29 +292,33 @@ class DriveGate:
         A drive that fails, is refused or stays behind its neighbours gives an encoded Failed.
         """
         sends: list[tuple[Target, Send] | HoldfastError] = []
-        asked: list[_Watched] = []
         for drive_id, verb in calls:
             drive = self._by_id.get(drive_id)
             if drive is None:
                 detail = f"{drive_id.hex()} is not a drive of this node"
                 sends.append(DriveFailed(DriveFault.WRONG_DRIVE, detail))
-            elif drive.state in _REFUSING:
+                continue
+            if drive.target.breaker.state is not CLOSED:
+                self._take_out_if_sick(drive)
+            if drive.state in _REFUSING:
                 sends.append(TargetDown(f"drive {drive.path} is {drive.state.name.lower()}"))
+                continue
+            drive.count += 1
+            if slabs or not drive.count % _SAMPLE:
+                send: Send = partial(self._send_timed, drive, drive_id + verb, operation, slabs)
             else:
-                asked.append(drive)
-                sends.append((drive.target, self._sender(drive, drive_id + verb, operation, slabs)))
-        future = self._guard.call_group(
+                send = partial(drive.service.send, drive_id + verb)
+            sends.append((drive.target, send))
+        return self._guard.call_group(
             "drive",
             operation,
             DRIVE_OPERATIONS[operation],
             sends,
-            lambda answers: made(tuple(map(_encoded, answers))),
+            made,
+            stand_in=_encoded,
             late_s=late_s,
             deadline=deadline,
         )
-        for drive in asked:
-            self._take_out_if_sick(drive)
-        return future
 
     async def in_turn(self, call_group: Callable[[], asyncio.Future[T]]) -> T:
         """Sends a stripe off when it is its turn, which lasts until the drives have answered.
@@ -332,34 +336,35 @@ class DriveGate:
         return await asyncio.shield(sent)  # the drives go on, also when nobody waits any more
 
     def _take_out_if_sick(self, drive: _Watched) -> None:
-        if drive.target.breaker.state is BreakerState.OPEN and drive.state is DriveState.ONLINE:
+        breaker = drive.target.breaker
+        refuses = breaker.state is BreakerState.OPEN and breaker.would_refuse(
+            self._clock.monotonic()
+        )
+        if refuses and drive.state is DriveState.ONLINE:
             self._set(drive, DriveState.HUNG, "too many verbs failed or were slow")
 
-    def _sender(
-        self, drive: _Watched, frame: bytes, operation: str, slabs: Sequence[Pinnable]
-    ) -> Send:
-        """How a call group sends to a drive; what it sends keeps `slabs` pinned until the drive's own answer."""
-        drive.count += 1
-        timed = bool(slabs) or not drive.count % _SAMPLE
-        if not timed:
-            return partial(drive.service.send, frame)
+    def _send_timed(
+        self,
+        drive: _Watched,
+        frame: bytes,
+        operation: str,
+        slabs: Sequence[Pinnable],
+        answered: Answered,
+    ) -> None:
+        """`slabs` stay pinned until the drive's own answer."""
+        began = self._clock.monotonic()
+        for slab in slabs:
+            slab.pin()
 
-        def send(answered: Answered) -> None:
-            began = self._clock.monotonic()
+        def own(answer: bytes | HoldfastError) -> None:
             for slab in slabs:
-                slab.pin()
+                slab.unpin()
+            if isinstance(answer, bytes):
+                seconds = self._clock.monotonic() - began
+                self._metrics.drive_operation(drive.path, operation, seconds)
+            answered(answer)
 
-            def own(answer: bytes | HoldfastError) -> None:
-                for slab in slabs:
-                    slab.unpin()
-                if isinstance(answer, bytes):
-                    seconds = self._clock.monotonic() - began
-                    self._metrics.drive_operation(drive.path, operation, seconds)
-                answered(answer)
-
-            drive.service.send(frame, own)
-
-        return send
+        drive.service.send(frame, own)
 
     async def ask(
         self,

@@ -93,10 +93,11 @@ class Notes:
     def rotten_block(self, drive: str) -> None:
         self.rotten.append(drive)
 
-    def peer_step(self, peer: str) -> Step:
-        return self.steps.get(peer, Step.PREFERRED)
+    def drive_step(self, drive: str) -> Step:
+        return self.steps.get(drive, Step.PREFERRED)
 
-    drive_step = peer_step
+    def peers_from(self, step: Step) -> list[str]:
+        return [name for name, reached in self.steps.items() if reached >= step]
 
     def __getattr__(self, name: str) -> Callable[..., None]:
         return lambda *_, **__: None
@@ -122,6 +123,7 @@ class FakeMembership:
         self._status = {name: Status.UP for name in world.names if name != me}
         self._changed_at = dict.fromkeys(self._status, world.clock.monotonic())
         self._said: dict[str, int] = {}
+        self.changes = 0
         self.heard: dict[str, int] = {}  # of it, by the others
         self._callbacks: list[Callable[[str, Status, Status], None]] = []
 
@@ -144,6 +146,9 @@ class FakeMembership:
         off_at = node.life.off_at
         quiet_for = self._world.clock.monotonic() - off_at if off_at is not None else 0.0
         return cut or quiet_for >= QUIET_AFTER_S
+
+    def quiet(self) -> list[str]:
+        return list(filter(self.is_quiet, self._status))
 
     def state(self, peer: str) -> Any:
         node = self._world.nodes[peer]
@@ -178,6 +183,7 @@ class FakeMembership:
         if before is status:
             return
         self._status[peer] = status
+        self.changes += 1
         self._changed_at[peer] = self._world.clock.monotonic()
         guard = self._world.nodes[self._me].guard
         if status is Status.DEAD:
@@ -364,7 +370,7 @@ class FakeDownload(_Pipe):
             async for message in stream:
                 if not self.world.sends(node.life, self.life.name, "download data"):
                     return
-                await self.queue.put(message)
+                await self.queue.put(bytes(message))  # its buffer is used again
             await self.queue.put(None)
         except HoldfastError as error:
             await self.queue.put(error)

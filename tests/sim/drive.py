@@ -27,7 +27,8 @@ from node.runtime.arena import Arena
 from node.runtime.drive import files, layout, remains, serve, store, sweep, watermarks, whole
 from node.runtime.drive.catalog import Catalog
 from node.runtime.drive.faults import DriveError
-from node.runtime.drive.serve import HEAD, Server
+from node.runtime.drive.inbox import HEAD, Message
+from node.runtime.drive.serve import Server
 from node.runtime.drive.store import DriveOptions
 from node.runtime.drive.syncer import Encoded
 from node.runtime.drive.witness import Witness
@@ -330,7 +331,7 @@ class SimDriveProcess:
         self.running = False
         self.life = Life(drive.path)
         self.server: Server | None = None
-        self._inbox: list[bytes] = []
+        self._inbox: list[Message] = []
         self.shared: dict[int, Any] = {}  # workers' ends (tests.sim.crew), by their numbers
 
     def _tell(self, up: bool) -> None:
@@ -438,7 +439,7 @@ class SimDriveProcess:
             return
         call = self._next_call = self._next_call + 1
         self._calls[call] = answered
-        self._inbox.append(HEAD.pack(len(frame) + 4, call) + frame)
+        self._inbox.append((call, memoryview(frame)))
         if len(self._inbox) == 1:
             self.life.after(self.drive.work_s(), self._take)
 
@@ -451,7 +452,7 @@ class SimDriveProcess:
         if self.shared and self.server.store is not None:
             arenas = {number: each.arena for number, each in self.shared.items()}
             self.server.store.files.arenas = arenas
-        self.server.take(b"".join(frames))
+        self.server.take(frames)
 
     def _from_process(self, life: Life, data: bytes) -> None:
         self._owner.after(0.00005, self._answered, life, data)

@@ -27,11 +27,11 @@ def _of(box: Box) -> Counter[str]:
     found: Counter[str] = Counter()
     found["bytes of stripe buffers"] = running.arena.size_bytes - running.arena.free_bytes
     found["waiting for stripe buffers"] = running.arena.waiting
-    for (path, name), row in running.guard._rows.items():  # noqa: SLF001
+    for (path, name), row in running.guard.rows.items():
         if path not in _OWN_BUSINESS:
             found[f"runs {path} {name}"] = row.bulkhead.running
             found[f"waiting {path} {name}"] = row.bulkhead.waiting
-    for (path, name), calls in running.guard._calls.items():  # noqa: SLF001
+    for (path, name), calls in running.guard.calls.items():
         if path not in _OWN_BUSINESS:
             found[f"calls {path} {name}"] = calls.running
     found["requests"] = running.guard.requests.running

@@ -18,7 +18,6 @@ from node.protocol.judge import Answer, Outcome, Verdict
 from node.protocol.register import Entry, Register
 from node.quorum import lookup
 from node.runtime.drive.catalog import Catalog
-from node.runtime.drive.keys import Keys
 from node.runtime.drive.let_go import LetGo
 from node.runtime.drive.syncer import Encoded
 from tests.sim.drive import SimSyncer
@@ -111,7 +110,7 @@ def _valid_for_ever(self: HeldLock) -> bool:
     return not self._released
 
 
-def _forget_at_once(self: Keys, _epoch: bytes) -> None:
+def _forget_at_once(self: LetGo, _epoch: bytes) -> None:
     """Says no to a commit that it had taken from somebody else, once a newer version is there."""
 
 
@@ -127,7 +126,7 @@ _TARGETS: dict[str, tuple[tuple[Any, str, Any], ...]] = {
     "refusal": ((lookup, "judge", _older_will_do),),
     "predecessors": ((registers, "commit", _commit_alone),),
     "tombstone floor": ((registers, "collect", _collect_without_floor),),
-    "taken once": ((Keys, "_remember", _forget_at_once),),
+    "taken once": ((LetGo, "add", _forget_at_once),),
     "forgotten": ((LetGo, "recalls_ms", _everything),),
     "lease check": ((HeldLock, "valid", _valid_for_ever),),
 }

@@ -31,9 +31,9 @@ class Notes:
         self.breakers: list[tuple[str, str, int]] = []
         self.peers: list[tuple[str, bool]] = []
 
-    def guard_outcome(self, path: str, name: str, outcome: str, seconds: float) -> None:
-        assert seconds >= 0
-        self.outcomes.append(outcome)
+    def guard_outcome(self, path: str, name: str, outcome: str, *seconds: float) -> None:
+        assert min(seconds) >= 0
+        self.outcomes += [outcome] * len(seconds)
 
     def breaker_state(self, peer: str, klass: str, state: int) -> None:
         self.breakers.append((peer, klass, state))

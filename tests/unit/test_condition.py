@@ -96,4 +96,4 @@ def test_a_node_exports_and_tells_the_condition_of_drives_and_peers() -> None:
     assert 'holdfast_condition_step{kind="peer",name="node2:9002"} 0.0' in page
     assert any(said.startswith("/d2 is asked after the others") for said in metrics.notices())
     metrics.peer_state("node2:9002", False, 9.0, 1)
-    assert metrics.peer_step("node2:9002") is Step.OUT
+    assert metrics.peers_from(Step.OUT) == ["node2:9002"]

@@ -59,7 +59,7 @@ def test_it_remembers_as_long_as_votes_count_or_knows_that_it_does_not() -> None
     let_go.add(b"old")
     clock.now_s += DRIVE_RECALL_S + 1
     let_go.add(b"new")
-    assert let_go.recalls_ms == 0 and b"new" in let_go and b"old" not in let_go
+    assert let_go.recalls_ms == 0 and b"new" in let_go.since and b"old" not in let_go.since
     for number in range(DRIVE_LET_GO_KEPT):
         let_go.add(b"%d" % number)
-    assert b"new" not in let_go and let_go.recalls_ms == 1
+    assert b"new" not in let_go.since and let_go.recalls_ms == 1

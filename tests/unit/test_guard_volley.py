@@ -234,9 +234,9 @@ def test_bounds_are_met_in_order_never_early_and_not_when_cancelled() -> None:
 
         for name, after_s in (("c", 0.503), ("a", 0.1), ("b", 0.3)):
             bounds.add(began + after_s, lambda name=name: note(name))  # type: ignore[misc]
-        gone = bounds.add(began + 0.3, lambda: note("cancelled"))
-        gone.cancel()
-        gone.cancel()
+        cancel = bounds.add(began + 0.3, lambda: note("cancelled"))
+        cancel()
+        cancel()
         await asyncio.sleep(1.0)
         assert [name for name, _ in met] == ["a", "b", "again", "c"]
         for (_, at), due in zip(met, (0.1, 0.3, 0.5, 0.503), strict=True):
@@ -259,7 +259,8 @@ def test_calls_that_have_ended_do_not_wake_the_loop(monkeypatch: pytest.MonkeyPa
         clock = LoopClock()
         bounds, met = Bounds(clock), []
         for number in range(100):  # a call every 50 ms, each with a bound of two seconds
-            bounds.add(clock.monotonic() + 2.0, lambda: met.append("late")).cancel()
+            cancel = bounds.add(clock.monotonic() + 2.0, lambda: met.append("late"))
+            cancel()
             if number == 60:
                 bounds.add(clock.monotonic() + 0.5, lambda: met.append("met"))
             await asyncio.sleep(0.05)

@@ -111,10 +111,10 @@ def test_other_messages_are_signs_of_life_but_raise_nobody_from_the_dead() -> No
     detector, now = beating(10.0)
     for _ in range(10):
         now += 1.0
-        detector.life(now)
+        detector.life_at = now
         assert detector.verdict(now) is Status.UP
     assert detector.verdict(now + 3.0) is Status.DEAD
-    detector.life(now + 3.1)
+    detector.life_at = now + 3.1
     assert detector.verdict(now + 3.1) is Status.DEAD
     assert detector.beat(now + 3.2, 0.0, 0.0) is Status.UP
 

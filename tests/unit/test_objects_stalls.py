@@ -230,7 +230,7 @@ def test_a_slow_node_is_waited_for_where_a_write_cannot_do_without_it() -> None:
         world.power_off(4)
         await world.notice()
         slow, node = world.names[1], world.node(1)
-        node.engine.cluster.avoided_for_writes = lambda peer: peer == slow
+        node.engine.cluster.avoided_for_writes = lambda: [slow]
         open_upload, broken = node.peers.open_upload, [slow]
 
         async def breaking(peer: str, header: bytes, **bounds: float) -> object:

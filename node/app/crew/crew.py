@@ -341,10 +341,10 @@ class Crew:
         locks = self._engine().locks
         answer = locks.answer(payload)
         if not isinstance(answer, asyncio.Future):
-            return _granted(*locks.encoded(answer))
+            return encode_lock(answer)
 
         async def later() -> bytes:
-            return _granted(*locks.encoded(await answer))
+            return encode_lock(await answer)
 
         return later()
 
@@ -422,12 +422,3 @@ class Crew:
 def _sender(beat: bytes) -> str:
     """Of a heartbeat that was found to be one."""
     return str(pb.Beat.FromString(pb.Sealed.FromString(beat).body).node)
-
-
-def _granted(granted: bool, reply: bytes) -> bytes:
-    return bytes([granted]) + reply
-
-
-def opened(answer: bytes) -> tuple[bool, bytes]:
-    """At the worker: whether a lock was granted, and the server's answer."""
-    return bool(answer[0]), answer[1:]

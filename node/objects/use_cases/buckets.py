@@ -51,9 +51,6 @@ class BucketCases:
     async def head_bucket(self, bucket: str, *, deadline: float) -> BucketInfo:
         return await self._parts.buckets.get(bucket, fresh=True, deadline=deadline)
 
-    async def known_bucket(self, bucket: str, *, deadline: float) -> BucketInfo:
-        return await self._parts.buckets.get(bucket, deadline=deadline)
-
     async def configure_bucket(
         self,
         bucket: str,

@@ -48,8 +48,11 @@ class Reads:
         found = await self._parts.reader.find(bucket, key, version, inline=True, deadline=deadline)
         record = found.record
         assert record is not None
-        check_read(record, conditions)
-        start, end = resolve_range(whole(record), byte_range, part_number)
+        if conditions is not NO_CONDITIONS:
+            check_read(record, conditions)
+        start, end = 0, record.size
+        if byte_range is not None or part_number is not None:
+            start, end = resolve_range(whole(record), byte_range, part_number)
         return await self._parts.reader.open(found, start, end, customer_key, deadline=deadline)
 
     async def version(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 
 from node.buckets.encryption import ObjectKey
 from node.buckets.quota import QUOTA
@@ -17,9 +17,9 @@ from node.model.objects import NO_CONDITIONS, Body, Conditions, NewObject
 from node.objects.use_cases.parts import Parts
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
-from node.quorum.coordinator import Make
 from node.shards.bodies import ReadingBody
-from node.shards.writer import Stored
+
+_USUAL = frozenset({DEFAULT})  # checksums that every node knows
 
 
 class Writes:
@@ -127,33 +127,11 @@ class Writes:
         system = new.system
         if sealing is not None and object_key is not None:
             system = {**system, **object_key.system, SEALS: sealing.seal()}
-        try:
-            written = await self._parts.commits.commit(
-                view,
-                info,
-                key,
-                self._record_of(info, stored, new, system),
-                shards=stored.shards,
-                staged=stored.staged,
-                condition=write_condition(conditions),
-                # The body took its own time; what is left to do has the whole budget again.
-                deadline=self._clock.monotonic() + budget_s,
-            )
-        except (ClientError, LockContended, QuorumLost, Undecided):
-            # Nothing was sent, or every attempt was proved dead. After OutcomeUnknown it must stay.
-            intake.abandon(view, stored)
-            raise
-        assert written is not None
-        if stored.part not in written.parts:  # a replica that was there already
-            intake.abandon(view, stored)
-        return written
-
-    def _record_of(
-        self, info: BucketInfo, stored: Stored, new: NewObject, system: Mapping[str, str]
-    ) -> Make:
+        checksums = stored.result.checksums
+        if new.checksums or checksums.keys() != _USUAL:
+            found = {**new.checksums, **checksums}
+            checksums = {name: found[name] for name in found if self._keepable(name) == name}
         mtime_ns = int(self._clock.now() * 1e9)
-        found = {**new.checksums, **stored.result.checksums}
-        checksums = {name: found[name] for name in found if self._keepable(name) == name}
 
         def make(epoch: bytes, base: bytes) -> Record:
             return Record(
@@ -177,4 +155,23 @@ class Writes:
                 system=dict(system),
             )
 
-        return make
+        try:
+            written = await self._parts.commits.commit(
+                view,
+                info,
+                key,
+                make,
+                shards=stored.shards,
+                staged=stored.staged,
+                condition=None if conditions is NO_CONDITIONS else write_condition(conditions),
+                # The body took its own time; what is left to do has the whole budget again.
+                deadline=self._clock.monotonic() + budget_s,
+            )
+        except (ClientError, LockContended, QuorumLost, Undecided):
+            # Nothing was sent, or every attempt was proved dead. After OutcomeUnknown it must stay.
+            intake.abandon(view, stored)
+            raise
+        assert written is not None
+        if stored.part not in written.parts:  # a replica that was there already
+            intake.abandon(view, stored)
+        return written

@@ -28,6 +28,7 @@ from node.runtime.drive.tallies import Tallies
 
 # What happens to shard files: (data id, new row, staged used up).
 References = list[tuple[bytes, rows.DataRow | None, bool]]
+MAX_KEY_BYTES = 4096
 _UNSYNCED = 1024  # rows; so many are looked through now and then
 _payload = attrgetter("payload")
 _NOTHING = Register()  # of a key that is not known
@@ -69,7 +70,7 @@ class Catalog:
         self.at_hand: dict[bytes, Register] = {}
         self._unsynced: dict[bytes, int] = {}
         self._unsynced_most = _UNSYNCED  # then those that are durable by now are forgotten
-        self._marked = 0
+        self.marked = 0  # the last batch with a marked row
         self.tallies = Tallies(self)
         self.was_clean = self._open(drive_id, new_cluster, fresh=fresh)
         self.filling = self.get(rows.ROW_FILLING) is not None
@@ -171,15 +172,15 @@ class Catalog:
     def delete(self, row: bytes) -> None:
         self._rows[row] = None
 
-    def get_shard(self, row: bytes) -> bytes:
+    def get_shard(self, row: bytes) -> verbs.Shard:
         """An inline shard that has a row of its own; b"" when it is lost or rotten."""
         try:
             value = self._shards[row] if row in self._shards else self.engine.get_shard(row)
-            return b"" if value is None else rows.unseal(row, value)
+            return b"" if value is None else rows.unseal(row, memoryview(value))
         except DriveError:
             return b""  # as good as lost: the reader takes another drive's and reports this one
 
-    def put_shard(self, row: bytes, shard: bytes) -> None:
+    def put_shard(self, row: bytes, shard: verbs.Shard) -> None:
         self._shards[row] = rows.seal(row, shard)
 
     def delete_shard(self, row: bytes) -> None:
@@ -187,7 +188,8 @@ class Catalog:
 
     def write_out(self) -> bool:
         """Hands the gathered batch to RocksDB; -> False when there was nothing. DriveError condemns."""
-        self.tallies.write()
+        if self.tallies.changed:
+            self.tallies.write()
         if not self._rows and not self._shards:
             return False
         batch, shards = self._rows, self._shards
@@ -199,9 +201,9 @@ class Catalog:
     # ---- what is not durable yet -----------------------------------------------------------------
     def mark(self, row: bytes) -> None:
         """The gathered batch changes this row on behalf of a synced verb."""
-        if self._marked <= self.durable:
+        if self.marked <= self.durable:
             self._unsynced.clear()
-        self._unsynced[row] = self._marked = self.written + 1
+        self._unsynced[row] = self.marked = self.written + 1
         if len(self._unsynced) >= self._unsynced_most:
             durable = self.durable
             self._unsynced = {name: at for name, at in self._unsynced.items() if at > durable}
@@ -212,13 +214,15 @@ class Catalog:
         return self._unsynced.get(row, 0) > self.durable
 
     def anything_unsynced(self) -> bool:
-        return self._marked > self.durable
+        return self.marked > self.durable
 
     # ---- registers -------------------------------------------------------------------------------
     def load(self, key: bytes) -> Register:
         """A key's register. The payloads of its entries are rows.EntryRow."""
+        if not 0 < len(key) <= MAX_KEY_BYTES:
+            raise bad_key(key)
         row = rows.REGISTER + key
-        value = self.get(row)
+        value = self._rows[row] if row in self._rows else self.engine.get(row)
         if value is None:
             return _NOTHING
         data = rows.decode_register(row, value)
@@ -256,7 +260,7 @@ class Catalog:
         entries = tuple(map(_payload, register.entries))
         self._rows[row] = rows.encode(row, rows.RegisterRow(register.highest, entries))
 
-    def shard_of(self, key: bytes, entry: Entry) -> bytes:
+    def shard_of(self, key: bytes, entry: Entry) -> verbs.Shard:
         field = entry.payload.shard
         if field == rows.SHARD_NONE:
             return b""
@@ -408,6 +412,10 @@ class Catalog:
                 self.delete(row)
                 if data_id not in self.staged:
                     self.unlinks.append(data_id)
+
+
+def bad_key(key: bytes) -> DriveError:
+    return DriveError(DriveFault.BAD_REQUEST, f"a key of {len(key)} bytes")
 
 
 def data_ids(record: rec.Record) -> frozenset[bytes]:

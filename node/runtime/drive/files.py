@@ -3,9 +3,11 @@
 Theory of operation. A file is created at its final name and written in place; it means nothing until
 StageSync has synced it, its directory and its stage row. A file that a record already refers to is
 rebuilt beside itself (".new") and swapped in by StageSync. The verbs of one open file run strictly in
-order, each file's on any one of a few threads, so that bulk never delays a small verb. One of them that fails
-ends the file. Files without
-an owner after an unclean shutdown are moved to quarantine/, and dropped from there after a day.
+order, each file's on any one of a few threads, so that small verbs do not wait for the device. One of them that fails
+ends the file. Files without an owner after an unclean shutdown are moved to quarantine/, and dropped after a day.
+
+While reads or writes of frames are quick, as to and from the page cache, handing one over costs more than doing it:
+then the serving thread does one of each batch by itself. One that was slow gives the next ones to the threads.
 """
 
 from __future__ import annotations
@@ -28,6 +30,7 @@ from node.runtime.drive.faults import DriveError, of_os_error
 from node.runtime.drive.writeback import start_writing
 
 REBUILD_SUFFIX = ".new"
+_WEIGHT = 1 / 16  # of one frame in the smoothed time
 _NO_ARENA = memoryview(b"")
 Finish = Callable[[verbs.Reply | DriveError], None]
 Operation = Callable[[], None]
@@ -73,8 +76,20 @@ class Stage:
                 self.written.append(run)
 
 
+class _Timing:
+    """How long reads or writes of frames take lately."""
+
+    def __init__(self) -> None:
+        self._smoothed_s = 2 * limits.DRIVE_FRAME_HERE_S  # nothing is known yet
+        self.is_quick = False
+
+    def note(self, began: float) -> None:
+        self._smoothed_s += (time.monotonic() - began - self._smoothed_s) * _WEIGHT
+        self.is_quick = self._smoothed_s < limits.DRIVE_FRAME_HERE_S
+
+
 class Files:
-    """The shard files of one drive. `submit_*` return at once; `finish` is called on a file thread."""
+    """The shard files of one drive. Verbs return at once; `finish` is called on any thread."""
 
     def __init__(self, path: str, arena: mmap.mmap, space: layout.Space, *, relaxed: bool) -> None:
         self._path = path
@@ -86,6 +101,8 @@ class Files:
         self._lock = threading.Lock()
         self._stages: dict[bytes, Stage] = {}
         self.seen: set[bytes] | None = None  # ids opened while a sweep runs: not its business
+        self.new_batch = True  # the serving thread has moved no frame in this one
+        self._reads, self._writes = _Timing(), _Timing()
         self._leaving: set[bytes] = set()
         self._jobs: queue.SimpleQueue[Operation] = queue.SimpleQueue()
         for number in range(limits.DRIVE_FILE_THREADS):
@@ -109,7 +126,14 @@ class Files:
         self._queue(stage, lambda s: self._open(s, verb.header), finish)
 
     def write(self, verb: verbs.StageWrite, finish: Finish) -> None:
-        self._on_stage(verb.data_id, lambda stage: self._write(stage, verb), finish)
+        known = self._stages.get(verb.data_id)
+        # Who starts the write-back may wait for the device.
+        is_quick = self._writes.is_quick and known is not None and not self._is_behind(known, verb)
+        self._on_stage(verb.data_id, lambda stage: self._write(stage, verb), finish, is_quick)
+
+    def _is_behind(self, stage: Stage, verb: verbs.StageWrite) -> bool:
+        gathered = verb.offset + verb.length - stage.started
+        return not self._relaxed and gathered >= limits.DRIVE_WRITE_BEHIND_BYTES
 
     def sync(self, verb: verbs.StageSync, whole: Callable[[], None], finish: Finish) -> None:
         """`whole` is called on the file thread once the file and its directory are durable."""
@@ -140,7 +164,7 @@ class Files:
 
     # ---- reading ---------------------------------------------------------------------------------
     def read(self, verb: verbs.ShardRead, finish: Finish) -> None:
-        self._job(lambda: self._read(verb), finish)
+        self._job(lambda: self._read(verb), finish, self._reads.is_quick)
 
     def check(self, verb: verbs.ShardCheck, finish: Finish) -> None:
         self._job(lambda: self._check(verb), finish)
@@ -178,7 +202,14 @@ class Files:
         while True:
             self._jobs.get()()
 
-    def _job(self, work: Callable[[], verbs.Reply], finish: Finish) -> None:
+    def _start(self, job: Operation, is_quick: bool) -> None:
+        if is_quick and self.new_batch:
+            self.new_batch = False
+            job()
+        else:
+            self._jobs.put(job)
+
+    def _job(self, work: Callable[[], verbs.Reply], finish: Finish, is_quick: bool = False) -> None:
         def run() -> None:
             try:
                 result: verbs.Reply | DriveError = work()
@@ -186,26 +217,36 @@ class Files:
                 result = error
             finish(result)
 
-        self._jobs.put(run)
+        self._start(run, is_quick)
 
     def _on_stage(
-        self, data_id: bytes, work: Callable[[Stage], verbs.Reply], finish: Finish
+        self,
+        data_id: bytes,
+        work: Callable[[Stage], verbs.Reply],
+        finish: Finish,
+        is_quick: bool = False,
     ) -> None:
         with self._lock:
             stage = self._stages.get(data_id)
         if stage is None:
             finish(DriveError(DriveFault.NOT_FOUND, f"{data_id.hex()} is not being written"))
         else:
-            self._queue(stage, work, finish)
+            self._queue(stage, work, finish, is_quick)
 
-    def _queue(self, stage: Stage, work: Callable[[Stage], verbs.Reply], finish: Finish) -> None:
+    def _queue(
+        self,
+        stage: Stage,
+        work: Callable[[Stage], verbs.Reply],
+        finish: Finish,
+        is_quick: bool = False,
+    ) -> None:
         with self._lock:
             stage.operations.append((work, finish))
             stage.idle_since = time.monotonic()
             if stage.running:
                 return
             stage.running = True
-        self._jobs.put(lambda: self._run_stage(stage))
+        self._start(lambda: self._run_stage(stage), is_quick)
 
     def _run_stage(self, stage: Stage) -> None:
         while True:
@@ -246,15 +287,17 @@ class Files:
             raise stage.broken or DriveError(DriveFault.NOT_FOUND, "the file was dropped")
         view = self._slab(verb.arena_offset, verb.length)
         self._space.need(verb.length)
+        began = time.monotonic()
         try:
             _write_all(stage.descriptor, view, verb.offset)
         except OSError as error:
             raise of_os_error(error, "writing a shard file", writing=True) from error
         end = verb.offset + verb.length
         stage.wrote(verb.offset, end)
-        if not self._relaxed and end - stage.started >= limits.DRIVE_WRITE_BEHIND_BYTES:
+        if self._is_behind(stage, verb):
             start_writing(stage.descriptor, stage.started, end - stage.started)
             stage.started = end
+        self._writes.note(began)
         return verbs.Done()
 
     def _sync(self, stage: Stage, size: int, whole: Callable[[], None]) -> verbs.Reply:
@@ -297,6 +340,7 @@ class Files:
 
     def _read(self, verb: verbs.ShardRead) -> verbs.Reply:
         view = self._slab(verb.arena_offset, verb.length)
+        began = time.monotonic()
         try:
             descriptor = os.open(self.path_of(verb.data_id), os.O_RDONLY | os.O_CLOEXEC)
             try:
@@ -310,6 +354,7 @@ class Files:
                 os.close(descriptor)
         except OSError as error:
             raise of_os_error(error, f"shard file {verb.data_id.hex()}", writing=False) from error
+        self._reads.note(began)
         return verbs.Count(done)
 
     def _salvage(self, verb: verbs.ShardCheck, whole: Callable[[], None]) -> verbs.Reply:

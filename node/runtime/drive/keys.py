@@ -8,9 +8,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
-
-import msgspec
 
 from node.limits import DRIVE_EMBEDDED_SHARD_BYTES
 from node.protocol import record as rec
@@ -19,16 +16,14 @@ from node.protocol import verbs
 from node.protocol.register import Entry, Register
 from node.protocol.verbs import DriveFault
 from node.runtime.drive import rows
-from node.runtime.drive.catalog import Catalog
+from node.runtime.drive.catalog import MAX_KEY_BYTES, Catalog, bad_key
 from node.runtime.drive.faults import DriveError
 from node.runtime.drive.layout import Space
 from node.runtime.drive.let_go import LetGo
 from node.runtime.drive.tallies import tallied
 
 Answer = tuple[verbs.Reply, bool]
-T = TypeVar("T")
 
-MAX_CATALOG_KEY_BYTES = 4096
 _TOMBSTONE = int(rec.Kind.TOMBSTONE)  # a member of an enum is slow to look up
 _ROW_BYTES = 1088  # roughly what the rows of an inline record take beside its shard
 
@@ -49,23 +44,30 @@ class Keys:
 
     # ---- reading ---------------------------------------------------------------------------------
     def read(self, verb: verbs.Read) -> Answer:
-        register = self._known(_key(verb.key))
-        return (
-            self._state(verb.key, register, inline=verb.inline),
-            self._waits(verb.key, register),
-        )
+        catalog, key = self._catalog, verb.key
+        register = catalog.load(key)
+        if catalog.filling and not register.entries:
+            raise _filling()
+        entries = []
+        for entry in register.entries:
+            row = entry.payload
+            shard = catalog.shard_of(key, entry) if verb.inline else b""
+            bare = row.shard == rows.SHARD_LOST
+            entries.append(
+                verbs.HeldEntry(entry.epoch, row.base, entry.decided, row.record, shard, bare)
+            )
+        highest = reg.effective_top(register, catalog.floor)
+        waits = catalog.marked > catalog.durable and self._waits(key, register)
+        return verbs.State(highest, catalog.floor, tuple(entries)), waits
 
     def fence(self, verb: verbs.Fence) -> Answer:
         catalog = self._catalog
-        register = self._known(_key(verb.key))
+        register = self._known(verb.key)
         fenced = reg.fence(register, verb.epoch)
         if fenced is not register:
             catalog.store(verb.key, fenced)
             catalog.mark(rows.REGISTER + verb.key)
-        return (
-            self._state(verb.key, fenced, inline=False),
-            self._waits(verb.key, fenced),
-        )
+        return self.read(verbs.Read(verb.key))
 
     def _known(self, key: bytes) -> Register:
         """The register of a key; FILLING where a replaced drive may have had one and has lost it.
@@ -75,7 +77,7 @@ class Keys:
         """
         register = self._catalog.load(key)
         if self._catalog.filling and not register.entries:
-            raise DriveError(DriveFault.FILLING, "this drive was replaced and is being rebuilt")
+            raise _filling()
         return register
 
     def filled(self, verb: verbs.Filled) -> Answer:
@@ -123,22 +125,6 @@ class Keys:
         for epoch in tuple(self._catalog.undecided.get(key, ())):
             self._catalog.drop_undecided(key, epoch)
 
-    def _state(self, key: bytes, register: Register, *, inline: bool) -> verbs.State:
-        catalog = self._catalog
-        entries = [
-            verbs.HeldEntry(
-                e.epoch,
-                e.payload.base,
-                e.decided,
-                e.payload.record,
-                catalog.shard_of(key, e) if inline else b"",
-                e.payload.shard == rows.SHARD_LOST,
-            )
-            for e in register.entries
-        ]
-        floor = catalog.floor
-        return verbs.State(reg.effective_top(register, floor), floor, tuple(entries))
-
     def _waits(self, key: bytes, register: Register) -> bool:
         """An answer that names this register's top, entries or (where it is empty) the floor waits."""
         catalog = self._catalog
@@ -148,15 +134,20 @@ class Keys:
 
     # ---- writing ---------------------------------------------------------------------------------
     def commit(self, verb: verbs.Commit | verbs.CommitCopy) -> Answer:
-        catalog, key = self._catalog, _key(verb.key)
-        record = _decoded(rec.decode_for_drive, verb.record)
+        catalog, key = self._catalog, verb.key
+        register = catalog.at_hand.get(key) or catalog.load(key)
+        try:
+            record = rec.decode_for_drive(verb.record)
+        except rec.RecordError as error:
+            raise DriveError(DriveFault.CORRUPT, str(error)) from error
         epoch = record.epoch
-        register = catalog.at_hand.get(key) or self._known(key)
+        if catalog.filling and not register.entries:
+            raise _filling()
         if verb.view < catalog.view:
             raise DriveError(
                 DriveFault.OLD_VIEW, "a drive of the set was replaced since this commit was sent"
             )
-        if register.find(epoch) is not None or epoch in self._let_go:
+        if epoch in self._let_go.since or (register.entries and register.find(epoch)):
             highest = reg.effective_top(register, catalog.floor)
             return verbs.Committed(True, highest), self._waits(key, register)
         bucket = key.partition(b"\0")[0]
@@ -194,7 +185,7 @@ class Keys:
             catalog.alone[key] = (epoch, rec.counted(record))
         return verbs.Committed(True, after.highest), True
 
-    def _own_shard(self, key: bytes, epoch: bytes) -> bytes:
+    def _own_shard(self, key: bytes, epoch: bytes) -> verbs.Shard:
         register = self._catalog.load(key)
         entry = register.find(epoch)
         shard = b"" if entry is None else self._catalog.shard_of(key, entry)
@@ -205,7 +196,7 @@ class Keys:
 
     def repair(self, verb: verbs.Repair) -> Answer:
         catalog, key = self._catalog, _key(verb.key)
-        record = _decoded(rec.decode, verb.record)
+        record = _decoded(verb.record)
         # A rotten row is a key this drive has lost, as a replaced drive has: repair rebuilds both.
         register, lost = self._perhaps_lost(key)
         if lost:
@@ -247,7 +238,7 @@ class Keys:
         failed: DriveError | None = None
         for mark in (verbs.Mark(verb.key, verb.epoch, verb.missed), *verb.also):
             try:
-                self._mark(_key(mark.key), mark.epoch, mark.missed)
+                self._mark(mark.key, mark.epoch, mark.missed)
             except DriveError as error:
                 if error.condemns:
                     raise
@@ -258,6 +249,8 @@ class Keys:
 
     def _mark(self, key: bytes, epoch: bytes, missed: tuple[int, ...]) -> None:
         catalog = self._catalog
+        if not 0 < len(key) <= MAX_KEY_BYTES:
+            raise bad_key(key)
         if missed:
             catalog.enqueue(key, epoch, missed)
         if epoch not in catalog.undecided.get(key, ()):
@@ -309,10 +302,7 @@ class Keys:
         catalog = self._catalog
         register = catalog.load(key)
         found = register.find(epoch)
-        if (
-            found is not None
-            and _decoded(rec.decode, found.payload.record).kind != rec.Kind.TOMBSTONE
-        ):
+        if found is not None and _decoded(found.payload.record).kind != rec.Kind.TOMBSTONE:
             raise DriveError(DriveFault.BAD_REQUEST, "only tombstones are collected")
         after, floor = reg.collect(register, catalog.floor, epoch)
         if after is None:
@@ -320,13 +310,13 @@ class Keys:
             catalog.mark(rows.REGISTER + key)
             catalog.drop_tombstone(key)
             catalog.raise_floor(floor)
-            self._remember(epoch)
+            self._let_go.add(epoch)
         return self._waits(key, Register())
 
     def standing(self, verb: verbs.Standing) -> Answer:
         catalog = self._catalog
         if catalog.filling:
-            raise DriveError(DriveFault.FILLING, "this drive was replaced and is being rebuilt")
+            raise _filling()
         kinds = bytes(self._standing(_key(key), epoch) for key, epoch in verb.tombstones)
         # Waits for a flush whatever is marked: flags, and what they let go, are durable with the answer.
         return verbs.Standings(kinds), True
@@ -380,10 +370,7 @@ class Keys:
                 self._catalog.drop_undecided(key, entry.epoch)
             if entry.payload.shard == rows.SHARD_APART:
                 self._catalog.delete_shard(key + entry.epoch)
-            self._remember(entry.epoch)
-
-    def _remember(self, epoch: bytes) -> None:
-        self._let_go.add(epoch)
+            self._let_go.add(entry.epoch)
 
 
 def _has_tombstone(entries: tuple[Entry, ...]) -> bool:
@@ -402,13 +389,17 @@ def _never_had(register: Register, epoch: bytes) -> bool:
 
 
 def _key(key: bytes) -> bytes:
-    if not 0 < len(key) <= MAX_CATALOG_KEY_BYTES:
-        raise DriveError(DriveFault.BAD_REQUEST, f"a key of {len(key)} bytes")
+    if not 0 < len(key) <= MAX_KEY_BYTES:
+        raise bad_key(key)
     return key
 
 
-def _decoded(decode: Callable[[bytes], T], data: bytes) -> T:
+def _filling() -> DriveError:
+    return DriveError(DriveFault.FILLING, "this drive was replaced and is being rebuilt")
+
+
+def _decoded(data: bytes) -> rec.Record:
     try:
-        return decode(data)
-    except (rec.RecordError, msgspec.MsgspecError) as error:
+        return rec.decode(data)
+    except rec.RecordError as error:
         raise DriveError(DriveFault.CORRUPT, str(error)) from error

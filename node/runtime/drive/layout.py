@@ -190,7 +190,7 @@ class IdentityCopy:
 
 def shard_file(path: str, data_id: bytes) -> str:
     name = data_id.hex()
-    return os.path.join(path, SHARDS, name[:2], name)
+    return f"{path}/{SHARDS}/{name[:2]}/{name}"
 
 
 def make_directories(path: str) -> None:

@@ -18,19 +18,16 @@ class LetGo:
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
-        self._since: OrderedDict[bytes, float] = OrderedDict()
+        self.since: OrderedDict[bytes, float] = OrderedDict()
         self._complete_since = monotonic()
-
-    def __contains__(self, epoch: bytes) -> bool:
-        return epoch in self._since
 
     def add(self, epoch: bytes) -> None:
         now = self._monotonic()
-        self._since[epoch] = now
-        while next(iter(self._since.values())) < now - DRIVE_RECALL_S:
-            self._since.popitem(last=False)
-        if len(self._since) > DRIVE_LET_GO_KEPT:
-            _, since = self._since.popitem(last=False)
+        self.since[epoch] = now
+        while next(iter(self.since.values())) < now - DRIVE_RECALL_S:
+            self.since.popitem(last=False)
+        if len(self.since) > DRIVE_LET_GO_KEPT:
+            _, since = self.since.popitem(last=False)
             self._complete_since = max(self._complete_since, since)
 
     @property

@@ -33,13 +33,13 @@ class Remains:
         self._owned = owned
         self._keep_s = keep_s
         self._monotonic = monotonic
-        self._batches: deque[_Batch] = deque()
+        self.batches: deque[_Batch] = deque()
         self._read_at: dict[bytes, float] = {}  # by data id, the oldest first
 
     def add(self, data_ids: Sequence[bytes]) -> Callable[[], None]:
         """-> what is to be called, on any thread, once the change is durable."""
         batch = _Batch(data_ids)
-        self._batches.append(batch)
+        self.batches.append(batch)
 
         def flushed() -> None:
             batch.durable_at = self._monotonic()
@@ -59,27 +59,25 @@ class Remains:
 
     def due(self, *, all_of_them: bool = False) -> list[bytes]:
         """Takes out the files that may go now; `all_of_them`: every one that is durable, however young."""
-        if not self._batches and not self._read_at:
-            return []
         found: list[bytes] = []
         before = self._monotonic() - self._keep_s
         self._forget_readers(before)
         still_read: list[bytes] = []
-        while self._batches:
-            durable_at = self._batches[0].durable_at
+        while self.batches:
+            durable_at = self.batches[0].durable_at
             if durable_at is None or (durable_at > before and not all_of_them):
                 break
-            for data_id in self._batches.popleft().data_ids:
+            for data_id in self.batches.popleft().data_ids:
                 if self._owned(data_id):
                     continue
                 is_read = data_id in self._read_at and not all_of_them
                 (still_read if is_read else found).append(data_id)
         if still_read:
-            self._batches.append(_Batch(still_read, max(self._read_at[d] for d in still_read)))
+            self.batches.append(_Batch(still_read, max(self._read_at[d] for d in still_read)))
         return found
 
     def all(self) -> list[bytes]:
         """Takes out every file, at a tidy end: whatever let them go was flushed by then."""
-        found = [d for batch in self._batches for d in batch.data_ids if not self._owned(d)]
-        self._batches.clear()
+        found = [d for batch in self.batches for d in batch.data_ids if not self._owned(d)]
+        self.batches.clear()
         return found

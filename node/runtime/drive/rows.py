@@ -18,6 +18,7 @@ row in the wrong place both fail.
 from __future__ import annotations
 
 import struct
+from functools import partial
 from typing import TypeVar
 
 import msgspec
@@ -29,6 +30,7 @@ from node.protocol.verbs import DriveFault, ScrubState, Tally
 from node.runtime.drive.faults import DriveError
 
 T = TypeVar("T")
+B = TypeVar("B", bytes, memoryview)
 
 CATALOG_FORMAT = 1
 
@@ -90,22 +92,16 @@ _ONE_ENTRY_HEAD = b"\x91\x94\xc4\x18"
 
 _encoder = msgspec.msgpack.Encoder()
 _LOST_AT_THE_END = _encoder.encode(SHARD_LOST)
-_register = msgspec.msgpack.Decoder(RegisterRow)
-_queue = msgspec.msgpack.Decoder(QueueRow)
-_scrub = msgspec.msgpack.Decoder(ScrubState)
-_tally = msgspec.msgpack.Decoder(Tally)
-_data = msgspec.msgpack.Decoder(DataRow)
-_staged = msgspec.msgpack.Decoder(StagedRow)
 _SINCE = struct.Struct(">d")
 _GENERATION = struct.Struct(">q")
 
 
-def seal(row: bytes, payload: bytes) -> bytes:
+def seal(row: bytes, payload: bytes | memoryview) -> bytes:
     """The value of `row`: payload and checksum."""
-    return payload + xxh3_64_digest(payload, xxh3_64_intdigest(row))
+    return b"".join((payload, xxh3_64_digest(payload, xxh3_64_intdigest(row))))
 
 
-def unseal(row: bytes, value: bytes) -> bytes:
+def unseal(row: bytes, value: B) -> B:
     """The payload of a row; DriveError(CORRUPT) when it is rotten."""
     payload = value[:-8]
     if len(value) < 8 or xxh3_64_digest(payload, xxh3_64_intdigest(row)) != value[-8:]:
@@ -117,18 +113,23 @@ def encode(row: bytes, value: msgspec.Struct) -> bytes:
     return seal(row, _encoder.encode(value))
 
 
-def _decode(row: bytes, value: bytes, decoder: msgspec.msgpack.Decoder[T]) -> T:
+def _decode(kind: msgspec.msgpack.Decoder[T], row: bytes, value: bytes) -> T:
     payload = unseal(row, value)
     try:
-        return decoder.decode(payload)
+        return kind.decode(payload)
     except msgspec.MsgspecError as error:
         raise DriveError(
             DriveFault.CORRUPT, f"catalog row {row[:1].decode()}:{row[1:].hex()}: {error}"
         ) from error
 
 
-def decode_register(row: bytes, value: bytes) -> RegisterRow:
-    return _decode(row, value, _register)
+# (row, value) -> what it says; DriveError(CORRUPT).
+decode_register = partial(_decode, msgspec.msgpack.Decoder(RegisterRow))
+decode_queue = partial(_decode, msgspec.msgpack.Decoder(QueueRow))
+decode_data = partial(_decode, msgspec.msgpack.Decoder(DataRow))
+decode_staged = partial(_decode, msgspec.msgpack.Decoder(StagedRow))
+decode_scrub = partial(_decode, msgspec.msgpack.Decoder(ScrubState))
+decode_tally = partial(_decode, msgspec.msgpack.Decoder(Tally))
 
 
 def newest_epoch(row: bytes, value: bytes) -> bytes:
@@ -145,26 +146,6 @@ def is_bare(row: bytes, value: bytes) -> bool:
     if not value.endswith(_LOST_AT_THE_END, 0, -8):
         return False  # nearly all: without decoding them
     return decode_register(row, value).entries[-1].shard == SHARD_LOST
-
-
-def decode_queue(row: bytes, value: bytes) -> QueueRow:
-    return _decode(row, value, _queue)
-
-
-def decode_data(row: bytes, value: bytes) -> DataRow:
-    return _decode(row, value, _data)
-
-
-def decode_staged(row: bytes, value: bytes) -> StagedRow:
-    return _decode(row, value, _staged)
-
-
-def decode_scrub(row: bytes, value: bytes) -> ScrubState:
-    return _decode(row, value, _scrub)
-
-
-def decode_tally(row: bytes, value: bytes) -> Tally:
-    return _decode(row, value, _tally)
 
 
 def encode_since(row: bytes, since_s: float) -> bytes:
@@ -194,7 +175,7 @@ def split_undecided(row: bytes) -> tuple[bytes, bytes]:
     return row[1 : -ep.EPOCH_BYTES], row[-ep.EPOCH_BYTES :]
 
 
-def shard_field(shard: bytes) -> bytes:
+def shard_field(shard: bytes | memoryview) -> bytes:
     """What stands for a shard inside an entry."""
     if not shard:
         return SHARD_NONE

@@ -14,27 +14,25 @@ import contextlib
 import mmap
 import os
 import socket
-import struct
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from node import limits
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
 from node.runtime.drive import layout
 from node.runtime.drive.engine import Engine
 from node.runtime.drive.faults import DriveError
+from node.runtime.drive.inbox import HEAD, Inbox, Message
 from node.runtime.drive.store import DriveOptions, Outlet, Store
 from node.runtime.drive.syncer import Encoded
 from node.runtime.drive.watermarks import believe
 from node.runtime.drive.witness import Witness
 
-HEAD = struct.Struct(">II")
 DRIVE_ID_BYTES = 16
 NO_DRIVE = bytes(DRIVE_ID_BYTES)
-_RECEIVE_BYTES = 256 * 1024
+_OF_THE_DIRECTORY = frozenset({verbs.FormatRead, verbs.FormatWrite, verbs.Retire, verbs.Believe})
 _CLOSE_S = 2.0
 _DAMAGED = frozenset({DriveFault.CORRUPT, DriveFault.FORGETFUL})
 
@@ -58,21 +56,14 @@ class Server:
         self.store: Store | None = None
         self._closed: DriveError = DriveError(DriveFault.UNFORMATTED)  # why there is no store
         self.condemned: DriveError | None = None
-        self._now: list[Encoded] = []
-        self._waiting: list[Encoded] = []
 
     def run(self) -> None:
         """Until the other end is closed."""
         self.try_open()
-        rest = b""
-        while True:
-            try:
-                received = self._socket.recv(_RECEIVE_BYTES)
-            except ConnectionError:
-                break
-            if not received:
-                break
-            rest = self.take(rest + received if rest else received)
+        inbox = Inbox(self._socket, DRIVE_ID_BYTES)
+        with contextlib.suppress(EOFError, ConnectionError):
+            while True:
+                self.take(inbox.receive())
         self.close()
 
     def close(self) -> None:
@@ -81,60 +72,31 @@ class Server:
             self.store.close(_CLOSE_S)
 
     # ---- frames ------------------------------------------------------------------------------------
-    def take(self, data: bytes) -> bytes:
-        """Handles all whole frames in `data`; -> what is left over."""
-        view = memoryview(data)
-        at, end = 0, len(data)
-        while end - at >= 8:
-            length, call = HEAD.unpack_from(data, at)
-            if not 4 + DRIVE_ID_BYTES <= length <= limits.DRIVE_MESSAGE_BYTES:
-                raise SystemExit(f"a frame of {length} bytes")
-            if end - at < 4 + length:
-                break
-            verb_at = at + 8 + DRIVE_ID_BYTES
-            self._one(call, data[at + 8 : verb_at], view[verb_at : at + 4 + length])
-            at += 4 + length
-        self._end_batch()
-        return data[at:]
-
-    def _one(self, call: int, drive_id: bytes, payload: memoryview) -> None:
-        try:
-            verb = verbs.decode_verb(payload)
-            if self.condemned is not None and not isinstance(verb, verbs.Retire | verbs.Believe):
-                raise DriveError(self._verdict(), self.condemned.detail)
-            store = self.store
-            if store is not None and drive_id == store.drive_id:
-                answer = store.small(verb)
+    def take(self, frames: Iterable[Message]) -> None:
+        """One batch. Nothing keeps a view of the frames beyond it."""
+        now: list[Encoded] = []
+        waiting: list[Encoded] = []
+        for call, frame in frames:
+            waits = False
+            try:
+                verb = verbs.decode_verb(frame[DRIVE_ID_BYTES:])
+                drive_id, store = frame[:DRIVE_ID_BYTES].tobytes(), self.store
+                answer = None
+                if store is not None and drive_id == store.drive_id and self.condemned is None:
+                    answer = store.small(verb)
                 if answer is not None:
                     reply, waits = answer
-                    (self._waiting if waits else self._now).append((call, verbs.encode(reply)))
-                    return
-            if store is None and isinstance(verb, verbs.Check | verbs.FormatRead):
-                self.try_open()
-                store = self.store
-            if store is None or isinstance(
-                verb, verbs.FormatRead | verbs.FormatWrite | verbs.Retire | verbs.Believe
-            ):
-                self._now.append((call, verbs.encode(self._without_store(drive_id, verb))))
-                return
-            if drive_id != store.drive_id and not (
-                drive_id == NO_DRIVE and isinstance(verb, verbs.Check)
-            ):
-                raise DriveError(
-                    DriveFault.WRONG_DRIVE, f"this is {store.drive_id.hex()}, not {drive_id.hex()}"
-                )
-            store.large(call, verb)
-        except DriveError as error:
-            if error.condemns:
-                self._condemn(error)
-            self._now.append((call, verbs.encode(error.reply())))
-        except msgspec.MsgspecError as error:
-            failed = verbs.Failed(DriveFault.BAD_REQUEST, str(error))
-            self._now.append((call, verbs.encode(failed)))
-
-    def _end_batch(self) -> None:
-        now, self._now = self._now, []
-        waiting, self._waiting = self._waiting, []
+                elif (other := self._other(call, drive_id, verb)) is not None:
+                    reply = other
+                else:
+                    continue
+            except DriveError as error:
+                if error.condemns:
+                    self._condemn(error)
+                reply = error.reply()
+            except msgspec.MsgspecError as error:
+                reply = verbs.Failed(DriveFault.BAD_REQUEST, str(error))
+            (waiting if waits else now).append((call, verbs.encode(reply)))
         if self.store is not None and self.condemned is None:
             try:
                 self.store.end_batch(waiting, now)
@@ -144,15 +106,31 @@ class Server:
             # Nothing of a batch that may not have been written is acknowledged.
             failed = verbs.encode(verbs.Failed(self._verdict(), self.condemned.detail))
             now = [(call, failed) for call, _ in (*now, *waiting)]
-        self._send(now)
+        if now:
+            self._send(now)
+
+    def _other(self, call: int, drive_id: bytes, verb: verbs.Verb) -> verbs.Reply | None:
+        """What is not for the catalog of an open drive. None: it answers for itself."""
+        if self.condemned is not None and not isinstance(verb, verbs.Retire | verbs.Believe):
+            raise DriveError(self._verdict(), self.condemned.detail)
+        if self.store is None and isinstance(verb, verbs.Check | verbs.FormatRead):
+            self.try_open()
+        store = self.store
+        if store is None or type(verb) in _OF_THE_DIRECTORY:
+            return self._without_store(drive_id, verb)
+        if drive_id != store.drive_id and not (
+            drive_id == NO_DRIVE and isinstance(verb, verbs.Check)
+        ):
+            raise DriveError(
+                DriveFault.WRONG_DRIVE, f"this is {store.drive_id.hex()}, not {drive_id.hex()}"
+            )
+        store.large(call, verb)
+        return None
 
     def _send(self, answers: Sequence[Encoded]) -> None:
-        if not answers:
-            return
         parts: list[bytes] = []
         for call, reply in answers:
-            parts.append(HEAD.pack(len(reply) + 4, call))
-            parts.append(reply)
+            parts += HEAD.pack(len(reply) + 4, call), reply
         data = b"".join(parts)
         try:
             with self._sending:

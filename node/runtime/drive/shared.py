@@ -20,20 +20,20 @@ import socket
 import struct
 import threading
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import msgspec
 
 from node.protocol import verbs
 from node.runtime.drive.door import LETTER
-from node.runtime.drive.serve import HEAD, Server
+from node.runtime.drive.inbox import HEAD, Inbox, Message
+from node.runtime.drive.serve import DRIVE_ID_BYTES, Server
 from node.runtime.drive.store import DriveOptions
 from node.runtime.drive.syncer import Encoded
 from node.runtime.drive.witness import Witness
 
 _CALL_BITS = 32
 _CALL = (1 << _CALL_BITS) - 1
-_RECEIVE_BYTES = 256 * 1024
 _PATIENCE_S = 0.5
 _CHECK = int(verbs.Check.__struct_config__.tag)  # type: ignore[arg-type]
 _STAGES = frozenset(
@@ -48,7 +48,7 @@ class _Caller:
     def __init__(self, number: int, connection: socket.socket) -> None:
         self.number = number
         self.connection = connection
-        self.rest = b""
+        self.inbox = Inbox(connection, DRIVE_ID_BYTES)
         self.sending = threading.Lock()
 
 
@@ -68,7 +68,6 @@ class SharedServer(Server):
         self._node = _Caller(0, connection)
         self._callers = {0: self._node}
         self._arenas: dict[int, memoryview] = {}
-        self._whose = 0  # the frames at hand
         self._checks: dict[
             bytes, list[int]
         ] = {}  # by the drive id that is meant: who waits, the first one asked
@@ -113,13 +112,10 @@ class SharedServer(Server):
     def _hear(self, caller: _Caller) -> bool:
         """Takes what has come from a caller; False: it is gone."""
         try:
-            received = caller.connection.recv(_RECEIVE_BYTES)
-        except OSError:
+            frames = caller.inbox.receive()
+        except (OSError, EOFError):
             return False
-        if not received:
-            return False
-        self._whose = caller.number
-        caller.rest = self.take(caller.rest + received if caller.rest else received)
+        self.take(self._of(caller.number, frames))
         return True
 
     def _let_go(self, caller: _Caller) -> None:
@@ -132,28 +128,31 @@ class SharedServer(Server):
                 self.store.files.drop(data_id, lambda _: None)
 
     # ---- what differs from a drive with one caller -------------------------------------------------
-    def _one(self, call: int, drive_id: bytes, payload: memoryview) -> None:
-        whole = self._whose << _CALL_BITS | call
-        if len(payload) > 1 and payload[1] == _CHECK:
-            with self._checking:
-                waiting = self._checks.setdefault(drive_id, [])
-                waiting.append(whole)
-                if len(waiting) > 1:
-                    return
-        elif self._whose and len(payload) > 1 and payload[1] in _STAGES:
-            self._note_stage(payload)
-        super()._one(whole, drive_id, payload)
+    def _of(self, caller: int, frames: list[Message]) -> Iterator[Message]:
+        """A caller's frames as the drive takes them."""
+        for call, frame in frames:
+            whole = caller << _CALL_BITS | call
+            tag = frame[DRIVE_ID_BYTES + 1] if len(frame) > DRIVE_ID_BYTES + 1 else None
+            if tag == _CHECK:
+                with self._checking:
+                    waiting = self._checks.setdefault(frame[:DRIVE_ID_BYTES].tobytes(), [])
+                    waiting.append(whole)
+                    if len(waiting) > 1:
+                        continue
+            elif caller and tag in _STAGES:
+                self._note_stage(caller, frame[DRIVE_ID_BYTES:])
+            yield whole, frame
 
-    def _note_stage(self, payload: memoryview) -> None:
+    def _note_stage(self, caller: int, payload: memoryview) -> None:
         """Who ends in the middle of an upload tells nobody to drop it."""
         try:
             verb = verbs.decode_verb(payload)
         except msgspec.MsgspecError:
             return  # it is answered
         if isinstance(verb, verbs.StageOpen):
-            self._unfinished[self._whose].add(verb.data_id)
+            self._unfinished[caller].add(verb.data_id)
         elif isinstance(verb, verbs.StageSync | verbs.StageDrop):
-            self._unfinished[self._whose].discard(verb.data_id)
+            self._unfinished[caller].discard(verb.data_id)
 
     def _also(self, answers: Sequence[Encoded]) -> list[Encoded]:
         """The same for those who wait for a check that was answered."""

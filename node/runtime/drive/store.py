@@ -228,11 +228,14 @@ class Store:
         """Writes what was gathered; afterwards `now` is to be sent, and what is left in `waiting` will be when
         it is durable.
         """
+        self.files.new_batch = True
         changed = self.catalog.write_out()
-        unlinks, self.catalog.unlinks = self.catalog.unlinks, []
-        flushed = self._remains.add(unlinks) if unlinks else None
-        for data_id in self._remains.due():
-            self.files.unlink(data_id)
+        flushed = None
+        if self.catalog.unlinks:
+            flushed, self.catalog.unlinks = self._remains.add(self.catalog.unlinks), []
+        if self._remains.batches:
+            for data_id in self._remains.due():
+                self.files.unlink(data_id)
         if self._options.relaxed:
             self.catalog.durable = self.catalog.written  # as durable as it gets
             now.extend(waiting)
@@ -242,7 +245,7 @@ class Store:
             return
         here = bool(waiting) and self._syncer.is_quick
         if here:
-            self._syncer.flush_here()
+            self._syncer.flush(answers=True)
             now.extend(waiting)
             waiting.clear()
         elif waiting:

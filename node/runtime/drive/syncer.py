@@ -46,31 +46,22 @@ class Syncer:
         self._lazy_until: float | None = None
         self._stopping = False
         self._flush_s = limits.DRIVE_SYNC_HERE_S  # smoothed; nothing is known yet
+        self.is_quick = False  # so that the serving thread may flush by itself
         self._thread = threading.Thread(target=self._run, name="syncer", daemon=True)
         self._thread.start()
 
-    @property
-    def is_quick(self) -> bool:
-        """Whether flushes take so little time lately that the serving thread may do them."""
-        return self._flush_s < limits.DRIVE_SYNC_HERE_S
-
-    def flush_here(self) -> None:
-        """For the serving thread: what it has written is durable on return. DriveError condemns."""
-        written = self._catalog.written
-        self._flush(answers=True)
-        # Never lowered by much: the syncer's thread may set an older one, which only means one flush more.
-        self._catalog.durable = max(self._catalog.durable, written)
-
-    def _flush(self, *, answers: bool) -> None:
-        """`answers`: some wait for it."""
-        began = time.monotonic()
-        engine = self._catalog.engine
-        newest = engine.sequence()
-        engine.flush()
+    def flush(self, *, answers: bool) -> None:
+        """What was written is durable on return. `answers`: some wait for it. DriveError condemns."""
+        began, catalog = time.monotonic(), self._catalog
+        written, newest = catalog.written, catalog.engine.sequence()
+        catalog.engine.flush()
         self._witness.synced(newest)
         if answers:
             self._witness.acknowledged = newest
+        # Never lowered by much: the other thread may set an older one, which only means one flush more.
+        catalog.durable = max(catalog.durable, written)
         self._flush_s += (time.monotonic() - began - self._flush_s) * _WEIGHT
+        self.is_quick = self._flush_s < limits.DRIVE_SYNC_HERE_S
 
     def answer(self, answers: Sequence[Encoded]) -> None:
         """Send these after a flush that begins from now on."""
@@ -112,13 +103,11 @@ class Syncer:
                 answers, self._answers = self._answers, []
                 afterwards, self._afterwards = self._afterwards, []
                 self._lazy_until = None
-                written = self._catalog.written
             try:
-                self._flush(answers=bool(answers))
+                self.flush(answers=bool(answers))
             except DriveError as error:
                 self._fail(error, answers)
                 return
-            self._catalog.durable = max(self._catalog.durable, written)
             if answers:
                 self._send(answers)
             for action in afterwards:

@@ -60,7 +60,7 @@ class Tallies:
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
         self._tallies: dict[bytes, _Numbers] = {}
-        self._changed: set[bytes] = set()
+        self.changed: set[bytes] = set()
         self._recount: _Recount | None = None
         self.counted_s = 0.0
 
@@ -93,13 +93,13 @@ class Tallies:
             return
         change = after[0] - before[0], after[1] - before[1]
         _add(self._tallies, place, change)
-        self._changed.add(place[0])
+        self.changed.add(place[0])
         if self._recount is not None and key <= self._recount.after:
             _add(self._recount.found, place, change)
 
     def write(self) -> None:
         """Puts the rows of changed tallies into the batch that is being gathered."""
-        for bucket in self._changed:
+        for bucket in self.changed:
             row = rows.TALLY + bucket
             numbers = self._tallies.get(bucket, _NONE)
             if numbers == _NONE:
@@ -107,7 +107,7 @@ class Tallies:
                 self._catalog.delete(row)
             else:
                 self._catalog.put(row, rows.encode(row, Tally(*numbers)))
-        self._changed.clear()
+        self.changed.clear()
 
     def doubt(self) -> None:
         """Something was changed that could not be read: nobody may go by the tallies until they are recounted."""
@@ -165,7 +165,7 @@ class Tallies:
         wrong = {b for b in buckets if self._tallies.get(b, _NONE) != walk.found.get(b, _NONE)}
         known = bool(self.counted_s)
         self._tallies = {bucket: found for bucket, found in walk.found.items() if any(found)}
-        self._changed |= wrong
+        self.changed |= wrong
         self.complete()
         return len(wrong) if known else 0
 

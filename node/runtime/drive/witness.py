@@ -47,7 +47,7 @@ class Witness:
     def synced(self, number: int) -> None:
         """A sync that began after this write has succeeded."""
         with self._lock:
-            if number > self.durable:
+            if number > _NUMBER.unpack_from(self._memory, _DURABLE_AT)[0]:
                 _NUMBER.pack_into(self._memory, _DURABLE_AT, number)
 
     @property

@@ -31,6 +31,7 @@ async def keeping_headers(request: Request, record: Record, *, read: bool = Fals
     until = min(request.deadline, clock.monotonic() + limits.HEADERS_PATIENCE_S)
     with suppress(Unavailable, ClientError, TimeoutError):
         info = request.known or await request.store.known_bucket(request.bucket, deadline=until)
+        request.known = info
         if LIFECYCLE in info.settings and "versionId" not in request.query:
             found += _expiration(request, info, record)
         if read and VERSIONING in info.settings and not record.version_id:

@@ -8,7 +8,7 @@ from node.errors import (
     CodedError,
     InvalidPartNumber,
 )
-from node.model.objects import ByteRange, Conditions, NewObject
+from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, NewObject
 from node.model.replication import REPLICA_HEADER
 from node.model.versions import public_id
 from node.protocol.record import Kind, Record
@@ -20,6 +20,7 @@ from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body
 from node.s3.messages.codec import Headers
+from node.s3.messages.members import are_routine
 from node.s3.replies import (
     checksum_headers,
     checksum_type,
@@ -34,6 +35,8 @@ from node.s3.shapes import Reply, Request
 async def new_object(request: Request) -> NewObject:
     """Headers, metadata and tags that a write gives; tags need a permission of their own."""
     headers = request.headers
+    if are_routine(headers) and not (info := await request.info()).settings:
+        return NewObject(headers=wire.stored_headers(headers), owner=info.owner)
     wire.refuse_unsupported(headers)
     tags = wire.tagging(headers["x-amz-tagging"]) if headers.get("x-amz-tagging") else {}
     if tags:
@@ -83,22 +86,30 @@ async def put(request: Request) -> Reply:
         conditions=conditions,
         deadline=request.deadline,
     )
-    await announce(request, "ObjectCreated:Put", record)
-    return Reply(
-        headers=[
-            etag_header(record.etag),
-            *checksum_headers(record.checksums),
-            *own_headers(record),
-            *await keeping_headers(request, record),
-        ]
-    )
+    reply = Reply(headers=[etag_header(record.etag), *checksum_headers(record.checksums)])
+    info = request.known
+    # Events, replicas, versions and expiry come of settings, of the bucket as it was written to.
+    if (
+        info is None
+        or info.settings
+        or info.generation != record.bucket_generation
+        or record.system
+    ):
+        await announce(request, "ObjectCreated:Put", record)
+        reply.headers += [*own_headers(record), *await keeping_headers(request, record)]
+    return reply
 
 
 async def get(request: Request) -> Reply:
-    encryption.refuse_choice(request.headers)
-    version = version_asked(request.query.get("versionId"))
-    byte_range, part_number = _range_and_part(request)
-    conditions = wire.conditions(request.headers)
+    version, byte_range, part_number, conditions, customer_key = "", None, None, NO_CONDITIONS, b""
+    if not are_routine(request.headers):
+        encryption.refuse_choice(request.headers)
+        conditions = wire.conditions(request.headers)
+        customer_key = encryption.customer_key(request.headers)
+    if "versionId" in request.query:
+        version = version_asked(request.query["versionId"])
+    if "range" in request.headers or "partNumber" in request.query:
+        byte_range, part_number = _range_and_part(request)
     if byte_range is not None and "if-range" in request.headers:
         byte_range = await _if_range(request, byte_range)
     reading = await request.store.get(
@@ -107,7 +118,7 @@ async def get(request: Request) -> Reply:
         byte_range=byte_range,
         part_number=part_number,
         version=version,
-        customer_key=encryption.customer_key(request.headers),
+        customer_key=customer_key,
         conditions=conditions,
         deadline=request.deadline,
     )

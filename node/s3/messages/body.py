@@ -75,7 +75,8 @@ class RequestBody:
         self.checksum = next(iter(self._claimed), trailer_algorithm or wanted_algorithm)
         self._digests: dict[str, Digest] = {}
         self._kept: set[str] = set()
-        self.want(self.checksum)
+        if self.checksum:
+            self.want(self.checksum)
         if sha256_claim and "SHA256" not in self._digests:
             self._digests["SHA256"] = hashlib.sha256()
         self._pieces: deque[memoryview] = deque()
@@ -265,9 +266,7 @@ def open_body(
         )
     claimed = wire.claimed_checksums(headers)
     trailer_names = tuple(
-        name
-        for item in headers.get("x-amz-trailer", "").lower().split(",")
-        if (name := item.strip())
+        filter(None, map(str.strip, headers.get("x-amz-trailer", "").lower().split(",")))
     )
     trailer_algorithm = _trailer_algorithm(trailer_names) if streaming else ""
     if trailer_algorithm and claimed:

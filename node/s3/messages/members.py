@@ -78,6 +78,15 @@ content-disposition content-encoding content-language content-length content-md5
 if-match if-modified-since if-none-match if-unmodified-since range transfer-encoding user-agent
 """
 _PASSED = DONE | HARMLESS.keys() | frozenset(_OF_HTTP.split())
+# What SDKs send by themselves, and what says no more than how a body comes or is to be served.
+_ROUTINE = frozenset(
+    {"x-amz-checksum-mode", "x-amz-content-sha256", "x-amz-date", "x-amz-decoded-content-length"}
+    | {"x-amz-sdk-checksum-algorithm", "x-amz-security-token", "x-amz-trailer", "x-amz-user-agent"}
+    | {name for name in _OF_HTTP.split() if not name.startswith("if-")}
+    | CHECKSUM_HEADERS.keys()
+)
+# Whether headers ask for no feature: no condition, metadata, tag, grant, lock or key, and nothing unknown.
+are_routine = _ROUTINE.issuperset
 
 
 def check(headers: Mapping[str, str]) -> None:

@@ -1,0 +1,20 @@
+"""Memory for bytes that are about to arrive."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import cffi
+
+from node.limits import SMALL_BODY_BYTES
+
+_ffi: Any = cffi.FFI()  # type: ignore[no-untyped-call]
+_BYTES = _ffi.typeof("char[]")
+_allocate = _ffi.new_allocator(should_clear_after_alloc=False)
+
+
+def uncleared(size_bytes: int) -> bytearray | memoryview:
+    """To be overwritten as a whole before anybody sees it. Clearing a mebibyte costs as much as copying one."""
+    if size_bytes <= SMALL_BODY_BYTES:
+        return bytearray(size_bytes)
+    return memoryview(_ffi.buffer(_allocate(_BYTES, size_bytes)))

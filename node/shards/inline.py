@@ -1,0 +1,46 @@
+"""Reading inline objects: their shards come with the lookup of their record."""
+
+from __future__ import annotations
+
+from erasure import frame
+from node.errors import QuorumLost
+from node.quorum.lookup import Found, Lookup
+from node.shards import stripes
+from node.shards.decode import OnBad
+
+
+async def inline_bytes(
+    lookup: Lookup, found: Found, on_bad: OnBad = lambda slot, reason: None, *, deadline: float
+) -> bytes:
+    """The data of an inline version that was looked up with its shards.
+
+    Where some of those are lost or rotten, the other drives are asked as well. QuorumLost.
+    """
+    try:
+        return _joined(found, on_bad)
+    except stripes.NotEnoughShards:
+        assert found.record is not None
+        again = await lookup.find(
+            found.view, found.key, inline=True, everywhere=True, deadline=deadline
+        )
+        if again.record is None or again.record.epoch != found.record.epoch:
+            raise QuorumLost("the object changed while its shards were gathered") from None
+        try:
+            return _joined(again, lambda slot, reason: None)
+        except stripes.NotEnoughShards as error:
+            raise QuorumLost(f"the object cannot be read now: {error}") from error
+
+
+def _joined(found: Found, on_bad: OnBad) -> bytes:
+    record = found.record
+    assert record is not None and record.inline
+    if not record.size:
+        return b""
+    shard_at = found.view.shards[record.rotation % found.view.n]
+    shards = {shard_at[slot]: data for slot, data in found.shards().items()}
+    good = frame.verified(shards, data_id=record.parts[0].data_id, block=0)
+    if len(good) < len(found.holders):
+        for slot in found.holders:
+            if shard_at[slot] not in good:
+                on_bad(slot, "rotten" if shard_at[slot] in shards else "missing")
+    return stripes.joined(good, record.size, record.k, record.n)
