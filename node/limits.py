@@ -30,6 +30,7 @@ MAX_NEWER_VERSIONS = 100  # that a lifecycle rule may ask to keep
 LIFECYCLE_TURN_S = 50.0
 LIFECYCLE_PAUSE_S = 3.0  # between two turns while there is something to do
 LIFECYCLE_LOOK_S = 300.0  # how often a node looks whether there is
+LOOK_AFTER_FAILURE_S = 15.0  # for it and other daily jobs, when the cluster could not say
 LIFECYCLE_AT_ONCE = 8  # deletions beside each other while no client is served
 EXPIRED_TOGETHER = 100  # objects that a rule lets go in one group of deletes
 EXPIRED_BESIDE = 10  # while clients are served, whom a longer burst would keep waiting

@@ -45,6 +45,7 @@ from node.limits import (
     COLD_MOST_BYTES,
     COLD_TURN_S,
     LIFECYCLE_AT_ONCE,
+    LOOK_AFTER_FAILURE_S,
     MIB,
 )
 from node.model import cold
@@ -137,6 +138,7 @@ class ColdStorage:
         self._log = log
         self._day_s = day_s
         self._looks_at = 0.0
+        self._failure = ""  # why the last turn that failed did
         self._asks_at: dict[str, float] = {}  # targets that failed are left alone until then
         self.status = ColdStatus()
 
@@ -235,7 +237,12 @@ class ColdStorage:
         try:
             await self._sweep(now + COLD_TURN_S)
         except HoldfastError as error:
-            self._note(str(error))
+            self._failure = str(error)
+            self._note(self._failure)
+            self._looks_at = min(self._looks_at, now + LOOK_AFTER_FAILURE_S)
+        else:
+            if self.status.problem == self._failure:
+                self._note("")
 
     def _note(self, problem: str) -> None:
         if problem and problem != self.status.problem:

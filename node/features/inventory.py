@@ -37,6 +37,7 @@ from node.limits import (
     INVENTORY_LOOK_S,
     INVENTORY_RETRY_S,
     INVENTORY_TURN_S,
+    LOOK_AFTER_FAILURE_S,
 )
 from node.model.buckets import BucketInfo
 from node.model.inventory_columns import EXPIRATION, OF_LOCKS, Entry, row
@@ -55,7 +56,7 @@ from node.quorum.sets import SYSTEM_BUCKET, Cluster
 from node.runtime.ports import Cpu, Rng
 
 _PREFIX = "inventory/"  # and the bucket and the id of the configuration
-_PAGE = 200  # rows are made on the event loop: 3 ms of it
+PAGE_KEYS = 200  # rows are made on the event loop: 3 ms of it
 _ORIGIN = Origin(principal="s3.amazonaws.com")
 
 
@@ -174,8 +175,10 @@ class Inventories:
                 self._rests_until = 0.0
             self.problem = next((why for _, why in self._put_off.values()), "")
         except HoldfastError as error:
+            if self.problem != str(error):
+                self._log.warning("inventories wait", reason=str(error))
             self.problem = str(error)
-            self._log.warning("inventories wait", reason=self.problem)
+            self._rests_until = min(self._rests_until, now + LOOK_AFTER_FAILURE_S)
 
     def _deadline(self) -> float:
         return self._clock.monotonic() + INVENTORY_DEADLINE_S
@@ -346,7 +349,7 @@ class Inventories:
                 prefix=prefix,
                 after=report.key,
                 after_version=report.version,
-                limit=_PAGE,
+                limit=PAGE_KEYS,
                 deadline=self._deadline(),
             )
             return page.versions, page.next_key, page.next_version
@@ -354,7 +357,7 @@ class Inventories:
             source,
             prefix=prefix.encode(),
             after=report.key.encode(),
-            limit=_PAGE,
+            limit=PAGE_KEYS,
             with_records=True,
             deadline=self._deadline(),
         )

@@ -29,6 +29,7 @@ from node.limits import (
     LIFECYCLE_DEADLINE_S,
     LIFECYCLE_LOOK_S,
     LIFECYCLE_TURN_S,
+    LOOK_AFTER_FAILURE_S,
 )
 from node.model.buckets import BucketInfo
 from node.model.cold import place_of
@@ -143,6 +144,8 @@ class Lifecycle:
         except HoldfastError as error:
             self._note(str(error))
         status.problem = status.problem or there.problem
+        if status.problem:
+            self._rests_until = min(self._rests_until, now + LOOK_AFTER_FAILURE_S)
 
     def _note(self, problem: str) -> None:
         if problem and problem != self.status.problem:

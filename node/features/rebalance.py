@@ -304,7 +304,7 @@ class Rebalancer:
 
         async def clear(group: Sequence[bytes]) -> None:
             """One key must not hold up the others. What is still there the next walk meets again."""
-            are_home = await asyncio.gather(*map(self._is_home, group), return_exceptions=True)
+            are_home = await asyncio.gather(*map(self.is_home, group), return_exceptions=True)
             names = []
             for key, is_home in zip(group, are_home, strict=True):
                 if is_home is True:
@@ -321,7 +321,7 @@ class Rebalancer:
         await self._pace.each(groups, clear, at_once=1, until=until)
         return bool(due)
 
-    async def _is_home(self, key: bytes) -> bool:
+    async def is_home(self, key: bytes) -> bool:
         """Whether the former copy is not the only one."""
         name = records.split_catalog_key(key)
         placed_by = self._placed_by(name)

@@ -249,7 +249,7 @@ def test_another_node_finishes_what_one_that_lost_power_began(
     messages: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """At whatever message: the report is whole, names each key once, and no other data file is left."""
-    monkeypatch.setattr(inventory, "_PAGE", 4)
+    monkeypatch.setattr(inventory, "PAGE_KEYS", 4)
     monkeypatch.setattr(inventory, "INVENTORY_FILE_BYTES", 1)
 
     async def story(world: ClusterWorld) -> None:
@@ -270,7 +270,7 @@ def test_another_node_finishes_what_one_that_lost_power_began(
 def test_a_long_report_takes_several_turns_and_lets_others_in_between(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(inventory, "_PAGE", 4)
+    monkeypatch.setattr(inventory, "PAGE_KEYS", 4)
     monkeypatch.setattr(inventory, "INVENTORY_TURN_S", 0.02)
 
     async def story(world: ClusterWorld) -> None:
@@ -300,7 +300,7 @@ def test_a_long_report_takes_several_turns_and_lets_others_in_between(
 def test_a_report_that_nobody_wants_any_more_leaves_nothing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(inventory, "_PAGE", 4)
+    monkeypatch.setattr(inventory, "PAGE_KEYS", 4)
     monkeypatch.setattr(inventory, "INVENTORY_TURN_S", 0.02)
 
     async def story(world: ClusterWorld) -> None:
