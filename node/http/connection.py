@@ -21,7 +21,6 @@ import asyncio
 import contextvars
 import heapq
 import math
-import os
 import socket
 from collections import deque
 from collections.abc import Callable
@@ -46,8 +45,7 @@ _KEEPALIVE = (
     (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(limits.BODY_PROGRESS_TIMEOUT_S * 1000)),
 )
 
-_FIRST_READ_BYTES = 64 * limits.KIB
-_DISPLACED_AT_ONCE = 64  # idle connections, when there are too many
+DISPLACED_AT_ONCE = 64  # idle connections, when there are too many
 _ASGI = {"version": "3.0", "spec_version": "2.3"}
 
 
@@ -113,8 +111,6 @@ class HttpConnection(asyncio.Protocol):
             self._refuse(Shed())
         else:
             self._end_after(limits.HEADER_TIMEOUT_S)
-            if connection is not None and not encrypted:
-                self.loop.call_soon(self._read_what_came, connection.fileno())
 
     def _displace(self) -> bool:
         """Closes those that were idle for longest, as clients expect of them -> whether there were any.
@@ -122,7 +118,7 @@ class HttpConnection(asyncio.Protocol):
         Several at a time: to look for them costs more than they do when they come back.
         """
         idle = [each for each in self._connections if each is not self and each.is_idle]
-        for each in heapq.nsmallest(_DISPLACED_AT_ONCE, idle, key=HttpConnection._asked_at):
+        for each in heapq.nsmallest(DISPLACED_AT_ONCE, idle, key=HttpConnection._asked_at):
             self._connections.discard(each)
             each.transport.close()
         return bool(idle)
@@ -136,17 +132,6 @@ class HttpConnection(asyncio.Protocol):
         """Nothing of a request is here, and none is under way."""
         busy = self._in_header or self._unanswered or self._lingering
         return not busy and not self.transport.is_closing()
-
-    def _read_what_came(self, descriptor: int) -> None:
-        """A client's first request is mostly there when it is accepted: read now, not in the loop's next turn."""
-        if self._head_at or self.transport.is_closing():
-            return
-        try:
-            data = os.read(descriptor, _FIRST_READ_BYTES)
-        except OSError:  # nothing yet
-            return
-        if data:  # else its end, which the transport finds, too
-            self.data_received(data)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._connections.discard(self)

@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-import threading
 import time
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from typing import Any
@@ -15,6 +13,7 @@ from typing import Any
 import pytest
 import uvloop
 
+from chaos.observer import wait_for
 from node import limits
 from node.errors import ConfigError
 from node.guard.policy import S3_LANES
@@ -25,15 +24,6 @@ from node.http.server import HttpServer
 from node.s3.errors import refusal
 from tests.fakes.s3_world import World, listening
 from tests.unit.test_s3_wire import Wire, read_answer
-
-
-def wait_until(what: Callable[[], bool]) -> None:
-    tick = threading.Event()
-    for _ in range(1000):
-        if what():
-            return
-        tick.wait(0.01)
-    raise AssertionError("it never came")
 
 
 def narrow(
@@ -71,7 +61,7 @@ class HeldStore:
         self.loop.call_soon_threadsafe(self.event.set)
 
     def until(self, count: int) -> None:
-        wait_until(lambda: self.waiting >= count)
+        wait_for("the server has come so far", lambda: self.waiting >= count, 10, 0.01)
 
 
 def test_more_than_may_run_and_wait_is_shed_and_the_rest_is_served(
@@ -87,7 +77,7 @@ def test_more_than_may_run_and_wait_is_shed_and_the_rest_is_served(
         first = [pool.submit(wire.ask, "HEAD", "/bucket/k") for _ in range(2)]
         held.until(2)
         waits = pool.submit(wire.ask, "HEAD", "/bucket/k")
-        wait_until(lambda: world.app.pipeline.waiting == 1)
+        wait_for("the server has come so far", lambda: world.app.pipeline.waiting == 1, 10, 0.01)
         answer = wire.ask("GET", "/bucket/k")
         assert (answer.status, answer.code) == (503, "SlowDown")
         assert answer.headers["retry-after"] == "1"
@@ -142,7 +132,9 @@ def test_a_client_that_dawdles_gives_way_to_those_in_line(monkeypatch: pytest.Mo
         )
         with socket.create_connection(("127.0.0.1", world.port), timeout=20) as slow:
             slow.sendall(f"PUT /bucket/slow HTTP/1.1\r\n{lines}\r\nx".encode())
-            wait_until(lambda: world.app.pipeline.slow_clients == 1)
+            wait_for(
+                "the server has come so far", lambda: world.app.pipeline.slow_clients == 1, 10, 0.01
+            )
             assert wire.ask("PUT", "/bucket/k", b"x").status == 200  # it has the place now
             answer = read_answer(slow)
         assert (answer.status, answer.code) == (400, "RequestTimeout")
@@ -166,7 +158,7 @@ def test_an_open_that_never_answers_ends(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_idle_connections_give_way_to_new_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     """Those idle for longest, and no more than are looked for at once; one with a request under way stays."""
     monkeypatch.setattr(limits, "MAX_CONNECTIONS", 3)
-    monkeypatch.setattr(connection, "_DISPLACED_AT_ONCE", 1)
+    monkeypatch.setattr(connection, "DISPLACED_AT_ONCE", 1)
     with listening(World()) as world:
         address = ("127.0.0.1", world.port)
         wire = Wire(world)
@@ -194,7 +186,7 @@ def test_connections_beyond_the_maximum_are_told_so(monkeypatch: pytest.MonkeyPa
         wire = Wire(world)
         asked = [pool.submit(wire.ask, "HEAD", "/bucket/k") for _ in range(3)]
         try:
-            wait_until(lambda: held.waiting == 3)  # none of them is idle
+            wait_for("three requests", lambda: held.waiting == 3, 10, 0.01)  # none of them is idle
             with socket.create_connection(("127.0.0.1", world.port), timeout=10) as extra:
                 answer = read_answer(extra)
             assert (answer.status, answer.code) == (503, "SlowDown")
@@ -296,7 +288,12 @@ def test_a_long_upload_without_a_prospect_is_refused_before_it_becomes_a_task(
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
         with long_upload(wire, "/bucket/first"):
-            wait_until(lambda: world.metrics.admitted["upload", "running"] == 1)
+            wait_for(
+                "the server has come so far",
+                lambda: world.metrics.admitted["upload", "running"] == 1,
+                10,
+                0.01,
+            )
             with long_upload(wire, "/bucket/second") as second:  # it is found out how things stand
                 assert read_answer(second).code == "SlowDown"
             count = len(begun)
@@ -308,7 +305,12 @@ def test_a_long_upload_without_a_prospect_is_refused_before_it_becomes_a_task(
                 assert answer.headers["retry-after"] == "1" and answer.headers["x-amz-request-id"]
             assert len(begun) == count
             assert world.metrics.refusals["upload"] == 4 == world.metrics.sheds
-        wait_until(lambda: world.metrics.admitted["upload", "running"] == 0)
+        wait_for(
+            "the server has come so far",
+            lambda: world.metrics.admitted["upload", "running"] == 0,
+            10,
+            0.01,
+        )
 
 
 def long_upload(wire: Wire, path: str) -> socket.socket:
@@ -318,26 +320,3 @@ def long_upload(wire: Wire, path: str) -> socket.socket:
     connection = wire.connect()
     connection.sendall(f"PUT {path} HTTP/1.1\r\n{lines}\r\n".encode())
     return connection
-
-
-def test_a_request_that_is_there_when_its_connection_is_accepted_is_read_in_the_same_turn(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    begun: list[bool] = []
-    read = HttpConnection._read_what_came  # noqa: SLF001
-
-    def noted(self: Any, descriptor: int) -> None:
-        read(self, descriptor)
-        begun.append(self._latest is not None)
-
-    monkeypatch.setattr(HttpConnection, "_read_what_came", noted)
-    with listening(World()) as world:
-        wire = Wire(world)
-        wire.ask("PUT", "/bucket")
-        busy = threading.Event()
-        assert world.loop is not None
-        world.loop.call_soon_threadsafe(busy.wait, 10)
-        with long_upload(wire, "/bucket/key") as connection:
-            busy.set()
-            assert connection.recv(25) == b"HTTP/1.1 100 Continue\r\n\r\n"
-        assert begun[-1]
