@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import http.client
 import os
 import secrets
 import shutil
@@ -99,7 +100,16 @@ class DevCluster:
                 self.stop()
                 said = self.log_path.read_text()[-3000:] if self.log_path.exists() else ""
                 raise ClusterFailed(f"the cluster did not start; it said:\n{said}")
-        return time.monotonic() - begun
+        took_s = time.monotonic() - begun
+        # A node loads its console after half a minute, unless it was asked for: that is no case's work.
+        for node in range(self.nodes):
+            console = http.client.HTTPConnection(
+                "127.0.0.1", self.base_port + 10 * node + 1, timeout=READY_S
+            )
+            with contextlib.closing(console):
+                console.request("GET", "/")
+                console.getresponse().read()
+        return took_s
 
     @property
     def log_path(self) -> Path:

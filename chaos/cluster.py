@@ -14,7 +14,7 @@ from typing import Any
 
 from chaos.lab import LabError
 from chaos.ledger import value
-from chaos.observer import CLOSED, Observer, wait_for
+from chaos.observer import CLOSED, Observer, samples, wait_for
 from chaos.wire import WireError
 from chaos.world import ROOT, World, root_s3
 
@@ -56,6 +56,17 @@ class Cluster:
     ) -> subprocess.Popen[str]:
         common = ["--endpoints", self.endpoints(nodes), "--journal", str(self.tmp / journal)]
         return self.program("ledger", verb, *common, "--prefix", f"{journal}/", *argv)
+
+    def load_goes_on(self, nodes: list[int], writes: int = 50) -> None:
+        """Until these nodes have acknowledged so many more."""
+
+        def written() -> float:
+            counts = (samples(self.see.metrics(node), "holdfast_requests_total") for node in nodes)
+            good = {"operation": "PutObject", "status": "200"}
+            return sum(value for each in counts for labels, value in each if labels == good)
+
+        wanted = written() + writes
+        wait_for(f"{writes} more writes", lambda: written() >= wanted, START_S, 0.3)
 
     def verify(self, nodes: list[int], journal: str) -> None:
         """Every acknowledged write of a journal is readable through these nodes, bit-exact."""

@@ -116,7 +116,15 @@ def signing_key(secret_key: str, date: str, region: str, service: str) -> bytes:
 
 def sign_string(key: bytes, text: str) -> str:
     """The signature of ``text``, in lower-case hex."""
-    return hmac.digest(key, text.encode(), "sha256").hex()
+    signature = _keyed(key).copy()
+    signature.update(text.encode())
+    return signature.hexdigest()
+
+
+@lru_cache(maxsize=SIGNING_KEYS_KEPT)
+def _keyed(key: bytes) -> hmac.HMAC:
+    """OpenSSL takes longer to set one up than to sign with it."""
+    return hmac.new(key, digestmod="sha256")
 
 
 def amz_date(now_s: float) -> str:

@@ -16,12 +16,12 @@ from locks.messages import LockMode, Owner
 class WaitGraph:
     """The edges are read from the table's entries; this keeps only where to begin."""
 
-    __slots__ = ("_entries", "_waited_for", "_waiting")
+    __slots__ = ("_entries", "_waiting", "waited_for")
 
     def __init__(self, entries: Mapping[str, Entry]) -> None:
         self._entries = entries
         self._waiting: dict[Owner, dict[Waiter, None]] = {}
-        self._waited_for: dict[Owner, int] = {}  # how many of its grants somebody waits for
+        self.waited_for: dict[Owner, int] = {}  # how many of its grants somebody waits for
 
     def add(self, waiter: Waiter) -> None:
         """The waiter has joined its lines."""
@@ -42,23 +42,23 @@ class WaitGraph:
         for grant in entry.holders:
             if not grant.waited_for:
                 grant.waited_for = True
-                self._waited_for[grant.owner] = self._waited_for.get(grant.owner, 0) + 1
+                self.waited_for[grant.owner] = self.waited_for.get(grant.owner, 0) + 1
 
     def unmark(self, grant: Grant) -> None:
         """The grant is over."""
         grant.waited_for = False
-        left = self._waited_for[grant.owner] - 1
+        left = self.waited_for[grant.owner] - 1
         if left:
-            self._waited_for[grant.owner] = left
+            self.waited_for[grant.owner] = left
         else:
-            del self._waited_for[grant.owner]
+            del self.waited_for[grant.owner]
 
     def closes_circle(self, owner: Owner, mode: LockMode, resources: tuple[str, ...]) -> bool:
         """Whether somebody this request would wait for waits, in the end, for `owner`.
 
         A circle is closed by the last to wait, so to refuse the newcomer is to refuse the youngest.
         """
-        if owner not in self._waited_for:
+        if owner not in self.waited_for:
             return False
         seen: set[Owner] = set()
         unseen = [other for r in resources for other in self._ahead(r, owner, mode, None)]

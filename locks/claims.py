@@ -19,14 +19,14 @@ from locks.messages import LockMode, Owner
 class Claims:
     """`size`: resources held (counted for each holder) plus resources waited for."""
 
-    __slots__ = ("_deadlines", "_grants", "_graph", "_next_ticket", "entries", "size", "waiters")
+    __slots__ = ("_deadlines", "_grants", "_next_ticket", "entries", "graph", "size", "waiters")
 
     def __init__(self) -> None:
         self.entries: dict[str, Entry] = {}
         self.waiters: dict[AttemptKey, Waiter] = {}
         self.size = 0
         self._grants: dict[str, OrderedDict[AttemptKey, Grant]] = {}  # by node, in order of end
-        self._graph = WaitGraph(self.entries)
+        self.graph = WaitGraph(self.entries)
         self._deadlines: list[tuple[float, int, Waiter]] = []  # heap; who left early stays in it
         self._next_ticket = 1
 
@@ -104,7 +104,7 @@ class Claims:
     def _end(self, grant: Grant) -> None:
         del self._grants[grant.owner.node][grant.key]
         if grant.waited_for:
-            self._graph.unmark(grant)
+            self.graph.unmark(grant)
 
     def wanted(self, grant: Grant) -> bool:
         """Whether somebody waits in the queue for something of this grant."""
@@ -123,7 +123,7 @@ class Claims:
 
     def closes_circle(self, owner: Owner, mode: LockMode, resources: tuple[str, ...]) -> bool:
         """See `locks.circles`."""
-        return self._graph.closes_circle(owner, mode, resources)
+        return self.graph.closes_circle(owner, mode, resources)
 
     def enqueue(self, key: AttemptKey, mode: LockMode, deadline_s: float) -> Waiter:
         waiter = Waiter(self._next_ticket, key, mode, deadline_s)
@@ -136,7 +136,7 @@ class Claims:
             if entry.line is None:
                 entry.line = {}
             entry.line[waiter] = None
-        self._graph.add(waiter)
+        self.graph.add(waiter)
         self.size += len(waiter.resources)
         heapq.heappush(self._deadlines, (deadline_s, waiter.ticket, waiter))
         if len(self._deadlines) > 64 + 2 * len(self.waiters):
@@ -147,7 +147,7 @@ class Claims:
     def dequeue(self, waiter: Waiter) -> None:
         """Take a waiter out of all its lines; the caller promotes who stood behind it."""
         del self.waiters[waiter.key]
-        self._graph.remove(waiter)
+        self.graph.remove(waiter)
         for resource in waiter.resources:
             line = self.entries[resource].line
             assert line is not None, "a waiter stands in the lines of all its resources"
@@ -159,7 +159,7 @@ class Claims:
         self.dequeue(waiter)
         self.grant(waiter.key, waiter.mode, now_s, expires_s)
         for resource in waiter.resources:
-            self._graph.mark(self.entries[resource])
+            self.graph.mark(self.entries[resource])
 
     def grantable(self, waiter: Waiter) -> bool:
         """Whether it is at the head of all its lines, and no holder excludes it."""

@@ -134,7 +134,7 @@ class Node:
         self.number = number
         self.incarnation = incarnation or max(int(self.clock.now() * 1000), above + 1)
         self._failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._tasks: list[asyncio.Task[None]] = []
+        self.tasks: list[asyncio.Task[None]] = []
         others = tuple(name for name in settings.node_names if name != settings.node)
         secret = settings.cluster_secret or settings.root_password
         previous = settings.previous_cluster_secret
@@ -222,7 +222,7 @@ class Node:
         self.issuers = Issuers(machine.fetch, self.guard, self.clock)
         self._madmin = LateConsole(self._make_madmin, self.cpu)
         self.s3 = self._s3_app()
-        self.console = LateConsole(self._make_console, self.cpu)
+        self.console = LateConsole(self.make_console, self.cpu)
         self.audit = self._audit_log()
         on_beat = self.membership.receive if self.crew is None else self._on_beat
         self.peer_server = machine.peer_server(self.inbound.accept, on_beat)
@@ -320,7 +320,7 @@ class Node:
         except (OSError, ImportError) as error:  # the program is gone from under us: S3 goes on
             self.log.error("the console cannot be loaded", reason=str(error))
 
-    def _make_console(self) -> Any:
+    def make_console(self) -> Any:
         # Late, with all that they need: see node.console.loading.
         from node.console.app import create_console
         from node.status.cluster_view import ClusterView
@@ -429,9 +429,9 @@ class Node:
         if self.crew is not None:
             ending.append(self.crew.stop(DRAIN_S + LAST_WORDS_S))
         await asyncio.gather(*ending)
-        for task in self._tasks:
+        for task in self.tasks:
             task.cancel()
-        for task in self._tasks:
+        for task in self.tasks:
             with contextlib.suppress(asyncio.CancelledError, HoldfastError, FormatError):
                 await task
         if self.audit is not None:
@@ -447,7 +447,7 @@ class Node:
 
     def _spawn(self, work: Awaitable[None]) -> None:
         task: asyncio.Task[None] = asyncio.ensure_future(work)
-        self._tasks.append(task)
+        self.tasks.append(task)
         task.add_done_callback(self._on_end)
 
     def _on_end(self, task: asyncio.Task[None]) -> None:

@@ -159,12 +159,12 @@ class Lister:
                 if key in proven or await self._alive_below(bucket, key, None, deadline):
                     live.append(entry)
                 continue
-            settled = entry if entry.decided else await self._settled(view, bucket, entry, deadline)
+            settled = entry if entry.decided else await self.resolved(view, bucket, entry, deadline)
             if settled.kind == Kind.OBJECT or (markers and settled.kind == Kind.MARKER):
                 live.append(_rolled_up(settled, prefix, delimiter) if delimiter else settled)
         return live, None if reach is None else reach.cursor(prefix, delimiter)
 
-    async def _settled(
+    async def resolved(
         self, view: SetView, bucket: str, entry: verbs.Listed, deadline: float
     ) -> verbs.Listed:
         """The entry of the version that counts, of a key whose newest write may not."""

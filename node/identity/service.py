@@ -50,7 +50,7 @@ class Identity:
         caller = Caller(access_key=root_user, name=root_user, is_root=True, principal=ROOT)
         self._root = Credential(caller, root_password)
         self._region = region
-        self._replica = replica
+        self.replica = replica
         self._keks = keks
         self._clock = clock
         self._rng = rng
@@ -66,18 +66,18 @@ class Identity:
 
     # ---- life -----------------------------------------------------------------------------------------
     def start(self) -> None:
-        self._replica.start()
+        self.replica.start()
 
     async def close(self) -> None:
-        await self._replica.close()
+        await self.replica.close()
 
     def resize(self, nodes: int) -> None:
         """The cluster has so many nodes now: a majority of them has to apply a change."""
-        self._replica.nodes = nodes
+        self.replica.nodes = nodes
 
     async def handle_spread(self, payload: bytes) -> bytes:
         """The inbound side of Method.IDENTITY."""
-        return await self._replica.handle_announcement(payload)
+        return await self.replica.handle_announcement(payload)
 
     # ---- who ------------------------------------------------------------------------------------------
     async def authenticate(
@@ -141,11 +141,11 @@ class Identity:
         one that is unknown or switched off, Unavailable when that cannot be known now."""
         if access_key == self._root.caller.access_key:
             return self._root
-        known = await self._replica.current(deadline=deadline)
+        known = await self.replica.current(deadline=deadline)
         found = self._find(known, access_key)
         if found is None or self._is_over(found):
             # It may have been made on another node a moment ago: only a read can deny it.
-            found = self._find(await self._replica.newest(deadline=deadline), access_key)
+            found = self._find(await self.replica.newest(deadline=deadline), access_key)
         if found is None or self._is_over(found):
             raise AuthError(
                 "InvalidAccessKeyId",
@@ -220,7 +220,7 @@ class Identity:
 
     @property
     def _directory(self) -> Directory:
-        known = self._replica.known
+        known = self.replica.known
         return known.directory if known is not None else _EMPTY
 
     def allows(
@@ -256,10 +256,10 @@ class Identity:
 
     async def principals_of(self, document: PolicyDocument, *, deadline: float) -> ids.Named:
         """Whom a policy with principals names. Unavailable when that cannot be known now."""
-        known = await self._replica.current(deadline=deadline)
+        known = await self.replica.current(deadline=deadline)
         found = ids.named_in(known.directory, document)
         if found.missing:  # they may have been made on another node a moment ago
-            known = await self._replica.newest(deadline=deadline)
+            known = await self.replica.newest(deadline=deadline)
             found = ids.named_in(known.directory, document)
         return found
 
@@ -269,9 +269,9 @@ class Identity:
 
     async def name_of(self, canonical_id: str, *, deadline: float) -> str:
         """Whose canonical id that is; "" where nobody has it. Unavailable when that cannot be known now."""
-        known = await self._replica.current(deadline=deadline)
+        known = await self.replica.current(deadline=deadline)
         if canonical_id not in known.directory.canonical_index:
-            known = await self._replica.newest(deadline=deadline)
+            known = await self.replica.newest(deadline=deadline)
         return known.directory.canonical_index.get(canonical_id, "")
 
     # ---- sessions -------------------------------------------------------------------------------------
@@ -289,25 +289,25 @@ class Identity:
     @property
     def version(self) -> int:
         """The document's version of this node's copy; 0 before there is one."""
-        known = self._replica.known
+        known = self.replica.known
         return 0 if known is None else known.version
 
     @property
     def ready(self) -> bool:
         """Whether this node has a copy to judge requests by, be it its own of an earlier life."""
-        return self._replica.known is not None
+        return self.replica.known is not None
 
     @property
     def lag_s(self) -> float:
-        return self._replica.lag_s
+        return self.replica.lag_s
 
     @property
     def problem(self) -> str:
         """Why the stored identities cannot be opened by this node; "" when they can."""
-        return self._replica.problem
+        return self.replica.problem
 
     async def directory(self, *, deadline: float) -> Directory:
-        return (await self._replica.current(deadline=deadline)).directory
+        return (await self.replica.current(deadline=deadline)).directory
 
 
 _EMPTY = Directory()

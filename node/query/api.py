@@ -35,7 +35,6 @@ from node.query.shapes import Action, Call
 from node.runtime.ports import Clock, Rng
 from node.s3.errors import retry_headers
 
-_POLICY = ADMIN["query"]
 # IAM is one service for all regions: its clients sign for this one, wherever they are.
 _REGIONS = frozenset({"us-east-1"})
 _FORM = b"application/x-www-form-urlencoded"
@@ -105,10 +104,10 @@ class QueryApi:
             result = await self._guard.run(
                 "query",
                 "request",
-                _POLICY,
+                ADMIN["query"],
                 None,
                 lambda until: self._serve(scope, receive, asked, until),
-                deadline=began + _POLICY.total_s,
+                deadline=began + ADMIN["query"].total_s,
             )
             status, text = 200, answers.document(asked.name, asked.service, result, request_id)
         except Exception as error:  # a chokepoint: nothing leaves here but an error document

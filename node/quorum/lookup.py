@@ -224,7 +224,7 @@ class Lookup:
             settled_rounds += 1
             if not settle or settled_rounds > _SETTLE_ROUNDS:
                 raise Undecided("the newest write of this key is not decided")
-            await self._settle(asked, verdict, forwarded, deadline)
+            await self.resolve(asked, verdict, forwarded, deadline)
 
     async def find_plain(
         self, view: SetView, keys: Sequence[bytes], *, deadline: float
@@ -492,11 +492,11 @@ class Lookup:
         """Who answered is asked once more, since a writer may have been half-way; then a step of settling."""
         if settle:
             with contextlib.suppress(Undecided):  # the late ones may still make the difference
-                await self._settle(asked, verdict, forwarded, deadline)
+                await self.resolve(asked, verdict, forwarded, deadline)
                 return
         await self._ask_slots(asked, sorted(asked.states), verbs.Read(asked.key, True), deadline)
 
-    async def _settle(
+    async def resolve(
         self, asked: _Asked, verdict: Verdict, forwarded: set[bytes], deadline: float
     ) -> None:
         """One step towards a decision on `verdict.epoch`; the caller judges again. Undecided if none is possible.

@@ -54,7 +54,7 @@ Answered = Callable[[bytes | HoldfastError], None]
 
 NO_DRIVE = bytes(16)
 _GOOD_CHECKS = 3
-_NEXT_PROBE_S = 0.3  # between the good checks that bring a drive back
+NEXT_PROBE_S = 0.3  # between the good checks that bring a drive back
 _FIRST_PROBE_S = (
     1.2  # after it was taken out, if nothing is outstanding: its breaker lets one through by then
 )
@@ -526,7 +526,7 @@ class DriveGate:
         )
         self._metrics.drive_sync(drive.path, usage.sync_seconds)
         if (drive.doubted or drive.state is DriveState.HUNG) and drive.good < _GOOD_CHECKS:
-            asyncio.get_running_loop().call_later(_NEXT_PROBE_S, self._again, drive)
+            asyncio.get_running_loop().call_later(NEXT_PROBE_S, self._again, drive)
             return
         drive.doubted = False
         drive.restart_pause_s = DRIVE_STATE_CHECK_S

@@ -60,13 +60,13 @@ def ride_out(
 ) -> dict[str, Any]:
     """Load through some nodes while something is sick: no request fails, nothing acknowledged is lost."""
     writer = cluster.start_ledger("write", through, name, *LOAD)
-    time.sleep(2.5)
+    cluster.load_goes_on(through)
     fault()
     began = time.monotonic()
     time.sleep(hold_s)
     ended = time.monotonic()
     heal()
-    time.sleep(1.5)
+    cluster.load_goes_on(through)
     figures: dict[str, Any] = finish(writer, say="stop")
     operations = figures.pop("operations")
     REPORT.details[f"fault {name}"] = figures | {"began": began, "ended": ended}
@@ -368,11 +368,11 @@ def test_full_drives_refuse_writes_let_go_and_tear_nothing(whole: Cluster, lab: 
     """Eight of sixteen drives fill up under load: fewer than a write needs, enough for reads and deletes."""
     load = [*LOAD, "--large-every", "2", "--large", str(2 * MIB)]
     writer = whole.start_ledger("write", list(NODES), "full", *load)
-    time.sleep(2.5)
+    whole.load_goes_on(list(NODES), 20)
     for node in (3, 4):
         for drive in DRIVES:
             lab.drives.full(node, drive, leave=4 * MIB)
-    time.sleep(5.0)
+    time.sleep(5.0)  # the length of the fault
     figures = finish(writer, say="stop")
     assert figures["wrong"] == []
     odd = [f for f in figures["failures"] if not f["why"].startswith(("503", "507"))]

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from chaos.ledger import Operation, Slot, summary, value
+from chaos.observer import wait_for
 from chaos.wire import Credentials, sign
 
 from .standin import Store
@@ -110,11 +111,10 @@ def test_a_stall_shows_as_a_gap_and_the_ledger_stops_when_told(
     common = ["--endpoints", store.endpoint, "--journal", str(tmp_path / "j"), "--conns", "2"]
     process = client("ledger", "write", *common, "--reads", "0", "--rate", "100", "--seconds", "60")
     assert process.stdin is not None
-    while store.writes < 10:
-        time.sleep(0.01)
+    wait_for("ten writes", lambda: store.writes >= 10, 60, 0.01)
     store.gate.clear()
     begun = time.monotonic()
-    time.sleep(0.8)
+    time.sleep(0.8)  # the stall that is to be measured
     held = time.monotonic() - begun
     store.gate.set()
     out, _ = process.communicate("stop\n", timeout=30)

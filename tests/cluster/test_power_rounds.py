@@ -34,14 +34,14 @@ def one_round(cluster: Cluster, rng: random.Random, journal: str, count: int) ->
     victims = rng.sample(list(NODES), count)
     load = [*LOAD, "--seed", journal]
     writer = cluster.start_ledger("write", list(NODES), journal, *load)
-    time.sleep(rng.uniform(1.5, 4.0))
+    cluster.load_goes_on(list(NODES), int(40 * rng.uniform(1.5, 4.0)))
     cut = world.poweroff(*victims)
-    time.sleep(rng.uniform(0.2, 4.0))
+    time.sleep(rng.uniform(0.2, 4.0))  # the outage
     returned = time.monotonic()
     for node in rng.sample(victims, count):
         world.poweron(node)
     ready_s = wait_for("all nodes take writes", cluster.ready, START_S, since=returned)
-    time.sleep(1.0)  # the load goes on into the healthy time
+    cluster.load_goes_on(list(NODES))
     figures = finish(writer, say="stop")
     acknowledged = sum(figures["ok"].get(kind, 0) for kind in ("put", "delete"))
     assert acknowledged > 0 and figures["wrong"] == [], figures["wrong"]
@@ -87,7 +87,7 @@ def test_two_nodes_at_the_same_moment_under_load(whole: Cluster) -> None:
     assert whole.ledger("write", [1, 2, 3, 4], "settled", *before)["failed"] == 0
     wait_for("every object has its 16 shards", whole.census_is_whole, REPAIR_S, 0.5)
     writer = whole.start_ledger("write", survivors, "pair", *LOAD)
-    time.sleep(3.0)
+    whole.load_goes_on(survivors)
     cut = world.poweroff(3, 4)
     whole.verify(survivors, "settled")  # begins in the very moment
     REPORT.figure("6 pair", "all settled keys read, begun at the cut", time.monotonic() - cut)
@@ -102,7 +102,7 @@ def test_two_nodes_at_the_same_moment_under_load(whole: Cluster) -> None:
     world.poweron(3)
     world.poweron(4)
     wait_for("all nodes take writes", whole.ready, START_S, since=returned)
-    time.sleep(1.0)
+    time.sleep(1.0)  # some more of the load, unless its time was up meanwhile
     figures = finish(writer, say="stop")
     stall_s = max(end - start for start, end, _, _ in figures["operations"])
     REPORT.figure("6 pair", "longest request at the survivors", stall_s, limit=15)

@@ -183,9 +183,9 @@ def test_4_small_requests_go_on_and_two_nodes_off_refuse_writes(whole: Cluster) 
     survivors = [1, 2, 3]
     load = ["--seconds", "60", "--rate", "120", "--conns", "16"]
     writer = whole.start_ledger("write", survivors, "through", *load)
-    time.sleep(4)
+    whole.load_goes_on(survivors, 150)
     cut = world.poweroff(4)
-    time.sleep(10)
+    time.sleep(10)  # the outage
     figures = finish(writer, say="stop")
     operations = figures.pop("operations")
     REPORT.details["small requests"] = figures | {"cut": cut}
@@ -251,9 +251,9 @@ def test_5_all_nodes_off_at_once_lose_nothing_acknowledged(whole: Cluster) -> No
     world = whole.world
     load = ["--seconds", "60", "--rate", "120", "--conns", "16", "--timeout", "8"]
     writer = whole.start_ledger("write", list(NODES), "blackout", *load)
-    time.sleep(6)
+    whole.load_goes_on(list(NODES), 250)
     world.poweroff(*NODES)
-    time.sleep(2)
+    time.sleep(2)  # the outage
     figures = finish(writer, say="stop")
     acknowledged = sum(1 for *_, ok in figures["operations"] if ok)
     assert acknowledged > 0 and figures["wrong"] == []

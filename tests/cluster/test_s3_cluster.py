@@ -448,6 +448,11 @@ class Load:
         for thread in self._threads:
             thread.join(90)
 
+    def goes_on(self) -> None:
+        """Until its writers have had some more answers."""
+        wanted = len(self.acknowledged) + 3 * len(self._threads)
+        self.world.until(lambda: len(self.acknowledged) >= wanted, "more writes")
+
     def check(self, node: int) -> None:
         client = self.world.client(node)
         for key, data in self.acknowledged.items():
@@ -458,9 +463,9 @@ def test_a_killed_node_costs_no_request_of_the_others_and_comes_back(
     world: DevWorld, bucket: str
 ) -> None:
     with Load(world, bucket, (1, 2, 3), 20 * KIB) as load:
-        time.sleep(1.5)
+        load.goes_on()
         world.kill(4)
-        time.sleep(4)
+        time.sleep(4)  # the outage: longer than it takes to be declared dead
         world.start(4)
         world.wait_ready(4)
         world.wait_redundant()
@@ -472,11 +477,11 @@ def test_a_killed_node_costs_no_request_of_the_others_and_comes_back(
 
 def test_a_frozen_node_costs_no_request_of_the_others(world: DevWorld, bucket: str) -> None:
     with Load(world, bucket, (1, 2, 3), 2 * MIB) as load:
-        time.sleep(1.5)
+        load.goes_on()
         world.signal(4, signal.SIGSTOP)
-        time.sleep(6)
+        time.sleep(6)  # the outage: longer than keepalive waits
         world.signal(4, signal.SIGCONT)
-        time.sleep(2)
+        load.goes_on()
     print(f"frozen node: {len(load.acknowledged)} writes, longest {load.longest_s:.2f} s")
     assert not load.failures, load.failures[:5]
     load.check(1)

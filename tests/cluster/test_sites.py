@@ -41,9 +41,9 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 def test_a_far_site_goes_dark_and_nobody_waits_for_it(whole: Cluster) -> None:
     writer = whole.start_ledger("write", [1, 2, 3], "far", *LOAD)
-    time.sleep(4)
+    whole.load_goes_on([1, 2, 3])
     cut = whole.world.poweroff(4)
-    time.sleep(8)
+    time.sleep(8)  # the outage
     figures = finish(writer, say="stop")
     operations = figures.pop("operations")
     assert min(end for _, end, *_ in operations) < cut < max(start for start, *_ in operations)
@@ -58,7 +58,7 @@ def test_a_far_site_goes_dark_and_nobody_waits_for_it(whole: Cluster) -> None:
 
 def test_the_largest_site_goes_dark_and_all_stays_readable(whole: Cluster) -> None:
     assert whole.ledger("write", list(NODES), "large", "--seconds", "5", *LOAD[2:])["failed"] == 0
-    time.sleep(2)  # no write is undecided now
+    time.sleep(2)  # the promise: commit notifications are synced within 1 s
     cut = whole.world.poweroff(1, 2)
     for dark in (1, 2):
         opened = partial(whole.breakers_everywhere, dark, OPEN)

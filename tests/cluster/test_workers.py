@@ -147,9 +147,10 @@ def test_a_stop_lets_requests_end_and_a_death_takes_all(node: DevWorld) -> None:
     url = node.client(1).generate_presigned_url("put_object", {"Bucket": "last", "Key": "words"})
     host, _, path = url.removeprefix("http://").partition("/")
     with socket.create_connection((host.split(":")[0], int(host.split(":")[1])), 10) as client:
-        head = f"PUT /{path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: 6\r\n\r\n"
-        client.sendall(head.encode() + b"abc")
-        time.sleep(0.3)
+        head = f"PUT /{path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: 6\r\n"
+        client.sendall(head.encode() + b"Expect: 100-continue\r\n\r\n")
+        assert client.recv(25) == b"HTTP/1.1 100 Continue\r\n\r\n", "it is under way"
+        client.sendall(b"abc")
         stopping = threading.Timer(0.5, client.sendall, [b"def"])
         stopping.start()
         before = descendants(node.processes[1].pid)

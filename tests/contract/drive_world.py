@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -15,6 +15,7 @@ from node.protocol import record as rec
 from node.protocol import verbs
 from node.runtime.arena import Arena
 from node.runtime.drive_client import DriveProcess, DriveSettings
+from tests.fakes.waiting import until
 
 NO_DRIVE = bytes(16)
 DRIVE = bytes(range(1, 17))
@@ -119,15 +120,6 @@ class World:
         pid = self.drive.pid
         self.drive.stop()
         await until(lambda: pid is None or not _alive(pid))
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Waits for something another process does; fails after LONG_S."""
-    async with asyncio.timeout(LONG_S):
-        while True:
-            if condition():
-                return
-            await asyncio.sleep(0.01)
 
 
 def _alive(pid: int) -> bool:

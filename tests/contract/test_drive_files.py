@@ -27,8 +27,8 @@ from tests.contract.drive_world import (
     new_epoch,
     object_record,
     tombstone,
-    until,
 )
+from tests.fakes.waiting import until
 
 KEY, OTHER = b"bucket\0key", b"bucket\0other"
 STAGED = [verbs.Done()] * 3

@@ -19,7 +19,8 @@ from node.runtime.drive_client import DriveProcess, DriveSettings
 from node.runtime.system import SystemClock, SystemRng
 from node.store import drive_gate
 from node.store.drive_gate import DriveGate, DriveState
-from tests.contract.drive_world import DRIVE, FORMAT, NO_RESERVE, until
+from tests.contract.drive_world import DRIVE, FORMAT, NO_RESERVE
+from tests.fakes.waiting import until
 from tests.unit.test_drive_gate import Metrics
 
 

@@ -32,8 +32,8 @@ from tests.contract.drive_world import (
     new_epoch,
     object_record,
     tombstone,
-    until,
 )
+from tests.fakes.waiting import until
 
 KEY = b"bucket\0key"
 

@@ -152,10 +152,10 @@ def test_a_device_that_still_fails_is_not_opened(
     life.end()
     witness.doubt()
 
-    def broken(path: str) -> None:
+    def broken(*_: int) -> None:
         raise OSError(5, "Input/output error")
 
-    monkeypatch.setattr(recheck, "_drop_cached", broken)
+    monkeypatch.setattr(os, "posix_fadvise", broken)
     life = Life(tmp_path, arena, witness)
     reply = life.ask(verbs.Read(KEY))
     assert isinstance(reply, verbs.Failed) and "Input/output" in reply.detail

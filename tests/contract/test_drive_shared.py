@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import select
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -11,10 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from node.errors import TargetFailed
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
 from node.runtime.arena import Arena
 from node.runtime.drive.door import ARENA_SHIFT
+from node.runtime.drive.inbox import HEAD
 from node.runtime.drive_client import SharedDrive
 from tests.contract.drive_world import (
     DRIVE,
@@ -25,8 +28,8 @@ from tests.contract.drive_world import (
     fault,
     new_epoch,
     object_record,
-    until,
 )
+from tests.fakes.waiting import until
 
 ARENA_BYTES = 1 << 20
 SHARED = replace(SETTINGS, shared=True)
@@ -122,19 +125,17 @@ async def test_a_worker_that_takes_no_answers_is_cut_off(tmp_path: Path) -> None
         shard = os.urandom(100_000)
         commit = verbs.Commit(b"bucket\0key", data, shard, 0)
         assert await node.ask(commit) == verbs.Committed(True, of)
-        loop = asyncio.get_running_loop()
-        connection = hung.drive._socket  # noqa: SLF001
-        assert connection is not None
-        loop.remove_reader(connection.fileno())  # it reads nothing any more
-        asked = [
-            hung.drive.submit(DRIVE + verbs.encode(verbs.Read(b"bucket\0key", True)))
-            for _ in range(64)
-        ]
+        unread = node.drive.connect(3, hung.arena.descriptor, ARENA_BYTES)
+        assert unread is not None
+        read = DRIVE + verbs.encode(verbs.Read(b"bucket\0key", True))
+        unread.sendall((HEAD.pack(len(read) + 4, 0) + read) * 64)
+        await until(lambda: select.select([unread], [], [], 0)[0])  # the drive has begun to answer
         state = await well.ask(verbs.Read(b"bucket\0key"))
         assert isinstance(state, verbs.State) and state.highest == of
-        loop.add_reader(connection.fileno(), hung.drive._readable)  # noqa: SLF001
-        await until(lambda: not hung.drive.running)
-        assert any(answer.exception() for answer in asked)
+        hung.drive.attach(unread)  # it reads again
+        with pytest.raises(TargetFailed):
+            await hung.drive.submit(read)
+        assert not hung.drive.running
         with pytest.raises(Exception, match="not running"):
             await hung.drive.submit(DRIVE + verbs.encode(verbs.Check()))
 

@@ -18,7 +18,6 @@ import pytest
 from iam.signer import sign_headers
 from node import limits
 from node.guard.policy import ADMIN
-from node.query import api as face
 from node.query.actions import ACTIONS, VERSIONS
 from node.query.shapes import Action
 from tests.contract.test_iam_botocore import ACCOUNT, document, trust
@@ -217,7 +216,7 @@ async def test_a_body_that_does_not_end_is_given_up(
     asker: Asker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A client that drips its body holds a place for as long as a request may take, not longer."""
-    monkeypatch.setattr(face, "_POLICY", replace(ADMIN["query"], attempt_s=0.05, total_s=0.05))
+    monkeypatch.setitem(ADMIN, "query", replace(ADMIN["query"], attempt_s=0.05, total_s=0.05))
     sent: list[Any] = []
 
     async def drip() -> Any:

@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 import http.client
 import io
+import socket
 import time
 import urllib.error
 import urllib.request
@@ -488,10 +489,11 @@ def test_a_client_hears_that_its_copy_goes_on(
         "PUT", path, (), headers, ROOT, ROOT_SECRET, "us-east-1", time.time(),
         hashlib.sha256(b"").hexdigest(),
     )  # fmt: skip
-    connection = http.client.HTTPConnection(host, timeout=30)
-    connection._http_vsn_str = f"HTTP/{version}"  # type: ignore[attr-defined]  # noqa: SLF001
-    connection.request("PUT", path, headers=headers)
-    answer = connection.getresponse()
+    connection = socket.create_connection(("127.0.0.1", world.port), timeout=30)
+    lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+    connection.sendall(f"PUT {path} HTTP/{version}\r\n{lines}Content-Length: 0\r\n\r\n".encode())
+    answer = http.client.HTTPResponse(connection)
+    answer.begin()
     assert answer.headers["Transfer-Encoding"] == ("chunked" if version == "1.1" else None)
     begun = answer.read(len(XML_DECLARATION) + 3)
     assert (answer.status, begun) == (200, XML_DECLARATION.encode() + b"   ")

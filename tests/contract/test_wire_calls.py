@@ -36,9 +36,9 @@ from tests.contract.wire_world import (
     caller,
     echo,
     listening,
-    until,
     within,
 )
+from tests.fakes.waiting import until
 
 
 async def test_a_call_brings_the_handlers_answer_whatever_kind_it_is() -> None:

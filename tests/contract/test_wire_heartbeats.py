@@ -15,7 +15,8 @@ from node.rpc.auth import ClusterKeys, Roster
 from node.rpc.errors import WRONG_SECRET
 from node.rpc.link import Identity
 from node.runtime.grpc_wire import GrpcPulse, GrpcServer
-from tests.contract.wire_world import CLOCK, SECRET, until
+from tests.contract.wire_world import CLOCK, SECRET
+from tests.fakes.waiting import until
 
 RULES = DetectorRules(interval_s=0.05)
 

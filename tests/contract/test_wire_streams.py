@@ -20,7 +20,8 @@ from node.rpc.methods import Lane
 from node.runtime import grpc_wire
 from node.runtime.system import SystemClock
 from tests.contract import wire_world
-from tests.contract.wire_world import CLOCK, RNG, Callee, listening, until, within
+from tests.contract.wire_world import CLOCK, RNG, Callee, listening, within
+from tests.fakes.waiting import until
 
 MIB = 1 << 20
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
@@ -16,6 +15,7 @@ from node.rpc.methods import LINK_LANES, Lane, Method
 from node.runtime.grpc_wire import GrpcConnection, GrpcServer, GrpcWire
 from node.runtime.ports import Wire
 from node.runtime.system import SystemClock, SystemRng
+from tests.fakes.waiting import until
 
 SECRET = b"a secret of the whole cluster"
 CLOCK = SystemClock()
@@ -99,13 +99,6 @@ def echo(_context: PeerContext, payload: bytes) -> Answer:
 
 def within(seconds: float) -> float:
     return CLOCK.monotonic() + seconds
-
-
-async def until(condition: Callable[[], bool], seconds: float = 20.0) -> None:
-    """Wait for something that happens by itself; fails loudly when it does not."""
-    async with asyncio.timeout(seconds):
-        while not condition():  # noqa: ASYNC110 - there is nothing to be told by
-            await asyncio.sleep(0.01)
 
 
 @contextlib.asynccontextmanager

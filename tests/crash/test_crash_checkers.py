@@ -162,7 +162,7 @@ def test_without_settlement(monkeypatch: pytest.MonkeyPatch) -> None:
     async def refuse(*_: object) -> None:
         raise Undecided("nobody settles anything")
 
-    monkeypatch.setattr(Lookup, "_settle", refuse)
+    monkeypatch.setattr(Lookup, "resolve", refuse)
     assert "nobody settles anything" in complaint(HALF_DELETED, None)
 
 
@@ -190,7 +190,7 @@ def test_a_listing_that_believes_what_is_undecided(monkeypatch: pytest.MonkeyPat
     async def believe(self: Lister, view: Any, bucket: str, entry: Any, deadline: float) -> Any:
         return entry if entry.kind == Kind.OBJECT else None
 
-    monkeypatch.setattr(Lister, "_settled", believe)
+    monkeypatch.setattr(Lister, "resolved", believe)
     assert "disagree" in complaint(story, point)
 
 
@@ -244,7 +244,7 @@ def test_half_written_files_that_stay(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_flags_that_do_not_arrive(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Keys, "_mark", lambda self, key, epoch, missed: None)
+    monkeypatch.setattr(Keys, "decided", lambda self, verb: (verbs.Done(), False))
     assert "repair does not end" in complaint(STORIES["put-inline"], None)
 
 

@@ -169,7 +169,7 @@ class TableMachine(RuleBasedStateMachine):
             for grant in leases:
                 if grant.waited_for:
                     marked[grant.owner] = marked.get(grant.owner, 0) + 1
-        assert marked == table.claims._graph._waited_for  # noqa: SLF001
+        assert marked == table.claims.graph.waited_for
 
     def teardown(self) -> None:
         """Time heals all: whoever is left in line gets its answer, and every lease ends."""

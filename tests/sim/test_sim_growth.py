@@ -34,6 +34,6 @@ def test_a_majority_is_of_all_nodes_though_some_came_while_this_one_started(
         for number in world.boxes:
             world.power_on(number)
         await world.until(lambda: world.boxes[1].serving, 60)
-        assert world.engine(1).identity._replica.nodes == 6  # noqa: SLF001
+        assert world.engine(1).identity.replica.nodes == 6
 
     simulate(scenario, seed=1)

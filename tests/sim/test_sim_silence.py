@@ -87,7 +87,7 @@ class Stage:
         running: Any = self.world.boxes[number].node
         await running.engine.runner.stop()
         await running.engine.identity.close()
-        for task in running._tasks:  # noqa: SLF001
+        for task in running.tasks:
             task.cancel()
 
     async def _request(self, method: str, path: str, **options: Any) -> Answer:

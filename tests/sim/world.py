@@ -41,6 +41,7 @@ from typing import Any, TypeVar
 from unittest import mock
 
 import structlog
+from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 import iam.secrets
 import node.app.compose
@@ -492,9 +493,11 @@ class World:
 def _cheap(console: bool) -> Iterator[None]:
     """Two things that cost real time and seldom are what is simulated: the console and a slow key."""
     with contextlib.ExitStack() as stack:
-        stack.enter_context(mock.patch.object(iam.secrets, "_SCRYPT_N", 2))
+        stack.enter_context(
+            mock.patch.object(iam.secrets, "Scrypt", lambda **how: Scrypt(**how | {"n": 2}))
+        )
         if not console:
-            none = mock.patch.object(node.app.compose.Node, "_make_console", lambda _: None)
+            none = mock.patch.object(node.app.compose.Node, "make_console", lambda _: None)
             stack.enter_context(none)
         yield
 

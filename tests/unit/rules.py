@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+from copy import deepcopy
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -53,6 +54,16 @@ def read_rules() -> list[Rule]:
 
 def metric_names(expression: str) -> set[str]:
     return set(_NAME.findall(expression))
+
+
+def labels_of(family: Metric) -> set[str]:
+    """Also of one that has no sample yet: a copy of it is given one."""
+    copy = deepcopy(family)
+    if family.type == "histogram":
+        copy.add_metric(["any"] * 9, [("+Inf", 0)], 0)
+    else:
+        copy.add_metric(["any"] * 9, 0)
+    return set(copy.samples[-1].labels)
 
 
 def exported_names() -> dict[str, Metric]:

@@ -11,7 +11,15 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.unit.rules import ROOT, Rule, exported_names, metric_names, promtool, read_rules
+from tests.unit.rules import (
+    ROOT,
+    Rule,
+    exported_names,
+    labels_of,
+    metric_names,
+    promtool,
+    read_rules,
+)
 
 RULES = read_rules()
 CASES = ROOT / "monitoring" / "alerts_test.yml"
@@ -107,7 +115,7 @@ def test_each_metric_is_one_that_nodes_emit_with_these_labels(rule: Rule) -> Non
     assert names and names <= exported.keys(), names - exported.keys()
     allowed = {"instance", "job", "le"}
     for name in names:
-        allowed |= set(getattr(exported[name], "_labelnames", ()))
+        allowed |= labels_of(exported[name])
     used = {
         label.strip()
         for group in re.findall(r"by \(([^)]*)\)", rule.expr)

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import json
 import os
-from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -20,6 +19,7 @@ from node.features.audit_log import AuditLog, Outbox, PlainFile, to_syslog
 from node.limits import AUDIT_BATCH_BYTES, AUDIT_WAITING_BYTES
 from node.observe import audit as present
 from node.runtime.system import SystemClock
+from tests.fakes.waiting import until
 
 
 class Watch:
@@ -44,12 +44,6 @@ def audit(place: Any, send: Any = None, *, refuses: bool = False) -> tuple[Audit
     watch = Watch()
     log = AuditLog(place, send, refuses=refuses, clock=SystemClock(), observer=watch, log=watch)
     return log, watch
-
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(30):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
 
 
 async def test_lines_go_to_a_file_that_may_be_renamed(tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ import os
 from pathlib import Path
 
 import pytest
+import rocksdict
 
 from node.limits import COMPACTION_NICE, KIB
 from node.runtime.drive.engine import Engine
@@ -25,11 +26,15 @@ def row(number: int) -> bytes:
     return b"r%0500d" % number  # as long keys make a large index of few rows
 
 
-def test_a_read_of_a_large_catalog_fetches_a_few_blocks(tmp_path: Path) -> None:
+def test_a_read_of_a_large_catalog_fetches_a_few_blocks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    opened, database = [], rocksdict.Rdict
+    monkeypatch.setattr(rocksdict, "Rdict", lambda *how: opened.append(database(*how)) or opened[0])
     engine = Engine(str(tmp_path / "catalog"))
     for first in range(12):
         engine.write({row(n): os.urandom(4 * KIB) for n in range(first, ROWS, 12)}, {})
-    engine._db.compact_range(None, None)  # noqa: SLF001
+    opened[0].compact_range(None, None)
     numbers = range(0, ROWS, ROWS // READS)
     for wanted in (row, lambda number: row(number) + b"-"):  # those that are there, and others
         before = bytes_read()

@@ -152,7 +152,7 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
     monkeypatch.setattr(drive_gate, "DRIVE_OPERATIONS", rows)
     monkeypatch.setattr(drive_gate, "DRIVE_STATE_CHECK_S", CHECK_S)
     monkeypatch.setattr(drive_gate, "DRIVE_SICK_CHECK_S", CHECK_S / 2)
-    monkeypatch.setattr(drive_gate, "_NEXT_PROBE_S", CHECK_S / 10)
+    monkeypatch.setattr(drive_gate, "NEXT_PROBE_S", CHECK_S / 10)
     one = World()
     one.gate.start()
     one.gate.bind(0, DRIVE, "2-7")

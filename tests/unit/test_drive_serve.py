@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -217,7 +218,7 @@ def test_what_an_errno_of_a_shard_file_means(
         raise OSError(number, os.strerror(number))
 
     served.ask(verbs.StageOpen(b"d" * 16, b"header"))
-    monkeypatch.setattr(files, "_write_all", failing)
+    monkeypatch.setattr(os, "pwritev", failing)
     write = served.ask(verbs.StageWrite(b"d" * 16, 6, 0, 10))
     assert isinstance(write, verbs.Failed) and write.fault == fault
     monkeypatch.undo()
@@ -482,7 +483,7 @@ def test_a_file_of_which_a_part_found_no_room_takes_none(
     def full(*_: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(files, "_write_all", full)
+    monkeypatch.setattr(os, "pwritev", full)
     assert isinstance(served.ask(verbs.StageWrite(data, 6, 0, 10)), verbs.Failed)
     assert not Path(store.files.path_of(data)).exists()
     assert not store.files.open_count()
@@ -612,3 +613,36 @@ def test_a_sweep_that_fails_leaves_no_list_that_grows_with_each_upload(
     again = Served(tmp_path, monkeypatch)
     assert not again.server.store.catalog.was_clean, "the next start sweeps again"
     again.close()
+
+
+@pytest.mark.parametrize("call", ["preadv", "pwritev"])
+def test_the_serving_thread_moves_frames_only_while_that_is_quick(
+    served: Served, monkeypatch: pytest.MonkeyPatch, call: str
+) -> None:
+    data, device = b"d" * 16, SimpleNamespace(now=0.0, takes_s=0.0, here=[])
+    served.ask(verbs.StageOpen(data, b"header"))
+    verb = verbs.ShardRead(data, 0, 6, 0) if call == "preadv" else verbs.StageWrite(data, 6, 0, 6)
+    move = getattr(os, call)
+
+    def timed(*what: object) -> int:
+        device.now += device.takes_s
+        device.here.append(threading.current_thread() is served.thread)
+        return move(*what)
+
+    def is_done_here() -> bool:
+        assert not isinstance(served.ask(verb), verbs.Failed)
+        return device.here.pop()
+
+    monkeypatch.setattr(os, call, timed)
+    monkeypatch.setattr(files, "time", SimpleNamespace(monotonic=lambda: device.now))
+    assert not is_done_here(), "nothing is known of the device"
+    assert any(is_done_here() for _ in range(1000))
+
+    for sent in served.send(verb, verb, verb):
+        served.answer(sent)
+    assert device.here == [True, False, False], "one of a batch"
+
+    device.takes_s = 0.1
+    is_done_here()
+    device.takes_s = 0.0
+    assert not any(is_done_here() for _ in range(10))

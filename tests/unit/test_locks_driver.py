@@ -5,6 +5,7 @@ import gc
 import itertools
 import warnings
 from collections.abc import Awaitable, Callable
+from unittest import mock
 
 import pytest
 
@@ -509,7 +510,9 @@ def test_a_server_answers_who_stands_in_line_by_the_deadline_with_one_timer() ->
         assert ends == pytest.approx([1.0, 2.0, 3.0], abs=0.02)
         await asyncio.sleep(9.0)
         assert driver.server.table.size == 0
-        assert driver._timer is None  # noqa: SLF001
+        with mock.patch.object(driver.server, "tick") as tick:
+            await asyncio.sleep(3600.0)
+        assert not tick.called, "an empty table keeps no timer"
 
     _in_world(story)
 

@@ -104,9 +104,8 @@ def test_nothing_is_left_behind() -> None:
     claims = table.claims
     assert not claims.entries
     assert not claims.grants_of("n1") and not claims.grants_of("n2")
-    assert len(claims._deadlines) < 100  # noqa: SLF001
-    assert not claims._graph._waiting  # noqa: SLF001
-    assert not claims._graph._waited_for  # noqa: SLF001
+    assert remembered(claims) < 100
+    assert remembered(claims.graph) == 0
 
 
 def test_releases_that_overtook_their_request_are_remembered_in_bounds() -> None:

@@ -7,6 +7,7 @@ import gc
 import tracemalloc
 from collections.abc import Iterator
 from contextlib import contextmanager
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -96,7 +97,7 @@ def test_a_hundred_slow_clients_hold_little_and_a_quick_one_passes_them(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     # Rows are mapped, and the heap is all that can be traced.
-    monkeypatch.setattr(reading, "_mapped", lambda payload: memoryview(bytes(payload)))
+    monkeypatch.setattr(reading, "mmap", SimpleNamespace(mmap=lambda _, size: bytearray(size)))
 
     async def story(world: ClusterWorld) -> None:
         await world.bucket()

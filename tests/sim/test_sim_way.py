@@ -1,0 +1,53 @@
+"""How long the way of a small request is: all nodes and drives, without sockets, which the simulation has not.
+
+The bounds are a little above what is counted. Who needs more says why; `pytest -s` prints the way.
+"""
+
+import asyncio
+import sys
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from tests.sim.world import World, simulate
+
+ROOT = Path(__file__).parents[2]
+PRODUCT = tuple(f"{ROOT / package}/" for package in ("node", "erasure", "locks", "iam"))
+REQUESTS = 40
+
+
+@pytest.mark.parametrize(("method", "most"), [("PUT", (76, 310, 1200)), ("GET", (59, 210, 630))])
+def test_the_way_of_a_small_request_stays_short(method, most):
+    entered = Counter()
+
+    def count(frame, event, _):
+        if event == "call" and frame.f_code.co_filename.startswith(PRODUCT):
+            entered[frame.f_code] += 1
+
+    async def requests(world: World, method: str, prefix: str) -> None:
+        body = bytes(4096) if method == "PUT" else b""
+        for number in range(REQUESTS):
+            answer = await world.client.request(1, method, f"/bucket/{prefix}{number}", body=body)
+            assert answer.status == 200
+        await asyncio.sleep(0.1)  # commit notifications
+
+    async def scenario(world: World) -> None:
+        await world.start()
+        assert (await world.client.request(1, "PUT", "/bucket")).status == 200
+        await requests(world, "PUT", "old")
+        for number in world.boxes:
+            await world.engine(number).runner.stop()
+        sys.setprofile(count)
+        try:
+            await requests(world, method, "new" if method == "PUT" else "old")
+        finally:
+            sys.setprofile(None)
+
+    simulate(scenario, seed=1)
+    way = {code: times / REQUESTS for code, times in entered.items() if times >= REQUESTS}
+    for code, times in way.items():
+        print(f"{times:5.1f} {Path(code.co_filename).relative_to(ROOT)} {code.co_qualname}")
+    found = len({code.co_filename for code in way}), len(way), round(sum(way.values()))
+    print(f"{method}: files, functions, calls: {found}")
+    assert all(count <= bound for count, bound in zip(found, most, strict=True))
