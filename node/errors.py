@@ -50,7 +50,7 @@ class PlacementChanged(Unavailable):
 
 
 class Undecided(Unavailable):
-    """The newest write of the key is undecided and could not be settled now."""
+    """The newest write of the key is in doubt and could not be resolved now."""
 
 
 # ---- what clients asked for -------------------------------------------------------------------------

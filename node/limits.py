@@ -152,11 +152,11 @@ CLIENT_READ_AHEAD_BYTES = 256 * KIB  # of an upload, received and not yet taken 
 DISCARDED_BODY_BYTES = 64 * KIB  # the rest of a refused upload that a kept connection may skip
 MAX_CONNECTIONS = 4096
 MIN_CLIENT_BYTES_PER_S = 32 * KIB  # a transfer's deadline grows with its size at this rate
-ADMISSION_WAIT_S = 2.0  # who would wait longer for its turn is told SlowDown at once
+ADMISSION_WAIT_S = 2.0  # who would wait longer for its turn is rejected with 503 SlowDown at once
 TRANSFER_WAIT_S = 15.0  # the same for long uploads and downloads
-STUCK_AFTER_S = 0.05  # so long without a place that came free, and nobody waits for one
+STUCK_AFTER_S = 0.05  # so long without a permit that came free, and nobody waits for one
 NODE_BYTES_PER_S = 1 * GIB  # no node moves more for all of its clients
-SLOW_CLIENT_S = 10.0  # what a client may be slow in all before it gives way to those in the queue
+SLOW_CLIENT_S = 10.0  # what a client may be slow in all before it is evicted for those in the queue
 TRANSFER_BASE_S = 60.0  # what a transfer may take beyond its bytes
 SLOW_REQUEST_S = 3.0  # beyond it a request is logged though it went well
 SLOW_BYTES_PER_S = 4 * MIB  # and a transfer below this rate
@@ -232,7 +232,7 @@ DRIVE_FRAME_HERE_S = 0.002  # nor is a read or a write of a shard file
 DRIVE_LAZY_SYNC_S = 0.5  # flags and queue rows are durable after this at the latest
 DRIVE_STAGE_IDLE_S = 6 * 3600.0  # an unfinished shard file that nobody writes to is dropped
 ATTEMPT_LIFE_S = (
-    12.0  # from a write's first commit, in line for its lock as well, to the last vote that counts
+    12.0  # from a write's first commit, queued for its lock as well, to the last vote that counts
 )
 DRIVE_RECALL_S = (
     20.0  # so long a drive remembers what it took and let go; one opened since may have forgotten
@@ -298,10 +298,10 @@ SETBACKS_KEPT = 65_536  # objects that could not be repaired, of which a node kn
 PAUSE_REFRESH_S = 30.0  # how often a node reads whether repair is paused
 PAUSE_READ_S = 5.0
 REPAIR_DEADLINE_S = 60.0
-SETTLE_AFTER_S = 5.0  # an undecided write is its coordinator's business for so long
-SETTLE_INTERVAL_S = 4.0
-SETTLE_DEADLINE_S = 10.0  # of one key
-SETTLE_TURN_S = 10.0  # what each node in the queue gets before the next one tries
+RESOLVE_AFTER_S = 5.0  # an in-doubt write is its coordinator's business for so long
+RESOLVE_INTERVAL_S = 4.0
+RESOLVE_DEADLINE_S = 10.0  # of one key
+RESOLVE_TURN_S = 10.0  # what each node in the queue gets before the next one tries
 COLLECT_AFTER_S = 300.0  # a tombstone is younger than this: nobody looks at it
 COLLECT_STRAY_S = (
     3600.0  # one so old is anybody's, whosever turn it was: some drives have let it go, say

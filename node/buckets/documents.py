@@ -19,7 +19,7 @@ from node.runtime.ports import Rng
 from node.shards import stripes
 from node.shards.inline import inline_bytes
 
-OnBad = Callable[[int, str], None]  # (slot, reason: "rotten", "missing")
+ReadRepair = Callable[[int, str], None]  # (slot, reason: "rotten", "missing")
 
 
 class DocumentConflict(PreconditionFailed):

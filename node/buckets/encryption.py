@@ -36,7 +36,7 @@ from node.model.encryption import (
     Encryption,
     Method,
 )
-from node.model.objects import Body, BodyResult, Reading, Room
+from node.model.objects import Body, BodyResult, MemoryCredit, Reading
 from node.protocol.record import Record
 from node.runtime.ports import Rng
 
@@ -203,11 +203,11 @@ class OpenedReading:
     def least_bytes(self) -> int:
         return 2 * self._sealed.least_bytes
 
-    async def chunks(self, room: Room | None = None) -> AsyncIterator[bytes | memoryview]:
+    async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
         """Parts that are read whole are verified before their last chunk goes out."""
         parts = iter(self._parts())
         opener, left = next(parts, (None, 0))
-        async for chunk in self._sealed.chunks(room):
+        async for chunk in self._sealed.chunks(credit):
             view = memoryview(chunk)
             while view:
                 if opener is None:

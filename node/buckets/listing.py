@@ -159,9 +159,11 @@ class Lister:
                 if key in proven or await self._alive_below(bucket, key, None, deadline):
                     live.append(entry)
                 continue
-            settled = entry if entry.decided else await self.resolved(view, bucket, entry, deadline)
-            if settled.kind == Kind.OBJECT or (markers and settled.kind == Kind.MARKER):
-                live.append(_rolled_up(settled, prefix, delimiter) if delimiter else settled)
+            resolved = (
+                entry if entry.decided else await self.resolved(view, bucket, entry, deadline)
+            )
+            if resolved.kind == Kind.OBJECT or (markers and resolved.kind == Kind.MARKER):
+                live.append(_rolled_up(resolved, prefix, delimiter) if delimiter else resolved)
         return live, None if reach is None else reach.cursor(prefix, delimiter)
 
     async def resolved(

@@ -13,7 +13,7 @@ from node.quorum.fan_out import FanOut
 from node.quorum.latencies import Work
 from node.quorum.sets import Cluster, Members, SetView, replies
 
-_FEW_UNDECIDED = 16
+_FEW_IN_DOUBT = 16
 _TIMES_AGAIN = 3  # that drives which stayed behind their neighbours are asked by themselves
 
 
@@ -68,7 +68,7 @@ class ScanRound:
         Which of its writes are decided is not compared, and looked up by the caller. So where many are not, all
         pages are worth more: what one drive knows as decided need not be looked up.
         """
-        if sum(entry.kind != 0 and not entry.decided for entry in page.entries) > _FEW_UNDECIDED:
+        if sum(entry.kind != 0 and not entry.decided for entry in page.entries) > _FEW_IN_DOUBT:
             return self._scan
         # It may be shorter than was asked for: pages of records are bounded in bytes, too.
         limit = len(page.entries) if page.more else self._scan.limit

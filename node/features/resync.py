@@ -4,7 +4,7 @@ Theory of operation. A version's record says what it waits for, so nothing depen
 since it was full, or a write whose node lost power before it answered, is made good by a walk over the bucket's
 versions. There is one every REPLICATION_WALK_S, and another after a refusal. An operator may ask for one that takes
 along what was there before the rules, and what has failed. The node in charge of delivery walks; where it stands is a
-document, so that another node goes on. It waits while enough is lined up, so clients' writes find room there.
+document, so that another node goes on. It waits while enough is queued, so clients' writes find room there.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ class Resync:
 
     async def _make_good(self) -> None:
         """What this node's outbox refused is found by a walk."""
-        refused = self._objects.not_lined_up
+        refused = self._objects.not_enqueued
         for bucket in list(refused):
             await self._walks.begin(bucket, everything=False, deadline=self._deadline())
             refused.discard(bucket)
@@ -150,7 +150,7 @@ class Resync:
         keys = [list(versions) for _, versions in groupby(page.versions, key=lambda one: one.key)]
         counts = await self._pace.each(
             keys,
-            lambda versions: self._line_up(info, versions, everything=walk.everything),
+            lambda versions: self._enqueue(info, versions, everything=walk.everything),
             at_once=RESYNC_AT_ONCE,
             until=math.inf,
         )
@@ -168,7 +168,7 @@ class Resync:
         await self._walks.keep(info.name, done, deadline=self._deadline())
         return done
 
-    async def _line_up(
+    async def _enqueue(
         self, info: BucketInfo, versions: Sequence[ListedVersion], *, everything: bool
     ) -> int:
         """Those of one key, the oldest first; -> how many."""

@@ -11,7 +11,7 @@ from node.errors import Shed
 class Bulkhead:
     """First come, first served. Used on one event loop.
 
-    Who enters takes one place, or as much of `max_running` as its `weight` says, and leaves with the same.
+    Who enters takes one permit, or as much of `max_running` as its `weight` says, and leaves with the same.
     """
 
     __slots__ = ("_max_running", "_max_waiting", "_queue", "name", "running")
@@ -37,14 +37,14 @@ class Bulkhead:
         return self._max_running + self._max_waiting
 
     def try_enter(self, weight: int = 1) -> bool:
-        """Take a place without waiting."""
+        """Take a permit without waiting."""
         if self.running + weight > self._max_running or self._queue:
             return False
         self.running += weight
         return True
 
     async def enter(self, weight: int = 1) -> None:
-        """Take a place, waiting in the queue; Shed when the line is full. The caller bounds the wait."""
+        """Take a permit, waiting in the queue; Shed when the queue is full. The caller bounds the wait."""
         assert weight <= self._max_running, f"{self.name}: {weight} can never enter"
         if self.try_enter(weight):
             return
@@ -57,14 +57,14 @@ class Bulkhead:
             await turn
         except asyncio.CancelledError:
             if turn.done() and not turn.cancelled():
-                self.leave(weight)  # the place was handed over in the same moment: pass it on
-            elif place in self._queue:  # or a place came free since, and it was passed over
+                self.leave(weight)  # the permit was handed over in the same moment: pass it on
+            elif place in self._queue:  # or a permit came free since, and it was passed over
                 self._queue.remove(place)
                 self._admit()  # whoever stood behind a heavy one may fit
             raise
 
     def leave(self, weight: int = 1) -> None:
-        """Give the place to the next in the queue."""
+        """Give the permit to the next in the queue."""
         self.running -= weight
         assert self.running >= 0
         if self._queue:

@@ -349,7 +349,7 @@ class Guard:
             async with timeout:
                 await row.bulkhead.enter()
         except TimeoutError:
-            raise Shed(f"{path} {name}: waited {left_s:.3g} s for a place") from None
+            raise Shed(f"{path} {name}: waited {left_s:.3g} s for a permit") from None
 
     async def _attempts(
         self,

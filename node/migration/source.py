@@ -1,8 +1,9 @@
 """The bucket that is migrated, at its endpoint: lists, reads, describes. Nothing here writes there.
 
-An object is read in ranges, each a request of its own: every wait is bounded, a break costs one range, and the ETag is
-a condition, so bytes of two versions never mix. Who asks too much is told SlowDown and asks again, slower; where the
-endpoint fails for good, a breaker keeps others from waiting for it. Who reads for a client does not try again.
+An object is read in ranges, each a request of its own: every wait is bounded, a break costs one range, and the ETag
+is a condition, so bytes of two versions never mix. Who asks too much is rejected with 503 SlowDown and asks again,
+slower; where the endpoint fails for good, a breaker keeps others from waiting for it. Who reads for a client does not
+try again.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from node.limits import MIB, MIGRATION_KEY_VERSIONS, MIGRATION_RANGE_BYTES
 from node.migration.job import Job
 from node.migration.source_listing import RawPage, document, page_of, time_ns
 from node.migration.source_versions import SourceVersion, by_key
-from node.model.objects import Room
+from node.model.objects import MemoryCredit
 from node.model.protection import UNPROTECTED, Mode, Protection, written_with
 from node.protocol import epoch as ep
 from node.protocol.record import Kind, Part, Record
@@ -268,7 +269,7 @@ class SourceReading:
         """All of it, read once more."""
         return SourceReading(self._source, self._one, self.record, 0, self.record.size)
 
-    async def chunks(self, room: Room | None = None) -> AsyncIterator[bytes | memoryview]:
+    async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
         at = self.start
         if at < len(self._head):
             upto = min(self.end, len(self._head))

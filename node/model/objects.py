@@ -92,7 +92,7 @@ class ByteRange:
     last: int | None
 
 
-class Room(Protocol):
+class MemoryCredit(Protocol):
     """Memory that a reading may use beside its least: lent for as long as nobody else needs it."""
 
     def borrow(self, nbytes: int, recall: Callable[[], None]) -> bool:
@@ -120,8 +120,8 @@ class Reading(Protocol):
         """What it holds in memory in any case."""
         ...
 
-    def chunks(self, room: Room | None = None) -> AsyncIterator[bytes | memoryview]:
-        """Each chunk is valid until the next one is asked for. `room` None: it may read ahead as it likes."""
+    def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
+        """Each chunk is valid until the next one is asked for. `credit` None: it may read ahead as it likes."""
         ...
 
     async def close(self) -> None: ...

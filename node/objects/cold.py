@@ -10,7 +10,7 @@ import xxhash
 from node.errors import QuorumLost
 from node.limits import COLD_BLOCK_BYTES
 from node.model.cold import Place
-from node.model.objects import Room
+from node.model.objects import MemoryCredit
 from node.protocol.record import Record
 
 _SUM_BYTES = 8
@@ -34,7 +34,7 @@ class ColdReading:
         self._read = read
         self._place = place
 
-    async def chunks(self, room: Room | None = None) -> AsyncIterator[bytes | memoryview]:
+    async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
         at = self.start
         while at < self.end:
             number = at // COLD_BLOCK_BYTES

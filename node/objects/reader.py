@@ -109,17 +109,17 @@ class Reader:
         record = found.record
         assert record is not None
 
-        on_bad = partial(self._on_bad, found)
+        read_repair = partial(self._read_repair, found)
 
         if record.inline:
-            data = await inline_bytes(self._lookup, found, on_bad, deadline=deadline)
+            data = await inline_bytes(self._lookup, found, read_repair, deadline=deadline)
             return MemoryReading(record, data, start, end)
         place = None if record.parts else cold.place_of(record)
         if place is not None:
             return ColdReading(self._cold_data, cold.whole(record), place, start, end)
-        return ObjectReading(self._sources, found, start, end, on_bad)
+        return ObjectReading(self._sources, found, start, end, read_repair)
 
-    def _on_bad(self, found: Found, slot: int, reason: str) -> None:
+    def _read_repair(self, found: Found, slot: int, reason: str) -> None:
         """A shard that could not be had: counted; rot and loss become a durable repair entry."""
         self._observer.shard_replaced(reason)
         record = found.record

@@ -1,7 +1,7 @@
 """Many deletes of one bucket: keys of a set go in groups (node.quorum.group_commit), what is unusual one by one.
 
 Theory of operation. A group holds the locks of its keys, looks at all of them in one question, and commits all
-tombstones or delete markers at once. Whatever does not fit (a key that moves, an undecided write, somebody who was
+tombstones or delete markers at once. Whatever does not fit (a key that moves, an in-doubt write, somebody who was
 faster) is left to the delete of one key, so a group needs no rule of its own. Groups follow each other in the order of
 their keys: clients that delete the same ones meet once, and then go one behind the other.
 """

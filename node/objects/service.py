@@ -55,7 +55,7 @@ class Objects:
         self.expire, self.expire_all = deletes.expire, deletes.expire_all
 
         queue = ReplicationQueue(parts)
-        self.replicate, self.not_lined_up = queue.replicate, queue.not_lined_up
+        self.replicate, self.not_enqueued = queue.replicate, queue.not_enqueued
 
         revisions = Revisions(parts, reads, queue)
         self.revise, self.protect = revisions.revise, revisions.protect

@@ -151,7 +151,7 @@ class Versions:
         replica = replica_of(make(ep.ZERO, ep.ZERO))
         # What moves in has its own place, also where versioning is suspended by now.
         enabled = info.settings.get(VERSIONING) == ENABLED or replica is not None
-        async with self._in_line(home, deadline):
+        async with self._in_queue(home, deadline):
             if replica is not None:
                 known = await self.find(home, replica.public_id, inline=False, deadline=deadline)
                 if known is not None and known.record is not None:
@@ -217,7 +217,7 @@ class Versions:
         Each copy of it goes on the condition that it is still the one that `judge` was asked about.
         """
         looked_again = False
-        async with self._in_line(home, deadline):
+        async with self._in_queue(home, deadline):
             for _attempt in range(COMMIT_ATTEMPTS):
                 there = (await self._at_home(home, deadline)).record
                 current = is_version(there) and public_id(there) == version_id
@@ -242,7 +242,7 @@ class Versions:
         raise LockContended("the key is written by others too fast")
 
     @asynccontextmanager
-    async def _in_line(self, home: Home, deadline: float) -> AsyncIterator[None]:
+    async def _in_queue(self, home: Home, deadline: float) -> AsyncIterator[None]:
         """Who changes a key's versions does it in several steps, so one stands behind the other.
 
         Nothing is lost without the lock; a version that is deleted while others overwrite it may then come back.

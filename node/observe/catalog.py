@@ -20,7 +20,7 @@ READ_BOUNDS_S = (
 MARGIN_BOUNDS = (0.0, 1.0, 2.0, 3.0, 4.0, 5.0, 6.0, 7.0, 8.0, 12.0, 16.0)
 
 CONFIG_READS = ("iam", "config")
-SETTLE_DIRECTIONS = ("forward", "back", "superseded")
+RESOLVE_DIRECTIONS = ("forward", "back", "superseded")
 SCRUB_REASONS = ("row", "inline", "rotten", "missing")
 EXPIRED = ("current", "noncurrent", "marker", "upload")
 S3_CLASSES = ("read", "write", "list", "upload", "download")
@@ -130,13 +130,13 @@ class Catalog:
         self.admissions = Gauges(
             r,
             "holdfast_admission_requests",
-            "S3 requests by class of work that have a place (running) or wait in the queue (waiting).",
+            "S3 requests by class of work that have a permit (running) or wait in the queue (waiting).",
             ["class", "state"],
         )
         self.refusals = Counters(
             r,
             "holdfast_admission_refused",
-            "S3 requests that found no place among their class and were told SlowDown.",
+            "S3 requests that found no place among their class and were rejected with 503 SlowDown.",
             ["class"],
         )
         for traffic in S3_CLASSES:
@@ -231,7 +231,9 @@ class Catalog:
             r, "holdfast_locks_lost", "Leases that were lost while held.", ["class"]
         )
         self.locks_held_now = Gauges(
-            r, "holdfast_locks_held", "Locks this node's lock server has granted or has a line for."
+            r,
+            "holdfast_locks_held",
+            "Locks this node's lock server has granted or has a queue for.",
         )
         self.locks_broken_now = Counters(
             r,
@@ -284,21 +286,21 @@ class Catalog:
             r, "holdfast_census_failures", "Repairs whose census still found shards missing."
         )
         self.undecided_writes = Gauges(
-            r, "holdfast_undecided_writes", "Writes whose outcome nobody has settled yet."
+            r, "holdfast_undecided_writes", "Writes whose outcome nobody has resolved yet."
         )
         self.undecided_oldest = Gauges(
-            r, "holdfast_undecided_oldest_seconds", "Age of the oldest undecided write."
+            r, "holdfast_undecided_oldest_seconds", "Age of the oldest in-doubt write."
         )
         self.settlements = Counters(
             r,
             "holdfast_settled_writes",
-            "Undecided writes that the job settled: forward (completed), back (proved dead), superseded.",
+            "In-doubt writes that the job resolved: forward (completed), back (proved dead), superseded.",
             ["direction"],
         )
-        for direction in SETTLE_DIRECTIONS:
+        for direction in RESOLVE_DIRECTIONS:
             self.settlements.cell(direction)
         self.settle_failures = Counters(
-            r, "holdfast_settle_failures", "Undecided writes that could not be settled when tried."
+            r, "holdfast_settle_failures", "In-doubt writes that could not be resolved when tried."
         )
         self.recommits = Counters(
             r,

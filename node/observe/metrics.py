@@ -328,10 +328,10 @@ class Metrics(Catalog):
         self.undecided_oldest.cell().value = oldest_s
 
     def settled(self, direction: str) -> None:
-        """`direction`: one of SETTLE_DIRECTIONS."""
+        """`direction`: one of RESOLVE_DIRECTIONS."""
         self.settlements.cell(direction).value += 1.0
 
-    def settle_failed(self) -> None:
+    def resolve_failed(self) -> None:
         self.settle_failures.cell().value += 1.0
 
     def recommitted(self) -> None:

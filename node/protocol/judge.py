@@ -7,7 +7,7 @@ n - n//2 answers. Candidates are judged newest first; u = n - answers.
        that answer; if a fresh answer still holds something there, the floor was another key's: judge on.
        That clears this very answer: one that comes later and names a floor raises the question anew
     1. an answer flags X decided, or W answers hold X                          -> X is the version
-    2. holders + acceptors (top <= base of X) + u < W                          -> X is dead; next older
+    2. holders + acceptors (highest <= base of X) + u < W                          -> X is dead; next older
     3. otherwise nobody knows yet: never serve the older version
 """
 

@@ -2,15 +2,15 @@
 
 Theory of operation. A drive keeps, per key, its `highest` (the highest epoch it accepted or promised; it
 never falls) and its accepted entries, from the newest known decided one upward, oldest first. A drive
-without an entry for a key has its `floor` as top. Each transition below is a pure function from state
+without an entry for a key has its `floor` as that. Each transition below is a pure function from state
 and message to the new state and the answer; the drive process applies one inside an atomic, synced
 catalog batch before it answers.
 
-    commit(X, base)  X present: yes. top <= base: add X, top := X, yes. Otherwise: no
+    commit(X, base)  X present: yes. highest <= base: add X, highest := X, yes. Otherwise: no
                      (yes also if X was here and has gone: node.runtime.drive.let_go remembers)
-    fence(E)         top := max(top, E)
+    fence(E)         highest := max(highest, E)
     decided(X)       X present: flag it, drop every older entry
-    discard(X)       drop X; top stays
+    discard(X)       drop X; highest stays
     repair(X)        X at or below the floor, or a newer decided entry: refuse. Otherwise add X, decided
     collect(T)       T decided and the only entry: drop T, the drive's floor := max(floor, T)
 """
@@ -55,15 +55,15 @@ class Repaired(enum.IntEnum):
     SUPERSEDED = 4
 
 
-def effective_top(register: Register, floor: bytes) -> bytes:
-    """The top that a drive answers: never below its floor while it holds nothing."""
+def highest_answered(register: Register, floor: bytes) -> bytes:
+    """The highest epoch that a drive answers: never below its floor while it holds nothing."""
     return register.highest if register.entries else max(register.highest, floor)
 
 
 def commit(register: Register, floor: bytes, base: bytes, entry: Entry) -> tuple[Register, bool]:
     """Accept `entry` if nothing newer than its base was accepted or promised here."""
     assert entry.epoch > base and not entry.decided
-    if effective_top(register, floor) > base:  # as it is where the entry is here already
+    if highest_answered(register, floor) > base:  # as it is where the entry is here already
         return register, register.find(entry.epoch) is not None
     # Above the base, so above the highest epoch and every entry: the order stays.
     return Register(entry.epoch, (*register.entries, entry)), True
@@ -115,6 +115,6 @@ def collect(register: Register, floor: bytes, epoch: bytes) -> tuple[Register | 
     if len(register.entries) == 1:
         only = register.entries[0]
         if only.epoch == epoch and only.decided:
-            # A promise above the tombstone must outlive it: the floor takes the whole top.
+            # A promise above the tombstone must outlive it: the floor takes its highest epoch.
             return None, max(floor, register.highest)
     return register, floor

@@ -237,7 +237,7 @@ class Entries(msgspec.Struct, array_like=True, frozen=True, tag=11):
 
 
 class Pending(msgspec.Struct, array_like=True, frozen=True, tag=12):
-    """-> PendingPage. Undecided writes and queued repairs on this drive, or one of both alone."""
+    """-> PendingPage. In-doubt writes and queued repairs on this drive, or one of both alone."""
 
     after: bytes = b""
     limit: int = 1000
@@ -445,7 +445,7 @@ class HeldEntry(msgspec.Struct, array_like=True, frozen=True):
 
 
 class State(msgspec.Struct, array_like=True, frozen=True, tag=102):
-    """A register: top (the floor where nothing is held), the drive's floor, entries ascending by epoch."""
+    """A register: highest epoch (the floor where nothing is held), the drive's floor, entries ascending by epoch."""
 
     highest: bytes
     floor: bytes
@@ -514,7 +514,7 @@ class RawPage(msgspec.Struct, array_like=True, frozen=True, tag=106):
 class PendingEntry(msgspec.Struct, array_like=True, frozen=True):
     key: bytes
     epoch: bytes
-    decided: bool  # False: an undecided write; True: a decided one that some slots missed
+    decided: bool  # False: an in-doubt write; True: a decided one that some slots missed
     since_s: float  # wall clock when it was queued
     missed: tuple[int, ...] = ()
 
@@ -522,7 +522,7 @@ class PendingEntry(msgspec.Struct, array_like=True, frozen=True):
 class PendingPage(msgspec.Struct, array_like=True, frozen=True, tag=107):
     entries: tuple[PendingEntry, ...]
     more: bool
-    depth_undecided: int
+    depth_in_doubt: int
     depth_repair: int
 
 

@@ -285,7 +285,7 @@ class Writer:
         if attempt.untouched:
             return None
         if attempt.refused and not attempt.bucket_gone:
-            return await self.locks.take_in_line(
+            return await self.locks.take_in_queue(
                 view, attempt.key, name, True, deadline, taken=round_.contended
             )
         if not attempt.skipped or attempt.bucket_gone:
@@ -304,7 +304,7 @@ class Writer:
     async def _judge_condition(
         self, view: SetView, key: bytes, condition: Condition, deadline: float
     ) -> bytes:
-        """Judges on a settled version; -> the base. Fences first where the base is above that version."""
+        """Judges on a resolved version; -> the base. Fences first where the base is above that version."""
         fence = b""
         for _attempt in range(COMMIT_ATTEMPTS):
             found: Found = await self._lookup.find(view, key, fence=fence, deadline=deadline)

@@ -5,7 +5,7 @@ and the outcome of a single write (node.quorum.coordinator). Only the messages a
 get in one message they sync as one.
 
     lock      the locks of all keys at once: a server grants all of them or none, so nobody waits holding some
-    read      one question to each node (Lookup.find_many); what is not settled is left out
+    read      one question to each node (Lookup.find_many); what is not resolved is left out
     commit    each record on the base that was read: where somebody wrote meanwhile, the drives refuse it
     decided   one word to each drive
 
@@ -151,7 +151,7 @@ class Together:
         self._decide(view, accepted)
 
     def _decide(self, view: SetView, accepted: Sequence[Attempt]) -> None:
-        """What a power-off keeps from being said here is found by the settling job."""
+        """What a power-off keeps from being said here is found by the resolver."""
         if not accepted:
             return
         marks = []

@@ -95,7 +95,7 @@ class KeyLocks:
         """`epochs`: read the highest ones as well; who judges a condition reads behind the lock."""
         if not view.by_node.keys() <= set(self._cluster.lock_servers):
             # A pool that comes or goes: its nodes grant no locks, so its highest epochs are read behind the lock.
-            return await self.take_in_line(view, key, name, epochs, deadline)
+            return await self.take_in_queue(view, key, name, epochs, deadline)
         bound = min(LOCK_ATTEMPT_S, deadline - self._clock.monotonic())
         resource = resource_of(name)
         request, release = self.requests(resource, deadline)
@@ -143,7 +143,7 @@ class KeyLocks:
                 f"no quorum for the lock and the drives of this key: "
                 f"{len(round_.granted)} lock servers and {len(states)} drives answered"
             )
-        return await self.take_in_line(view, key, name, epochs, deadline, taken=lost_to_others)
+        return await self.take_in_queue(view, key, name, epochs, deadline, taken=lost_to_others)
 
     async def wait_in_queue(
         self, resource: str, cls: str, *, taken: bool = False, deadline: float
@@ -167,7 +167,7 @@ class KeyLocks:
             self.unlock(self._lingering[resource])
         return await self._wait_in_queue(resources, "object", taken=False, deadline=deadline)
 
-    async def take_in_line(
+    async def take_in_queue(
         self,
         view: SetView,
         key: bytes,

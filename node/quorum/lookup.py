@@ -1,8 +1,8 @@
-"""Finding the version of a key: quorum reads, judging, and settling what nobody has decided yet.
+"""Finding the version of a key: quorum reads, judging, and resolving what nobody has decided yet.
 
 Theory of operation. Ask this node's drives and enough others for R answers; ask more nodes when an
 answer is late (hedge) or when the judgement needs them. node.protocol.judge says what the answers mean.
-An UNKNOWN version is settled here, whoever met it: completed forward under its own epoch and base when
+An UNKNOWN version is resolved here, whoever met it: completed forward under its own epoch and base when
 k shards of it were seen, otherwise fenced at R drives or more and judged again, otherwise refused
 with 503. Fencing is tried only when the plain answers leave the version short of its quorum, since
 a vain fence costs availability. The older version is never served meanwhile.
@@ -34,7 +34,7 @@ from node.quorum.sets import Cluster, Members, SetView
 
 _highest = attrgetter("highest")
 
-_SETTLE_ROUNDS = 6
+_RESOLVE_ROUNDS = 6
 _ROUNDS_BEFORE_WAITING = 2  # judgements without the late ones before these are waited for again
 _TIMES_AGAIN = 3  # that silent drives are asked by themselves, where the others do not suffice,
 _AGAIN_S = 1.0  # and how long they may take each time
@@ -55,7 +55,7 @@ class Found:
 
     @property
     def highest(self) -> bytes:
-        """The highest top of all answers: the base of a write on what was found."""
+        """The highest epoch of all answers: the base of a write on what was found."""
         return max(map(_highest, self.answers.values()), default=ep.ZERO)
 
     def shards(self) -> dict[int, verbs.Shard]:
@@ -74,7 +74,7 @@ class Rebuilder(Protocol):
     """Brings a version's shards to drives that lack them (node.repair.heal)."""
 
     async def forward(self, found: Found, slots: frozenset[int], *, deadline: float) -> None:
-        """Stage or rebuild the shards of an undecided version at `slots` and send its own commit."""
+        """Stage or rebuild the shards of an in-doubt version at `slots` and send its own commit."""
         ...
 
 
@@ -153,13 +153,13 @@ class Lookup:
         inline: bool = False,
         everywhere: bool = False,
         fence: bytes = b"",
-        settle: bool = True,
+        resolve: bool = True,
         deadline: float,
     ) -> Found:
-        """The settled version of a key; QuorumLost or Undecided (503) when it cannot be known now.
+        """The resolved version of a key; QuorumLost or Undecided (503) when it cannot be known now.
 
         `inline`: collect k inline shards with it. `everywhere`: wait for all reachable members.
-        `fence`: raise every answering drive's top to this epoch first (a conditional writer's fence).
+        `fence`: raise every answering drive's highest epoch to this epoch first (a conditional writer's fence).
         """
         asked = _Asked(view, key)
         fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
@@ -169,7 +169,7 @@ class Lookup:
         question = verbs.Fence(key, fence) if fence else verbs.Read(key, inline)
         verb = verbs.encode(question)
         wanted = view.n if everywhere else view.read_quorum
-        settled_rounds = late_rounds = asked_again = 0
+        resolving_rounds = late_rounds = asked_again = 0
         forwarded: set[bytes] = set()
         while True:
             patient = late_rounds >= _ROUNDS_BEFORE_WAITING
@@ -209,7 +209,7 @@ class Lookup:
                 await self._ask_slots(asked, again, verbs.Read(key, True), deadline)
                 continue
             if self._clock.monotonic() >= deadline:
-                raise DeadlineExceeded("the newest write of this key could not be settled in time")
+                raise DeadlineExceeded("the newest write of this key could not be resolved in time")
             if queue:
                 wanted = view.n
                 continue
@@ -217,12 +217,12 @@ class Lookup:
                 # The late ones may be dark, and then nothing comes from them until their death is known.
                 late_rounds += 1
                 await self._try_without_the_late(
-                    asked, verdict, forwarded, settle and late_rounds > 1, deadline
+                    asked, verdict, forwarded, resolve and late_rounds > 1, deadline
                 )
                 wanted = view.read_quorum if late_rounds <= _ROUNDS_BEFORE_WAITING else view.n
                 continue
-            settled_rounds += 1
-            if not settle or settled_rounds > _SETTLE_ROUNDS:
+            resolving_rounds += 1
+            if not resolve or resolving_rounds > _RESOLVE_ROUNDS:
                 raise Undecided("the newest write of this key is not decided")
             await self.resolve(asked, verdict, forwarded, deadline)
 
@@ -235,7 +235,7 @@ class Lookup:
         """
         asked = {key: _Asked(view, key) for key in keys}
         await self._ask_many(view, asked, self._cluster.living(view), deadline)
-        return self._settled(asked.values())
+        return self._resolved(asked.values())
 
     async def find_many(
         self, view: SetView, keys: Sequence[bytes], *, whole: bool = False, deadline: float
@@ -254,7 +254,7 @@ class Lookup:
             left = {key: one for key, one in asked.items() if key not in found}
             if left and some:
                 await self._ask_many(view, left, some, deadline, without=self._cluster.is_quiet)
-                for key, one in self._settled(left.values()).items():
+                for key, one in self._resolved(left.values()).items():
                     if not whole or one.record is None or len(one.holders) >= one.record.k:
                         found[key] = one
         return found
@@ -276,7 +276,7 @@ class Lookup:
             for one, state in zip(asked.values(), answers, strict=True):
                 one.take([(slot, state)])
 
-    def _settled(self, every: Iterable[_Asked]) -> dict[bytes, Found]:
+    def _resolved(self, every: Iterable[_Asked]) -> dict[bytes, Found]:
         """Of those whose answers leave nothing open."""
         found: dict[bytes, Found] = {}
         for asked in every:
@@ -344,7 +344,7 @@ class Lookup:
         )
         frozen = sum(state.highest >= horizon for state in found.answers.values())
         if frozen <= former.n - former.read_quorum:
-            raise QuorumLost(f"{frozen} of {former.n} drives closed the key's former home")
+            raise QuorumLost(f"{frozen} of {former.n} drives closed the key's previous placement")
         return found
 
     @staticmethod
@@ -486,11 +486,11 @@ class Lookup:
         asked: _Asked,
         verdict: Verdict,
         forwarded: set[bytes],
-        settle: bool,
+        resolve: bool,
         deadline: float,
     ) -> None:
-        """Who answered is asked once more, since a writer may have been half-way; then a step of settling."""
-        if settle:
+        """Who answered is asked once more, since a writer may have been half-way; then a step of resolving."""
+        if resolve:
             with contextlib.suppress(Undecided):  # the late ones may still make the difference
                 await self.resolve(asked, verdict, forwarded, deadline)
                 return
@@ -502,7 +502,7 @@ class Lookup:
         """One step towards a decision on `verdict.epoch`; the caller judges again. Undecided if none is possible.
 
         `forwarded`: epochs that were sent on already. Drives that refused one for another reason than its
-        base (a bucket that is gone, no space) would refuse it again; then only a fence settles it.
+        base (a bucket that is gone, no space) would refuse it again; then only a fence resolves it.
         """
         record = asked.decoded[verdict.epoch]
         quorum = asked.quorums[verdict.epoch]

@@ -179,7 +179,7 @@ class Member:
 
     # ---- decided -------------------------------------------------------------------------------------
     def finish(self, ask: messages.Finish, *, deadline: float) -> None:
-        """Nobody waits for it: a flag that is lost is found again by the settling job.
+        """Nobody waits for it: a flag that is lost is found again by the resolver.
 
         The lock goes at once; the flags of some milliseconds reach each drive as one verb, with a commit
         if one comes soon.

@@ -1,6 +1,6 @@
-"""Repair of one key: bring its settled version, shard and all, to the slots that miss it.
+"""Repair of one key: bring its resolved version, shard and all, to the slots that miss it.
 
-Also forwards an undecided version for node.quorum.lookup: its own commit, same epoch and base, to drives
+Also forwards an in-doubt version for node.quorum.lookup: its own commit, same epoch and base, to drives
 that can still accept it, after its shards were brought there where the writer had not staged them.
 """
 
@@ -79,7 +79,7 @@ class Healer:
 
     # ---- what the lookup needs ------------------------------------------------------------------
     async def forward(self, found: Found, slots: frozenset[int], *, deadline: float) -> None:
-        """Sends an undecided version's own commit to `slots`; drives judge it as ever."""
+        """Sends an in-doubt version's own commit to `slots`; drives judge it as ever."""
         record = found.record
         assert record is not None
         shards = self.inline_shards(found, slots)
@@ -110,7 +110,7 @@ class Healer:
         bare: bool = False,
         deadline: float,
     ) -> Healed:
-        """Brings the settled version of `key` to the slots of `missed` that lack it or its data.
+        """Brings the resolved version of `key` to the slots of `missed` that lack it or its data.
 
         A version that nobody holds any more needs nothing. `adopted`: the drives at `missed` have lost their
         registers, so they get the promises of these slots, too, W of which must have answered (the rules
@@ -145,7 +145,7 @@ class Healer:
 
         Those whose turn had not come at `until` (monotonic), or when repair was paused, are left out.
 
-        What is small and settled goes together, for one message to each node and step; the rest one by one.
+        What is small and resolved goes together, for one message to each node and step; the rest one by one.
         """
         done: dict[bytes, Healed | HoldfastError] = {}
 
@@ -334,11 +334,11 @@ class Healer:
             )
 
     async def look(self, view: SetView, key: bytes, *, deadline: float) -> Found:
-        """The settled version as all reachable members have it, with its inline shards."""
+        """The resolved version as all reachable members have it, with its inline shards."""
         return await self._lookup.find(view, key, inline=True, everywhere=True, deadline=deadline)
 
-    async def settle(self, view: SetView, key: bytes, *, deadline: float) -> Found:
-        """Looks the key up everywhere, settling what is undecided, and spreads the verdict."""
+    async def resolve(self, view: SetView, key: bytes, *, deadline: float) -> Found:
+        """Looks the key up everywhere, resolving what is in doubt, and spreads the verdict."""
         found = await self._lookup.find(view, key, everywhere=True, deadline=deadline)
         self._decide(found)
         return found
@@ -488,7 +488,7 @@ def _is_tidy(found: Found, healed: Healed) -> bool:
 def _promised(
     found: Found, missed: set[int], adopted: Collection[int] | None, sound: frozenset[int]
 ) -> bytes:
-    """The highest top of the others, for a drive that has lost its own. So few answers: b"", or QuorumLost.
+    """The highest epoch of the others, for a drive that has lost its own. So few answers: b"", or QuorumLost.
 
     `sound`: every drive of the set that has not lost its registers. Where they are fewer than W, all of them will do:
     the others refuse every commit that was sent before they were replaced.

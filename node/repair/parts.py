@@ -3,7 +3,7 @@
 Theory of operation. A part is acknowledged by W drives, another part by W others; a record that names both can be
 accepted only where both lie, which may be fewer than W. The drives say so themselves: they answer NOT_FOUND. Then
 each part is brought to the drives that lack it, by the repair of its own record, and the attempt that failed is
-settled as any reader would settle it: completed under its own epoch, or proved dead. Only when it is proved dead is
+resolved as any reader would resolve it: completed under its own epoch, or proved dead. Only when it is proved dead is
 the record written again, as a new attempt; otherwise the outcome stays unknown, 503, as the protocol has it.
 """
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from hashlib import blake2b
 
 from node.errors import HoldfastError
-from node.limits import REPAIR_DEADLINE_S, REPAIR_PAGE, SETTLE_TURN_S
+from node.limits import REPAIR_DEADLINE_S, REPAIR_PAGE, RESOLVE_TURN_S
 from node.protocol import verbs
 from node.quorum.sets import Cluster, SetView
 from node.store.drive_gate import DriveGate, DriveState
@@ -76,7 +76,7 @@ class Page:
 
 
 class Pending:
-    """Reads the queues: undecided writes (`writes`) or repair entries."""
+    """Reads the queues: in-doubt writes (`writes`) or repair entries."""
 
     def __init__(self, cluster: Cluster, gate: DriveGate, *, writes: bool) -> None:
         self._cluster = cluster
@@ -126,7 +126,7 @@ class Pending:
         return verbs.Pending(after, REPAIR_PAGE, writes=self._writes, repairs=not self._writes)
 
     def _page(self, drive_id: bytes, view: SetView, page: verbs.PendingPage) -> Page:
-        depth = page.depth_undecided if self._writes else page.depth_repair
+        depth = page.depth_in_doubt if self._writes else page.depth_repair
         cursor = page.entries[-1].key if page.more and page.entries else b""
         return Page(drive_id, view, page.entries, depth, cursor, Line(self._cluster, view))
 
@@ -145,7 +145,7 @@ class Pending:
         if entry.decided and outlook.there_s is None:
             return False  # nobody is there to be repaired
         age_s = self.age_s(entry)
-        wait_s = SETTLE_TURN_S * turn_of(entry.key, self._cluster.me, outlook.able)
+        wait_s = RESOLVE_TURN_S * turn_of(entry.key, self._cluster.me, outlook.able)
         if wait_s and outlook.there_s is not None:
             age_s = min(age_s, outlook.there_s)
         return age_s >= after_s + wait_s

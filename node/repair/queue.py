@@ -1,6 +1,6 @@
 """The repair queue at work: bring what was missed, until the queue is empty.
 
-Theory of operation. The queue lies on the drives: a commit leaves an "undecided" row with it, which the
+Theory of operation. The queue lies on the drives: a commit leaves an in-doubt row with it, which the
 word "decided" removes or turns into an entry that names the slots that missed the write (what stays
 undecided is node.repair.resolve's). So whatever dies, the work is found again; node.repair.pending says
 whose turn it is. Of what is due, the objects with the smallest margin come first. An entry goes when its

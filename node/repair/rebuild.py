@@ -8,7 +8,7 @@ so it is rebuilt under these rules:
     view       the number of replacements in its set. Commits carry it; every drive that takes part in the
                rebuilding first adopts the new one, durably, and refuses older commits from then on. Else a write
                that the lost drive had accepted could still be completed by others, and count the lost vote.
-    promises   each key is rebuilt from the answers of W drives that adopted the view, and gets the highest top
+    promises   each key is rebuilt from the answers of W drives that adopted the view, and gets the highest epoch
                among them: whatever the lost drive helped to prove dead, one of them helped to prove as well.
                Keys that have nothing but a promise are walked, too. Floors and bucket generations likewise.
 
@@ -237,7 +237,7 @@ class Rebuilder:
             dropped = 0
             for begin in range(0, len(keys), CENSUS_PAGE):
                 page = keys[begin : begin + CENSUS_PAGE]
-                dropped += await survivors.settle_by_survivors(self._cluster, view, page)
+                dropped += await survivors.resolve_by_survivors(self._cluster, view, page)
             if dropped:
                 self._log.warning(
                     "writes that were under way when drives were lost cannot be read: they are dropped",

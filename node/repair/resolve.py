@@ -1,10 +1,10 @@
-"""The settlement job: writes whose outcome nobody knows yet are completed or proved dead, without a reader.
+"""The resolver: writes whose outcome nobody knows yet are completed or proved dead, without a reader.
 
-Theory of operation. A commit leaves an "undecided" row with it on each drive; the commit notification takes it away.
-What is left of a coordinator that died, or whose last words were lost, is older than SETTLE_AFTER_S: then it is
-looked up as a read would do it (node.quorum.lookup settles what it meets), and the verdict is told to the drives.
+Theory of operation. A commit leaves an in-doubt row with it on each drive; the commit notification takes it away.
+What is left of a coordinator that died, or whose last words were lost, is older than RESOLVE_AFTER_S: then it is
+looked up as a read would do it (node.quorum.lookup resolves what it meets), and the verdict is told to the drives.
 Rows lie on drives, so a returning node finds its own old writes like anybody's. Paused repair does not pause this:
-an undecided write may keep its key from being read.
+an in-doubt write may keep its key from being read.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from node.errors import HoldfastError
-from node.limits import REPAIR_AT_ONCE, SETTLE_AFTER_S, SETTLE_DEADLINE_S
+from node.limits import REPAIR_AT_ONCE, RESOLVE_AFTER_S, RESOLVE_DEADLINE_S
 from node.protocol import verbs
 from node.quorum.sets import Cluster, SetView
 from node.repair.heal import Healer
@@ -22,19 +22,19 @@ from node.repair.pending import Page, Pending
 from node.store.drive_gate import DriveGate
 
 
-class SettleObserver(Protocol):
+class ResolverObserver(Protocol):
     def undecided(self, n: int, oldest_s: float) -> None: ...
 
     def settled(self, direction: str) -> None:
         """`direction`: forward (completed), back (proved dead), superseded (a newer write came)."""
         ...
 
-    def settle_failed(self) -> None: ...
+    def resolve_failed(self) -> None: ...
 
 
 @dataclass(slots=True, kw_only=True)
-class SettleStatus:
-    """Of this node's drives: the most undecided writes of one, and the age of the oldest."""
+class ResolverStatus:
+    """Of this node's drives: the most in-doubt writes of one, and the age of the oldest."""
 
     undecided: int = 0
     oldest_s: float = 0.0
@@ -44,19 +44,19 @@ class SettleStatus:
 
 
 class Resolver:
-    """One node's share of settling."""
+    """One node's share of resolving."""
 
     def __init__(
-        self, cluster: Cluster, gate: DriveGate, healer: Healer, observer: SettleObserver
+        self, cluster: Cluster, gate: DriveGate, healer: Healer, observer: ResolverObserver
     ) -> None:
         self._clock = cluster.clock
         self._pending = Pending(cluster, gate, writes=True)
         self._healer = healer
         self._observer = observer
-        self.status = SettleStatus()
+        self.status = ResolverStatus()
 
     async def round(self) -> None:
-        """Works once through the undecided writes of this node's drives."""
+        """Works once through the in-doubt writes of this node's drives."""
         depth, oldest_s = 0, 0.0
         seen: set[tuple[bytes, bytes]] = set()
         for first in await self._pending.first():
@@ -69,7 +69,7 @@ class Resolver:
                 ]
                 seen.update((entry.key, entry.epoch) for entry in due)
                 if due:
-                    await self._settle_all(page.view, due)
+                    await self._resolve_all(page.view, due)
                 following = await self._pending.after(page)
                 if following is None:
                     break
@@ -78,28 +78,28 @@ class Resolver:
         self._observer.undecided(depth, self.status.oldest_s)
 
     def _due(self, page: Page, entry: verbs.PendingEntry) -> bool:
-        if self._pending.age_s(entry) < SETTLE_AFTER_S:
+        if self._pending.age_s(entry) < RESOLVE_AFTER_S:
             return False  # most of them: their coordinators are at work
-        return self._pending.is_due(page, entry, SETTLE_AFTER_S)
+        return self._pending.is_due(page, entry, RESOLVE_AFTER_S)
 
-    async def _settle_all(self, view: SetView, entries: list[verbs.PendingEntry]) -> None:
+    async def _resolve_all(self, view: SetView, entries: list[verbs.PendingEntry]) -> None:
         limit = asyncio.Semaphore(REPAIR_AT_ONCE)
 
         async def one(entry: verbs.PendingEntry) -> None:
             async with limit:
                 try:
-                    await self._settle(view, entry)
+                    await self._resolve(view, entry)
                 except HoldfastError as error:
                     # Not to be had now: its row stays for the next round, and the age tells of it.
                     self.status.failed += 1
                     self.status.last_error = f"{type(error).__name__}: {error}"
-                    self._observer.settle_failed()
+                    self._observer.resolve_failed()
 
         await asyncio.gather(*map(one, entries))
 
-    async def _settle(self, view: SetView, entry: verbs.PendingEntry) -> None:
-        deadline = self._clock.monotonic() + SETTLE_DEADLINE_S
-        found = await self._healer.settle(view, entry.key, deadline=deadline)
+    async def _resolve(self, view: SetView, entry: verbs.PendingEntry) -> None:
+        deadline = self._clock.monotonic() + RESOLVE_DEADLINE_S
+        found = await self._healer.resolve(view, entry.key, deadline=deadline)
         self.status.settled += 1
         if found.record is not None and found.record.epoch == entry.epoch:
             self._observer.settled("forward")

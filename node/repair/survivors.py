@@ -29,8 +29,8 @@ def are_too_few(cluster: Cluster, view: SetView) -> bool:
     return view.n - len(cluster.filling(view)) < promises_needed(view)
 
 
-async def settle_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[bytes]) -> int:
-    """Decides the undecided writes of `keys`; -> how many were dropped. Does nothing unless every survivor answers."""
+async def resolve_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[bytes]) -> int:
+    """Decides the in-doubt writes of `keys`; -> how many were dropped. Does nothing unless every survivor answers."""
     sound = frozenset(range(view.n)) - cluster.filling(view)
     reads = [verbs.Read(key) for key in keys]
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S

@@ -2,15 +2,15 @@
 
 Theory of operation. Every stripe buffer of the node lies in one memfd that the drive processes map
 too, so bulk bytes reach a drive without being copied through a socket. First fit from the lowest
-offset keeps the touched pages few; neighbours that are free melt together. Who finds no room waits in
-line, first come first served, until its deadline; the line is bounded.
+offset keeps the touched pages few; neighbours that are free melt together. Who finds no room waits in a
+queue, first come first served, until its deadline; the queue is bounded.
 
 A slab is free once it was released and nobody has it pinned. A drive verb that names a slab pins it
 until the drive has answered or its process is gone: a hung drive may still read or write the memory
 long after the caller has given up, and then it must not be somebody else's.
 
 Clients' transfers wait for peers, and a peer's answer needs a slab of the peer's arena. So clients get
-CLIENT_SHARE of the arena at the most and stand in a line of their own: what a peer asks for never waits
+CLIENT_SHARE of the arena at the most and wait in a queue of their own: what a peer asks for never waits
 behind a client that itself waits for a peer, and nodes cannot lock each other up.
 """
 
@@ -115,42 +115,42 @@ class Arena:
         self._sizes = {self.base: size_bytes}
         self._used = [0, 0]  # by share
         self._limits = [int(size_bytes * CLIENT_SHARE), size_bytes]
-        self._lines: tuple[deque[_Place], deque[_Place]] = (deque(), deque())
+        self._queues: tuple[deque[_Place], deque[_Place]] = (deque(), deque())
 
     @property
     def waiting(self) -> int:
         """How many wait for room."""
-        return sum(map(len, self._lines))
+        return sum(map(len, self._queues))
 
     def try_alloc(self, nbytes: int, share: Share = Share.PEER) -> Slab | None:
         """A slab now, or None when there is no room or others of the share wait already."""
-        if self._lines[share]:
+        if self._queues[share]:
             return None
         return self._take(nbytes, share)
 
     async def alloc(self, nbytes: int, *, deadline: float, share: Share = Share.PEER) -> Slab:
-        """A slab of `nbytes`. Shed when it can never fit or the line is full; DeadlineExceeded."""
+        """A slab of `nbytes`. Shed when it can never fit or the queue is full; DeadlineExceeded."""
         span = _span(nbytes)
         if span > self._limits[share]:
             raise Shed(f"{nbytes} bytes of stripe buffer are more than there are")
         slab = self.try_alloc(nbytes, share)
         if slab is not None:
             return slab
-        line = self._lines[share]
-        if len(line) >= ARENA_WAITERS:
+        queue = self._queues[share]
+        if len(queue) >= ARENA_WAITERS:
             raise Shed("too many wait for stripe buffers")
         loop = asyncio.get_running_loop()
         future: asyncio.Future[Slab] = loop.create_future()
         place = (nbytes, future)
-        line.append(place)
+        queue.append(place)
         timer = loop.call_at(deadline, _expire, future)
         try:
             return await future
         except BaseException:
             if future.done() and not future.cancelled() and future.exception() is None:
                 future.result().release()  # it came in the very moment the caller was cancelled
-            elif place in line:
-                line.remove(place)
+            elif place in queue:
+                queue.remove(place)
                 self._serve()  # whoever stood behind a large one may fit
             raise
         finally:
@@ -198,15 +198,15 @@ class Arena:
 
     def _serve(self) -> None:
         for share in (Share.PEER, Share.CLIENT):
-            line = self._lines[share]
-            while line:
-                nbytes, future = line[0]
+            queue = self._queues[share]
+            while queue:
+                nbytes, future = queue[0]
                 if not future.done():
                     slab = self._take(nbytes, share)
                     if slab is None:
                         break
                     future.set_result(slab)
-                line.popleft()
+                queue.popleft()
 
 
 _Place = tuple[int, asyncio.Future[Slab]]

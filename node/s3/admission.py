@@ -1,20 +1,20 @@
-"""Who may run now: places by class of work, a short line for bursts, and quick words for all others.
+"""Who may run now: permits by class of work, a short queue for bursts, and a quick 503 SlowDown for all others.
 
-Theory of operation. Requests are of five classes (Traffic), each with a line and a share of the memory for
+Theory of operation. Requests are of five classes (Traffic), each with a queue and a share of the memory for
 requests of its own, so a flood of one takes nothing from the others. A request takes as many bytes of its
 class as it may hold, and what leaves gives them to the next in the queue.
 
 A request that finds no room waits in the queue if it has a prospect. How soon it would have its turn follows from
-how many places came free of late; of transfers, from how far those under way are and how fast they go, or could go at
+how many permits came free of late; of transfers, from how far those under way are and how fast they go, or could go at
 best where they have just begun. If that is longer than the class has patience, the request is refused: at once, or
-within STUCK_AFTER_S where nothing is known yet. So what is refused is refused quickly, and who waits gets a place.
+within STUCK_AFTER_S where nothing is known yet. So what is refused is refused quickly, and who waits gets a permit.
 
 What a class has free it lends: to downloads, which then read ahead. They give it back as soon as a request
-of the class finds no place.
+of the class finds no permit.
 
-A client that takes or sends next to nothing holds a place all the same. While others of its class stand in
-line, clients give way whose own doing took SLOW_CLIENT_S and who moved less than MIN_CLIENT_BYTES_PER_S of it,
-the slowest first. With places to spare nobody is hurried. Time that the node itself took counts for nothing.
+A client that takes or sends next to nothing holds a permit all the same. While others of its class wait in the
+queue, clients are evicted whose own doing took SLOW_CLIENT_S and who moved less than MIN_CLIENT_BYTES_PER_S of it,
+the slowest first. With permits to spare nobody is evicted. Time that the node itself took counts for nothing.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from node.s3.shapes import BodyKind, Operation
 
 T = TypeVar("T")
 
-_COUNTED_S = 1.0  # places that came free are counted over the last one or two of these
+_COUNTED_S = 1.0  # permits that came free are counted over the last one or two of these
 _FOREVER_S = float("inf")
 
 
@@ -70,33 +70,44 @@ class Observer(Protocol):
         ...
 
     def refused(self, traffic: str) -> None:
-        """A request of the class found no place."""
+        """A request of the class found no permit."""
         ...
 
 
 class Client:
-    """One request's place, what it waited for its client, and what came of it. Also its node.model.objects.Room."""
+    """One request's permit, what it waited for its client, and what came of it. Also its MemoryCredit."""
 
     __slots__ = (
-        "_clock", "_recall", "_since", "began", "can_return", "gave_way", "lent_bytes", "line", "moved_bytes",
-        "size_bytes", "task", "waited_s", "weight",
+        "_clock",
+        "_recall",
+        "_since",
+        "began",
+        "can_return",
+        "evicted",
+        "lent_bytes",
+        "moved_bytes",
+        "queue",
+        "size_bytes",
+        "task",
+        "waited_s",
+        "weight",
     )  # fmt: skip
 
-    def __init__(self, clock: Clock, line: Line, weight: int, size_bytes: int) -> None:
+    def __init__(self, clock: Clock, queue: ClassQueue, weight: int, size_bytes: int) -> None:
         task = asyncio.current_task()
         assert task is not None
         self._clock = clock
         self._since: float | None = None
         self.task: asyncio.Task[object] = task
-        self.gave_way = False
+        self.evicted = False
         self.lent_bytes = 0
         self.can_return = False  # all but a little of what it was lent, as soon as it is asked to
         self._recall = _nothing_to_recall
-        self.begin(line, weight, size_bytes)
+        self.begin(queue, weight, size_bytes)
 
-    def begin(self, line: Line, weight: int, size_bytes: int) -> None:
-        self.line = line
-        self.weight = weight  # bytes of the line's that it has
+    def begin(self, queue: ClassQueue, weight: int, size_bytes: int) -> None:
+        self.queue = queue
+        self.weight = weight  # bytes of the queue's that it has
         self.size_bytes = size_bytes
         self.began = self._clock.monotonic()
         self.waited_s = 0.0
@@ -115,7 +126,7 @@ class Client:
 
     # ---- memory that is lent ---------------------------------------------------------------------
     def borrow(self, nbytes: int, recall: Callable[[], None]) -> bool:
-        if not self.line.try_lend(nbytes):
+        if not self.queue.try_lend(nbytes):
             return False
         self.lent_bytes += nbytes
         self.can_return = True
@@ -127,7 +138,7 @@ class Client:
         surplus = self.lent_bytes - nbytes
         if surplus > 0:
             self.lent_bytes = nbytes
-            self.line.places.leave(surplus)
+            self.queue.permits.leave(surplus)
 
     def recall(self) -> None:
         self._recall()
@@ -160,21 +171,21 @@ def _nothing_to_recall() -> None:
     """Nothing was lent."""
 
 
-class Line:
-    """The places of one class, and who waits in the queue for them."""
+class ClassQueue:
+    """The permits of one class, and who waits in the queue for them."""
 
     def __init__(self, traffic: Traffic, lane: Lane, memory_bytes: int, clock: Clock) -> None:
         room = int(memory_bytes * lane.share)
         self.traffic = traffic
         self.wait_s = lane.wait_s
-        self.places = Bulkhead(f"{traffic} requests", room, lane.waiting)
+        self.permits = Bulkhead(f"{traffic} requests", room, lane.waiting)
         self.clients: set[Client] = set()
         self._room = room
         self._least = room // lane.most
         self._clock = clock
         self._lends_from = 0.0
         self.freed = 0
-        # (when, places freed until then), while all are taken
+        # (when, permits freed until then), while all are taken
         self._counts: list[tuple[float, int]] = []
 
     def weight_of(self, cost_bytes: int) -> int:
@@ -183,69 +194,72 @@ class Line:
     def try_enter(self, cost_bytes: int) -> int:
         """-> the weight that was taken; 0: there is no room now."""
         weight = self.weight_of(cost_bytes)
-        if self.places.running + weight > self._room:
+        if self.permits.running + weight > self._room:
             self._recall(weight)
-        if not self.places.try_enter(weight):
+        if not self.permits.try_enter(weight):
             return 0
-        if self._counts and self.places.free >= weight:
+        if self._counts and self.permits.free >= weight:
             self._counts.clear()
         return weight
 
     def try_lend(self, nbytes: int) -> bool:
-        return self._clock.monotonic() >= self._lends_from and self.places.try_enter(nbytes)
+        return self._clock.monotonic() >= self._lends_from and self.permits.try_enter(nbytes)
 
     def _recall(self, wanted: int) -> None:
         """What was lent comes back until so much is free, from those first who wait longest for their client."""
         self._lends_from = self._clock.monotonic() + limits.LEND_AFTER_S
         borrowers = [client for client in self.clients if client.can_return]
         for client in sorted(borrowers, key=lambda each: each.waits_since):
-            if self.places.free >= wanted:
+            if self.permits.free >= wanted:
                 return
             client.recall()
 
     def is_hopeless(self, weight: int) -> bool:
         """Whether a request would be refused as soon as it asked."""
-        if self.places.free >= weight and not self.places.waiting:
+        if self.permits.free >= weight and not self.permits.waiting:
             return False
-        place = self.places.waiting + 1
-        return self._giving_way() + len(self.slow()) < place and self._turn_s(place) > self.wait_s
+        position = self.permits.waiting + 1
+        return (
+            self._being_evicted() + len(self.slow()) < position
+            and self._turn_s(position) > self.wait_s
+        )
 
     async def wait(self, weight: int) -> None:
-        """A place after a wait that has a prospect; else Shed."""
-        place = self.places.waiting + 1
-        given = self._giving_way()
-        given += self.hurry(place - given)
-        if given < place and self._turn_s(place) > self.wait_s:
-            raise Shed(f"{place} {self.traffic} requests would have to wait for a place")
+        """A permit after a wait that has a prospect; else Shed."""
+        position = self.permits.waiting + 1
+        given = self._being_evicted()
+        given += self.evict(position - given)
+        if given < position and self._turn_s(position) > self.wait_s:
+            raise Shed(f"{position} {self.traffic} requests would have to wait for a permit")
         loop = asyncio.get_running_loop()
         bound = asyncio.timeout(self.wait_s)
         look: asyncio.TimerHandle
 
         def look_again() -> None:
             # Of transfers it is known whose end each in the queue waits for; of others, whether it moves at all.
-            ahead = place if self.traffic in _TRANSFERS else 1
+            ahead = position if self.traffic in _TRANSFERS else 1
             if not bound.expired() and self._turn_s(ahead) > self.wait_s:
                 bound.reschedule(loop.time())
             else:
-                hurry_on()
+                evict_on()
 
-        def hurry_on() -> None:
+        def evict_on() -> None:
             nonlocal look
-            self.hurry(1)
-            look = loop.call_later(_COUNTED_S, hurry_on)
+            self.evict(1)
+            look = loop.call_later(_COUNTED_S, evict_on)
 
         look = loop.call_later(1.1 * limits.STUCK_AFTER_S, look_again)
         try:
             async with bound:
-                await self.places.enter(weight)
+                await self.permits.enter(weight)
         except TimeoutError:
-            raise Shed("no place came free in time") from None
+            raise Shed("no permit came free in time") from None
         finally:
             look.cancel()
 
     # ---- how long it would take ------------------------------------------------------------------
-    def _turn_s(self, place: int) -> float:
-        """When the request at this place in the queue would have its turn; as long as that is not known, the
+    def _turn_s(self, position: int) -> float:
+        """When the request at this position in the queue would have its turn; as long as that is not known, the
         soonest.
         """
         now = self._clock.monotonic()
@@ -258,50 +272,50 @@ class Line:
         if self.traffic in _TRANSFERS:
             if any(client.can_return for client in self.clients):
                 return 0.0  # what was lent is on its way back
-            return self._ended_s(place, now) if is_known else self._soonest_s(place)
+            return self._ended_s(position, now) if is_known else self._soonest_s(position)
         if not is_known:
             return 0.0
         freed = self.freed - before
-        return place * (now - since) / freed if freed else _FOREVER_S
+        return position * (now - since) / freed if freed else _FOREVER_S
 
-    def _ended_s(self, place: int, now: float) -> float:
+    def _ended_s(self, position: int, now: float) -> float:
         """When so many of the transfers under way will be over, by their pace so far."""
         left = sorted(client.left_s(now) for client in self.clients)
-        return left[place - 1] if place <= len(left) else _FOREVER_S
+        return left[position - 1] if position <= len(left) else _FOREVER_S
 
-    def _soonest_s(self, place: int) -> float:
+    def _soonest_s(self, position: int) -> float:
         """The same if all go at the same pace, and the node is as fast as nodes get."""
         left = sorted(client.left_bytes for client in self.clients)
         if not left:
             return 0.0
-        return left[min(place, len(left)) - 1] * len(left) / limits.NODE_BYTES_PER_S
+        return left[min(position, len(left)) - 1] * len(left) / limits.NODE_BYTES_PER_S
 
     # ---- clients -----------------------------------------------------------------------------------
     def slow(self) -> list[Client]:
-        """Those who would give way, the slowest first."""
+        """Those who would be evicted, the slowest first."""
         paces = [(client.pace(), client) for client in self.clients]
         slow = [
             (pace, client.began, number, client)
             for number, (pace, client) in enumerate(paces)
-            if pace is not None and pace < limits.MIN_CLIENT_BYTES_PER_S and not client.gave_way
+            if pace is not None and pace < limits.MIN_CLIENT_BYTES_PER_S and not client.evicted
         ]
         return [client for *_, client in sorted(slow)]
 
-    def _giving_way(self) -> int:
-        """Clients that were told to go, and still have their places."""
-        return sum(client.gave_way for client in self.clients)
+    def _being_evicted(self) -> int:
+        """Clients that were told to go, and still have their permits."""
+        return sum(client.evicted for client in self.clients)
 
-    def hurry(self, wanted: int) -> int:
-        """So many more slow clients are to give up their places, if there are any; -> how many do."""
+    def evict(self, wanted: int) -> int:
+        """So many more slow clients are to give up their permits, if there are any; -> how many do."""
         slow = self.slow()[: max(wanted, 0)]
         for client in slow:
-            client.gave_way = True
+            client.evicted = True
             client.task.cancel()
         return len(slow)
 
 
 class Admission:
-    """All lines of a node's S3 port."""
+    """All queues of a node's S3 port."""
 
     def __init__(
         self,
@@ -313,69 +327,69 @@ class Admission:
         """`memory_bytes`: what requests may hold together."""
         self._clock = clock
         self._observer = observer
-        self.lines = {
-            traffic: Line(traffic, lanes[traffic], memory_bytes, clock) for traffic in Traffic
+        self.queues = {
+            traffic: ClassQueue(traffic, lanes[traffic], memory_bytes, clock) for traffic in Traffic
         }
 
     @property
     def waiting(self) -> int:
         """Requests that wait in the queue."""
-        return sum(line.places.waiting for line in self.lines.values())
+        return sum(queue.permits.waiting for queue in self.queues.values())
 
     @property
     def slow_clients(self) -> int:
-        """Requests whose clients would give way to others."""
-        return sum(len(line.slow()) for line in self.lines.values())
+        """Requests whose clients would be evicted for others."""
+        return sum(len(queue.slow()) for queue in self.queues.values())
 
     async def enter(self, traffic: Traffic, cost_bytes: int, size_bytes: int) -> Client:
-        """A place for the request that runs in this task; Shed when none is to be had in time.
+        """A permit for the request that runs in this task; Shed when none is to be had in time.
 
         `cost_bytes`: what it may hold in memory; `size_bytes`: what its client sends or takes.
         """
-        line = self.lines[traffic]
-        weight = line.try_enter(cost_bytes) or await self._wait(line, cost_bytes)
+        queue = self.queues[traffic]
+        weight = queue.try_enter(cost_bytes) or await self._wait(queue, cost_bytes)
         self._observer.admission(traffic, "running", 1)
-        client = Client(self._clock, line, weight, size_bytes)
-        line.clients.add(client)
+        client = Client(self._clock, queue, weight, size_bytes)
+        queue.clients.add(client)
         return client
 
     def is_hopeless(self, traffic: Traffic, cost_bytes: int) -> bool:
         """Whether `enter` would refuse the request at once."""
-        line = self.lines[traffic]
-        return line.is_hopeless(line.weight_of(cost_bytes))
+        queue = self.queues[traffic]
+        return queue.is_hopeless(queue.weight_of(cost_bytes))
 
     def refusal(self, traffic: Traffic) -> Shed:
         """For a request that was hopeless."""
         self._observer.refused(traffic)
-        return Shed(f"no place for {traffic} requests is in prospect")
+        return Shed(f"no permit for {traffic} requests is in prospect")
 
     async def move(
         self, client: Client, traffic: Traffic, cost_bytes: int, size_bytes: int
     ) -> None:
-        """The request turns out to be of another class. It keeps its place until it has one there."""
-        line = self.lines[traffic]
-        weight = line.try_enter(cost_bytes) or await self._wait(line, cost_bytes)
+        """The request turns out to be of another class. It keeps its permit until it has one there."""
+        queue = self.queues[traffic]
+        weight = queue.try_enter(cost_bytes) or await self._wait(queue, cost_bytes)
         self._observer.admission(traffic, "running", 1)
         self.leave(client)
-        client.begin(line, weight, size_bytes)
-        line.clients.add(client)
+        client.begin(queue, weight, size_bytes)
+        queue.clients.add(client)
 
-    async def _wait(self, line: Line, cost_bytes: int) -> int:
-        weight = line.weight_of(cost_bytes)
-        self._observer.admission(line.traffic, "waiting", 1)
+    async def _wait(self, queue: ClassQueue, cost_bytes: int) -> int:
+        weight = queue.weight_of(cost_bytes)
+        self._observer.admission(queue.traffic, "waiting", 1)
         try:
-            await line.wait(weight)
+            await queue.wait(weight)
         except Shed:
-            self._observer.refused(line.traffic)
+            self._observer.refused(queue.traffic)
             raise
         finally:
-            self._observer.admission(line.traffic, "waiting", -1)
+            self._observer.admission(queue.traffic, "waiting", -1)
         return weight
 
     def leave(self, client: Client) -> None:
         if client.lent_bytes:
             client.keep(0)
-        client.line.clients.discard(client)
-        client.line.freed += 1
-        client.line.places.leave(client.weight)
-        self._observer.admission(client.line.traffic, "running", -1)
+        client.queue.clients.discard(client)
+        client.queue.freed += 1
+        client.queue.permits.leave(client.weight)
+        self._observer.admission(client.queue.traffic, "running", -1)

@@ -65,7 +65,7 @@ class Settings(Protocol):
     def trusted_proxies(self) -> tuple[str, ...]: ...
 
 
-class OtherFace(Protocol):
+class OtherApi(Protocol):
     """Another API on the same port (node.query, node.madmin): at the root, or below /minio/."""
 
     def takes(self, scope: Scope) -> bool: ...
@@ -78,10 +78,10 @@ class S3App(FastAPI):
     pipeline: S3Pipeline
     services: Services
     inside: Inside  # for the other API layers of this node
-    query: OtherFace | None = None
-    madmin: OtherFace | None = None
+    query: OtherApi | None = None
+    madmin: OtherApi | None = None
     own_paths: frozenset[str]
-    relay: OtherFace | None = None  # has the node's own process answer for its pages
+    relay: OtherApi | None = None  # has the node's own process answer for its pages
     domains: tuple[str, ...]
 
     def refuses(self, scope: Scope) -> bool:

@@ -1,6 +1,6 @@
 """The one way in for clients: every S3 request passes here, in this order.
 
-Request id - route - admission (a place among its class, else SlowDown) - deadline (node.guard) -
+Request id - route - admission (a permit among its class, else SlowDown) - deadline (node.guard) -
 authenticate - authorize - body document - handler - reply. Whatever is raised
 becomes an S3 error document; a body that breaks in the middle breaks the connection, so that no client
 takes a part for the whole. `receive()` is first called behind authentication: that is what answers
@@ -92,16 +92,16 @@ class S3Pipeline:
 
     @property
     def waiting(self) -> int:
-        """Requests that wait for a place."""
+        """Requests that wait for a permit."""
         return self._admission.waiting
 
     @property
     def slow_clients(self) -> int:
-        """Requests whose clients would give way to others."""
+        """Requests whose clients would be evicted for others."""
         return self._admission.slow_clients
 
     def refuses(self, scope: Scope) -> bool:
-        """Whether this is a long upload that would find no place, nor the prospect of one."""
+        """Whether this is a long upload that would find no permit, nor the prospect of one."""
         return (
             scope["method"] == "PUT"
             and _length(dict(scope["headers"]).get(b"content-length", b"")) > limits.MIB
@@ -181,7 +181,7 @@ class S3Pipeline:
             reply = await (responder.patiently(work) if operation.slow else work)
             await self._reply(responder, reply)
         except asyncio.CancelledError:
-            if not client.gave_way:
+            if not client.evicted:
                 raise
             client.task.uncancel()
             raise CodedError(

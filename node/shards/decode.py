@@ -26,7 +26,7 @@ from node.shards.streams import Frames, ShardSources, ShardStream
 # For each stripe, that silent shards are asked where no others are left: more would outlast OPEN_TIMEOUT_S.
 _TIMES_AGAIN = 2
 _QUIET_COST = 100.0  # so much dearer than the others that it is asked when nothing else is left
-OnBad = Callable[[int, str], None]  # (slot, reason: "rotten", "missing", "late", "failed")
+ReadRepair = Callable[[int, str], None]  # (slot, reason: "rotten", "missing", "late", "failed")
 
 
 class StripeReader:
@@ -41,7 +41,7 @@ class StripeReader:
         holders: Iterable[int],
         first: int,
         last: int,
-        on_bad: OnBad,
+        read_repair: ReadRepair,
         *,
         exclude: Iterable[int] = (),
         doubted: Container[int] = (),
@@ -56,7 +56,7 @@ class StripeReader:
         self._part = part
         self.layout = StripeLayout(part.size, record.k, part.stripe_bytes)
         self._stripe, self._last = first, last
-        self._on_bad = on_bad
+        self._read_repair = read_repair
         self._slot_of = {view.shard_at(slot, record.rotation): slot for slot in range(view.n)}
         self._bad: set[int] = set()
         self._silent: set[int] = (
@@ -177,7 +177,7 @@ class StripeReader:
         for shard in shards:
             if shard not in self._bad:
                 self._bad.add(shard)
-                self._on_bad(self._slot_of[shard], reason)
+                self._read_repair(self._slot_of[shard], reason)
 
     def _replace(self, lost: set[int], stripe: int) -> None:
         k = self._record.k

@@ -6,18 +6,22 @@ from erasure import frame
 from node.errors import QuorumLost
 from node.quorum.lookup import Found, Lookup
 from node.shards import stripes
-from node.shards.decode import OnBad
+from node.shards.decode import ReadRepair
 
 
 async def inline_bytes(
-    lookup: Lookup, found: Found, on_bad: OnBad = lambda slot, reason: None, *, deadline: float
+    lookup: Lookup,
+    found: Found,
+    read_repair: ReadRepair = lambda slot, reason: None,
+    *,
+    deadline: float,
 ) -> bytes:
     """The data of an inline version that was looked up with its shards.
 
     Where some of those are lost or rotten, the other drives are asked as well. QuorumLost.
     """
     try:
-        return _joined(found, on_bad)
+        return _joined(found, read_repair)
     except stripes.NotEnoughShards:
         assert found.record is not None
         again = await lookup.find(
@@ -31,7 +35,7 @@ async def inline_bytes(
             raise QuorumLost(f"the object cannot be read now: {error}") from error
 
 
-def _joined(found: Found, on_bad: OnBad) -> bytes:
+def _joined(found: Found, read_repair: ReadRepair) -> bytes:
     record = found.record
     assert record is not None and record.inline
     if not record.size:
@@ -42,5 +46,5 @@ def _joined(found: Found, on_bad: OnBad) -> bytes:
     if len(good) < len(found.holders):
         for slot in found.holders:
             if shard_at[slot] not in good:
-                on_bad(slot, "rotten" if shard_at[slot] in shards else "missing")
+                read_repair(slot, "rotten" if shard_at[slot] in shards else "missing")
     return stripes.joined(good, record.size, record.k, record.n)

@@ -1,8 +1,8 @@
 """An open object: its bytes in order, and how much of it is in memory while the client takes them.
 
 Theory of operation. Whole stripes are read ahead from k shards (node.shards.decode): that is quick, and takes the
-memory of some stripes, which the client's room lends. Without a loan the object is read row by row: a row lies in
-one shard, and its block is the least that can be verified. So a client that takes its time holds one row.
+memory of some stripes, which the client's memory credit lends. Without a loan the object is read row by row: a row
+lies in one shard, and its block is the least that can be verified. So a client that takes its time holds one row.
 
     reads ahead  the client takes SLOW_ROW_S over a row, or others need the memory          -> row by row
     row by row   the client took QUICK_BYTES at QUICK_BYTES_PER_S or more, and there is room  -> reads ahead
@@ -29,10 +29,10 @@ from node.limits import (
     SHARD_READER_PATIENCE_S,
     SLOW_ROW_S,
 )
-from node.model.objects import Room
+from node.model.objects import MemoryCredit
 from node.protocol.record import Part, Record
 from node.quorum.lookup import Found
-from node.shards.decode import OnBad, StripeReader
+from node.shards.decode import ReadRepair, StripeReader
 from node.shards.streams import Frames, ShardSources
 
 _DOUBTED_STRIPES = 8  # a row's shard that could not be had is not asked again for so many
@@ -59,7 +59,7 @@ def slices(record: Record, start: int, end: int) -> list[PartSlice]:
 
 
 class _Unbounded:
-    """The room of readers that are not clients: a copy, say, has its own place."""
+    """The credit of readers that are not clients: a copy, say, has its own place."""
 
     def borrow(self, nbytes: int, recall: object) -> bool:
         return True
@@ -94,7 +94,7 @@ class ObjectReading:
     """node.model.objects.Reading over shard files."""
 
     def __init__(
-        self, sources: ShardSources, found: Found, start: int, end: int, on_bad: OnBad
+        self, sources: ShardSources, found: Found, start: int, end: int, read_repair: ReadRepair
     ) -> None:
         assert found.record is not None
         self.record = found.record
@@ -102,8 +102,8 @@ class ObjectReading:
         self.end = end
         self._sources = sources
         self._found = found
-        self._on_bad = on_bad
-        self._room: Room = _Unbounded()
+        self._read_repair = read_repair
+        self._credit: MemoryCredit = _Unbounded()
         self._ahead: StripeReader | None = None
         self._rows: dict[int, memoryview] = {}  # of the stripe that was read whole
         self._held: list[Frames] = []
@@ -120,9 +120,9 @@ class ObjectReading:
         largest = max((min(p.size, p.stripe_bytes) for p in self.record.parts), default=0)
         return -(-largest // self.record.k)
 
-    async def chunks(self, room: Room | None = None) -> AsyncIterator[bytes | memoryview]:
+    async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
         """Views are read-only where they may be kept; those into shared buffers are not (copy them)."""
-        self._room = room or self._room
+        self._credit = credit or self._credit
         clock = self._sources.cluster.clock
         pieces = slices(self.record, self.start, self.end)
         data_ids = [piece.part.data_id for piece in pieces]
@@ -139,7 +139,7 @@ class ObjectReading:
                             async with self._sources.row_reads:
                                 payload = await self._read_row(piece.part, layout, stripe, row)
                         given = clock.monotonic()
-                        self._hand_out(row, watched=room is not None)
+                        self._hand_out(row, watched=credit is not None)
                         yield payload[first:past]
                         del payload  # the next row needs its memory
                         self._pace.took(past - first, clock.monotonic() - given)
@@ -167,7 +167,7 @@ class ObjectReading:
             if short or not self._pace.is_quick():
                 return
             count = min(wanted.stop - stripe, DOWNLOAD_STRIPES)
-            if not self._room.borrow(count * layout.stripe_bytes(stripe), self._recall):
+            if not self._credit.borrow(count * layout.stripe_bytes(stripe), self._recall):
                 return
             self._ahead = self._reader(piece.part, stripe, wanted.stop)
         self._rows, self._held = await self._ahead.next(rows)
@@ -182,7 +182,7 @@ class ObjectReading:
             found.holders,
             first,
             last,
-            self._on_bad,
+            self._read_repair,
             doubted=self._doubted,
         )
 
@@ -202,7 +202,7 @@ class ObjectReading:
             self._timer = None
         if self._ahead is None:
             self._release()
-            self._room.keep(0)
+            self._credit.keep(0)
 
     def _is_slow(self) -> None:
         self._pace.slowed()
@@ -219,14 +219,14 @@ class ObjectReading:
         self._ahead.close()
         self._ahead = None
         self._rows = {}
-        self._room.keep(sum([frames.keep(row) for frames in self._held]))
+        self._credit.keep(sum([frames.keep(row) for frames in self._held]))
 
     def _stop_ahead(self) -> None:
         self._recalled = False
         if self._ahead is not None:
             self._ahead.close()
             self._ahead = None
-        self._room.keep(0)
+        self._credit.keep(0)
 
     def _release(self) -> None:
         held, self._held, self._rows = self._held, [], {}
@@ -275,10 +275,10 @@ class ObjectReading:
         try:
             frames = await stream.next(patience_s)
         except TimeoutError:
-            self._on_bad(slot, "late")
+            self._read_repair(slot, "late")
             return None
         except HoldfastError:
-            self._on_bad(slot, "failed")
+            self._read_repair(slot, "failed")
             return None
         finally:
             stream.close()
@@ -288,7 +288,7 @@ class ObjectReading:
                 {} if frame is None else verified({row: frame}, data_id=part.data_id, block=stripe)
             )
             if row not in whole:
-                self._on_bad(slot, "missing" if frame is None else "rotten")
+                self._read_repair(slot, "missing" if frame is None else "rotten")
                 return None
             return _mapped(whole[row])
         finally:
@@ -321,7 +321,7 @@ class MemoryReading:
     def least_bytes(self) -> int:
         return len(self._data)
 
-    async def chunks(self, room: Room | None = None) -> AsyncIterator[bytes | memoryview]:
+    async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
         if self.start < self.end:
             yield self._data[self.start : self.end]
 

@@ -332,7 +332,7 @@ class Facts:
         engine = node.engine
         if engine is None:
             return NodeFacts(drives)
-        status, settling = engine.repairs.status, engine.resolver.status
+        status, resolver = engine.repairs.status, engine.resolver.status
         moving = engine.mover.status
         now = node.clock.monotonic()
         # Drive checks are seconds old; what a round of repair began with may be most of a minute old.
@@ -341,7 +341,7 @@ class Facts:
             drives,
             max(depths, default=status.queue),
             status.oldest_s,
-            settling.undecided,
+            resolver.undecided,
             status.repaired,
             engine.pause.paused,
             tuple(
@@ -349,7 +349,7 @@ class Facts:
                 for walk in engine.rebuilder.walks.values()
             ),
             census_facts(engine.census, now),
-            settling.oldest_s,
+            resolver.oldest_s,
             MoveFacts(
                 moving.moved, moving.moved_bytes, moving.keys_left, moving.rate, moving.problem
             ),

@@ -169,7 +169,7 @@ class CrashDrive(MemoryDrive):
     def leftovers(self) -> list[str]:
         """What should not be on a drive where nothing is under way."""
         catalog = self.catalog
-        found = [f"undecided write of {key!r}" for key in catalog.undecided]
+        found = [f"undecided write of {key!r}" for key in catalog.in_doubt]
         found += [f"staged file {data_id.hex()}" for data_id in catalog.staged]
         found += [f"half-written file {data_id.hex()}" for data_id in self.stages]
         found += [

@@ -132,7 +132,7 @@ async def _settle(world: CrashWorld) -> str:
     for _ in range(30):
         await world.on(COORDINATOR, lambda o, d: node.engine.resolver.round())
         await asyncio.sleep(2.0)
-        if not any(drive.catalog.undecided for drive in node.drives):
+        if not any(drive.catalog.in_doubt for drive in node.drives):
             break
     return await _read(world)
 

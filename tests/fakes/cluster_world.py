@@ -762,13 +762,13 @@ class ClusterWorld:
                 (n.engine.repairs.status.last_error, n.engine.resolver.status.last_error)
                 for n in self.up()
             ],
-            [d.catalog.undecided for n in self.up() for d in n.drives],
+            [d.catalog.in_doubt for n in self.up() for d in n.drives],
         )
 
     def pending(self) -> list[int]:
         """Per drive that runs: undecided writes and queued repairs."""
         return [
-            drive.catalog.queue_depth + sum(map(len, drive.catalog.undecided.values()))
+            drive.catalog.queue_depth + sum(map(len, drive.catalog.in_doubt.values()))
             for node in self.up()
             for drive in node.drives
         ]

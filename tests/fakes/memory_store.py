@@ -44,8 +44,8 @@ from node.model.objects import (
     Conditions,
     Deletion,
     Gone,
+    MemoryCredit,
     NewObject,
-    Room,
 )
 from node.model.protection import Protection, at_birth, with_default
 from node.model.replication import Walk, arrived, begun, replica_of
@@ -129,7 +129,7 @@ class MemoryReading:
     def least_bytes(self) -> int:
         return CHUNK_BYTES
 
-    async def chunks(self, room: Room | None = None) -> AsyncIterator[bytes | memoryview]:
+    async def chunks(self, room: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
         buffer = bytearray(CHUNK_BYTES)
         view = memoryview(buffer)
         sent = 0

@@ -117,7 +117,7 @@ class Oracle:
             )
             for e in state.entries
         )
-        return verbs.State(reg.effective_top(state, self.floor), self.floor, entries)
+        return verbs.State(reg.highest_answered(state, self.floor), self.floor, entries)
 
 
 @st.composite

@@ -71,7 +71,7 @@ async def late_behind_fence(work: Workload) -> None:
         await work.read("reader", 2, KEY)
         engine = world.engine(2)
         place = (engine.cluster.views[0], _catalog_key())
-        await world.on(2, engine.healer.settle(*place, deadline=world.now + 5))
+        await world.on(2, engine.healer.resolve(*place, deadline=world.now + 5))
         await late
 
 

@@ -20,7 +20,7 @@ def test_256_uploads_at_once_all_end_though_others_send_a_byte_a_second() -> Non
     async def scenario(world: World) -> None:
         await world.start()
         assert (await world.client.request(HERE, "PUT", "/bucket")).status == 200
-        dawdlers = [
+        slow_clients = [
             asyncio.create_task(
                 world.client.request(HERE, "PUT", f"/bucket/slow{n}", body=BODY, trickles=True)
             )
@@ -61,7 +61,7 @@ def test_256_uploads_at_once_all_end_though_others_send_a_byte_a_second() -> Non
         assert world.now - began < PATIENCE_S
         assert longest_s < 1.0, "small requests wait for large ones"
         assert refusals_s and max(refusals_s) < 0.1, "who is refused is told so at once"
-        told = [(await dawdler).code for dawdler in dawdlers]
+        told = [(await slow_client).code for slow_client in slow_clients]
         # Who found no place was refused, and who is left when nobody waits any more is not hurried.
         assert told.count("RequestTimeout") > UPLOADS_AT_ONCE // 4
 

@@ -454,8 +454,8 @@ class World:
         if catalog is None:
             return [f"{drive.path} is not open"]
         found = []
-        if catalog.undecided:
-            found.append(f"{drive.path}: {len(catalog.undecided)} undecided")
+        if catalog.in_doubt:
+            found.append(f"{drive.path}: {len(catalog.in_doubt)} undecided")
         if catalog.queue_depth:
             found.append(f"{drive.path}: {catalog.queue_depth} to repair")
         if catalog.filling:

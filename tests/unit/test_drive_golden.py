@@ -101,7 +101,7 @@ def test_what_rows_say() -> None:
     assert register.highest == NEW and [e.epoch for e in register.entries] == [OLD, NEW]
     assert rows.embedded(register.entries[0].shard) == b"shard"
     assert register.entries[1].record == RECORDS["tombstone"]
-    assert rows.split_undecided(STORED["undecided"][0]) == (b"bucket\0key", NEW)
+    assert rows.split_in_doubt(STORED["undecided"][0]) == (b"bucket\0key", NEW)
     assert rows.decode_queue(*STORED["queue"]) == rows.QueueRow(NEW, 1_700_000_000.5, (3, 9))
     assert rows.decode_data(*STORED["data"]) == rows.DataRow(123456, 2)
     assert rows.unseal(*STORED["inline_shard"]) == b"a shard of its own row"
@@ -119,7 +119,7 @@ def test_a_catalog_of_format_1_opens_with_everything_in_it() -> None:
     catalog = Catalog(filled(), DATA, lambda: 0.0)  # type: ignore[arg-type]
     assert (catalog.floor, catalog.view, catalog.queue_depth) == (OLD, 4, 1)
     assert catalog.generations == {b"bucket": 9} and not catalog.was_clean and not catalog.filling
-    assert catalog.undecided == {b"bucket\0key": {NEW: 1_700_000_000.25}}
+    assert catalog.in_doubt == {b"bucket\0key": {NEW: 1_700_000_000.25}}
     register = catalog.load(b"bucket\0key")
     assert register.highest == NEW
     assert {e.epoch: e.payload.base for e in register.entries} == {OLD: ep.ZERO, NEW: OLD}

@@ -341,7 +341,7 @@ def test_a_rotten_row_is_never_ignored_and_a_repair_rebuilds_it(
     assert isinstance(state, verbs.State) and [e.epoch for e in state.entries] == [epoch(2)]
     assert state.highest == epoch(9)
     pending = served.ask(verbs.Pending())
-    assert isinstance(pending, verbs.PendingPage) and pending.depth_undecided == 0
+    assert isinstance(pending, verbs.PendingPage) and pending.depth_in_doubt == 0
     served.close()
 
 

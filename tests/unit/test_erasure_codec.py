@@ -178,11 +178,11 @@ def test_encoding_releases_the_interpreter_lock(backend: str) -> None:
             codec.encode([row] * 8, parity)
             if ran.is_set():
                 break
-        gave_way = ran.is_set()
+        evicted = ran.is_set()
     finally:
         sys.setswitchinterval(before)
         thread.join(10)
-    assert gave_way
+    assert evicted
 
 
 def test_field_agrees_with_the_polynomial() -> None:

@@ -213,7 +213,7 @@ def test_a_file_that_went_with_its_version_is_no_fault() -> None:
                 key = b"bucket\0k"
                 register = drive.catalog.load(key)
                 for entry in register.entries:
-                    drive.catalog.drop_undecided(key, entry.epoch)
+                    drive.catalog.drop_in_doubt(key, entry.epoch)
                 drive.catalog.store(key, type(register)(register.highest))
 
         disk.seen = overwrite

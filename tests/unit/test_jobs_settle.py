@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from node.errors import BucketNotEmpty, OutcomeUnknown
-from node.limits import MIB, SETTLE_AFTER_S
+from node.limits import MIB, RESOLVE_AFTER_S
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
 from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
@@ -44,7 +44,7 @@ async def rounds(world: ClusterWorld) -> None:
 
 
 def undecided(world: ClusterWorld) -> int:
-    return sum(len(drive.catalog.undecided) for node in world.up() for drive in node.drives)
+    return sum(len(drive.catalog.in_doubt) for node in world.up() for drive in node.drives)
 
 
 @pytest.mark.parametrize("reached", [3, 16])
@@ -66,9 +66,9 @@ def test_an_undecided_write_is_settled_and_counted_once_it_is_old(reached: int) 
         assert undecided(world) == reached
         for node in world.up():
             node.engine.pause.heard(True)  # repair may be paused, settlement is not
-        await asyncio.sleep(SETTLE_AFTER_S + 60)
+        await asyncio.sleep(RESOLVE_AFTER_S + 60)
         await rounds(world)
-        assert counts.ages[0] >= SETTLE_AFTER_S
+        assert counts.ages[0] >= RESOLVE_AFTER_S
         assert counts.depths[0] == 1
         await asyncio.sleep(2)
         await rounds(world)
@@ -126,7 +126,7 @@ def test_a_coordinator_that_returns_settles_what_it_left(step: int) -> None:
         await world.spawn(node.life, node.engine.resolver.round())
         await asyncio.sleep(2)
         # Its own drives have nothing undecided left; what lies on others only is theirs to settle.
-        assert not any(drive.catalog.undecided for drive in node.drives)
+        assert not any(drive.catalog.in_doubt for drive in node.drives)
         await rounds(world)
         await asyncio.sleep(2)
         assert undecided(world) == 0

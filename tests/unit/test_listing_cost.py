@@ -64,7 +64,7 @@ def fill(
         disk.engine.write(found, {})
     for disk in undecided_at:
         open_writes = (
-            rows.undecided_row(row[1:], ep.make(n, bytes(ep.ATTEMPT_BYTES)))
+            rows.in_doubt_row(row[1:], ep.make(n, bytes(ep.ATTEMPT_BYTES)))
             for n, row in enumerate(found, 1)
         )
         disk.engine.write({row: rows.encode_since(row, 0.0) for row in open_writes}, {})

@@ -351,7 +351,7 @@ def test_a_pause_outlives_the_nodes_and_still_settles_what_is_undecided() -> Non
                 await world.spawn(node.life, node.engine.resolver.round())
                 await world.spawn(node.life, node.engine.repairs.round())
         assert any(world.pending()), "paused: the entry stays"
-        assert not any(d.catalog.undecided for n in world.up() for d in n.drives)
+        assert not any(d.catalog.in_doubt for n in world.up() for d in n.drives)
         await at(
             world,
             1,

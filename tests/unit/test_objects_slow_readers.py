@@ -39,7 +39,7 @@ class Port:
         self.world = world
         memory_bytes = int(room_bytes / S3_LANES["download"].share) + 1
         self.admission = Admission(LoopClock(), Notes(), memory_bytes)
-        self.places = self.admission.lines[Traffic.DOWNLOAD].places
+        self.permits = self.admission.queues[Traffic.DOWNLOAD].permits
         self.moved: dict[int, int] = {}
 
     async def download(self, row_s: float, number: int = 0, *, pause_after: int = 0) -> float:
@@ -119,7 +119,7 @@ def test_a_hundred_slow_clients_hold_little_and_a_quick_one_passes_them(
             task.cancel()
         await asyncio.gather(*slow, return_exceptions=True)
         await asyncio.sleep(1.0)
-        assert port.places.running == 0 and port.arena_bytes() == 0
+        assert port.permits.running == 0 and port.arena_bytes() == 0
 
     simulate(story)
 
@@ -131,9 +131,9 @@ def test_what_is_read_ahead_goes_back_when_the_client_stops_taking() -> None:
         port = Port(world)
         work = asyncio.ensure_future(port.download(0.001, 1, pause_after=3 * MIB))
         await asyncio.sleep(0.3)
-        assert port.moved[1] == 3 * MIB - 128 * 1024 and port.places.running > 2 * MIB
+        assert port.moved[1] == 3 * MIB - 128 * 1024 and port.permits.running > 2 * MIB
         await asyncio.sleep(2 * SLOW_ROW_S)
-        assert port.places.running <= 1.5 * MIB
+        assert port.permits.running <= 1.5 * MIB
         assert port.arena_bytes() < 200_000, "a row, and no more, at any node"
         await work
 
@@ -147,7 +147,7 @@ def test_a_newcomer_gets_what_others_read_ahead_with() -> None:
         port = Port(world, 4 * MIB)  # for one that reads ahead
         first = asyncio.ensure_future(port.download(0.2, 1))
         await asyncio.sleep(1.0)
-        assert port.places.free < 128 * 1024 * 8
+        assert port.permits.free < 128 * 1024 * 8
         others = [asyncio.ensure_future(port.download(0.2, n)) for n in range(2, 12)]
         await asyncio.sleep(0.5)
         assert len(port.moved) == 11
@@ -171,7 +171,7 @@ def test_slow_clients_get_their_bytes_though_shards_are_lost(damage: str) -> Non
                 for shard in drive.disk.files.values():
                     shard[len(shard) // 2] ^= 1
         assert max(await asyncio.gather(*slow)) < 1.2 * ROW_S * 64
-        assert port.places.running == 0 and port.arena_bytes() == 0
+        assert port.permits.running == 0 and port.arena_bytes() == 0
 
     simulate(story)
 

@@ -194,7 +194,7 @@ def test_a_request_that_turns_out_to_be_long_changes_its_class() -> None:
     run_virtual(tell())
 
 
-def test_clients_that_dawdle_give_way_also_to_those_who_wait_already() -> None:
+def test_clients_that_are_slow_are_evicted_also_for_those_who_wait_already() -> None:
     async def tell() -> None:
         port = Port()
         slow = port.begin(limits.UPLOADS_AT_ONCE, Traffic.UPLOAD, **upload(MIB, 1.0))

@@ -20,7 +20,7 @@ from node.quorum.lookup import Found
 
 
 class Announcements:
-    """Events and versions are lined up here and go out by node.features.delivery."""
+    """Events and versions are queued here and go out by node.features.delivery."""
 
     def __init__(self, parts: Parts, queue: ReplicationQueue, revisions: Revisions) -> None:
         self._parts = parts
@@ -40,7 +40,7 @@ class Announcements:
     ) -> None:
         is_old = is_removed_version(event, record)  # written long ago, so its generation is old
         if not is_old and REPLICATION in record.system:
-            await self._queue.line_up(bucket, key, record)
+            await self._queue.enqueue(bucket, key, record)
         info = known
         if info is None or is_old or info.generation != record.bucket_generation:
             deadline = self._clock.monotonic() + EVENTS_WRITE_S
@@ -63,7 +63,7 @@ class Announcements:
         deadline = self._clock.monotonic() + EVENTS_WRITE_S
         await asyncio.gather(
             *(
-                self._queue.line_up(bucket, key, record)
+                self._queue.enqueue(bucket, key, record)
                 for key, event, record in written.values()
                 if not is_removed_version(event, record)
             )

@@ -1,4 +1,4 @@
-"""Versions, and what is said of them later, are lined up for other endpoints."""
+"""Versions, and what is said of them later, are queued for other endpoints."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class ReplicationQueue:
     def __init__(self, parts: Parts) -> None:
         self._parts = parts
         self._clock = parts.cluster.clock
-        self.not_lined_up: set[str] = set()  # buckets with versions that the outbox refused
+        self.not_enqueued: set[str] = set()  # buckets with versions that the outbox refused
 
     async def replicate(self, bucket: str, key: str, record: Record, *, late: bool = False) -> None:
         """Lines a version up for the destinations that it waits for: durable when it returns. Unavailable.
@@ -37,9 +37,9 @@ class ReplicationQueue:
             )
         )
 
-    async def line_up(self, bucket: str, key: str, record: Record) -> None:
+    async def enqueue(self, bucket: str, key: str, record: Record) -> None:
         """The same for a client, whose write is done: what the outbox refuses now is found later."""
         try:
             await self.replicate(bucket, key, record)
         except Unavailable:
-            self.not_lined_up.add(bucket)
+            self.not_enqueued.add(bucket)

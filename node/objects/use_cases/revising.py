@@ -66,7 +66,7 @@ class Revisions:
             return changed(new, differences(there, new) | set(aspects), info.settings)
 
         record = await self.revise_found(bucket, key, find, replicated, deadline=deadline)
-        await self._queue.line_up(bucket, key, record)
+        await self._queue.enqueue(bucket, key, record)
         return record
 
     async def revise_found(

@@ -52,7 +52,7 @@ class Catalog:
         """
         self.engine = engine
         self.wall = wall
-        self.undecided: dict[bytes, dict[bytes, float]] = {}
+        self.in_doubt: dict[bytes, dict[bytes, float]] = {}
         # Keys that held nothing else when this epoch was accepted: nothing goes when it is decided.
         self.alone: dict[bytes, tuple[bytes, rec.Counted]] = {}
         self.queue_depth = 0
@@ -123,9 +123,9 @@ class Catalog:
         view = self.get(rows.ROW_VIEW)
         if view is not None:
             self.view = rows.decode_generation(rows.ROW_VIEW, view)
-        for row, value in self._all(rows.UNDECIDED):
-            key, epoch = rows.split_undecided(row)
-            self.undecided.setdefault(key, {})[epoch] = rows.decode_since(row, value)
+        for row, value in self._all(rows.IN_DOUBT):
+            key, epoch = rows.split_in_doubt(row)
+            self.in_doubt.setdefault(key, {})[epoch] = rows.decode_since(row, value)
         for row, value in self._all(rows.BUCKET):
             self.generations[row[1:]] = rows.decode_generation(row, value)
         for row, value in self._all(rows.STAGED):
@@ -226,8 +226,8 @@ class Catalog:
         if value is None:
             return _NOTHING
         data = rows.decode_register(row, value)
-        undecided = self.undecided.get(key, ())
-        entries = [Entry(e.epoch, e.epoch not in undecided, e) for e in data.entries]
+        in_doubt = self.in_doubt.get(key, ())
+        entries = [Entry(e.epoch, e.epoch not in in_doubt, e) for e in data.entries]
         return Register(data.highest, tuple(entries))
 
     def committed(self, key: bytes, register: Register, epoch: bytes) -> None:
@@ -235,9 +235,9 @@ class Catalog:
         self.store(key, register)
         self.mark(rows.REGISTER + key)
         since_s = self.wall()
-        row = rows.undecided_row(key, epoch)
+        row = rows.in_doubt_row(key, epoch)
         self._rows[row] = rows.encode_since(row, since_s)
-        self.undecided.setdefault(key, {})[epoch] = since_s
+        self.in_doubt.setdefault(key, {})[epoch] = since_s
 
     def keep_at_hand(self, key: bytes, register: Register) -> None:
         """Spares the next verb a `load`, unless the key changes first."""
@@ -268,15 +268,15 @@ class Catalog:
             return self.get_shard(key + entry.epoch)
         return rows.embedded(field)
 
-    def drop_undecided(self, key: bytes, epoch: bytes) -> None:
-        epochs = self.undecided.get(key)
+    def drop_in_doubt(self, key: bytes, epoch: bytes) -> None:
+        epochs = self.in_doubt.get(key)
         if epochs is None or epochs.pop(epoch, None) is None:
             return
         self.at_hand.pop(key, None)
         if not epochs:
-            del self.undecided[key]
+            del self.in_doubt[key]
             self.alone.pop(key, None)
-        self._rows[rows.undecided_row(key, epoch)] = None
+        self._rows[rows.in_doubt_row(key, epoch)] = None
 
     # ---- tombstones ------------------------------------------------------------------------------
     def note_tombstone(self, key: bytes, *, known: bool) -> None:

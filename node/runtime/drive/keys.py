@@ -56,7 +56,7 @@ class Keys:
             entries.append(
                 verbs.HeldEntry(entry.epoch, row.base, entry.decided, row.record, shard, bare)
             )
-        highest = reg.effective_top(register, catalog.floor)
+        highest = reg.highest_answered(register, catalog.floor)
         waits = catalog.marked > catalog.durable and self._waits(key, register)
         return verbs.State(highest, catalog.floor, tuple(entries)), waits
 
@@ -119,14 +119,14 @@ class Keys:
         return register, self._catalog.filling and not register.entries
 
     def _forget_lost(self, key: bytes) -> None:
-        """Undecided entries of a row that rotted, and what it had counted."""
+        """In-doubt entries of a row that rotted, and what it had counted."""
         if self._catalog.get(rows.REGISTER + key) is not None:
             self._catalog.tallies.doubt()
-        for epoch in tuple(self._catalog.undecided.get(key, ())):
-            self._catalog.drop_undecided(key, epoch)
+        for epoch in tuple(self._catalog.in_doubt.get(key, ())):
+            self._catalog.drop_in_doubt(key, epoch)
 
     def _waits(self, key: bytes, register: Register) -> bool:
-        """An answer that names this register's top, entries or (where it is empty) the floor waits."""
+        """An answer that names this register's highest epoch, entries or (where it is empty) the floor waits."""
         catalog = self._catalog
         return catalog.unsynced(rows.REGISTER + key) or (
             not register.entries and catalog.unsynced(rows.ROW_FLOOR)
@@ -148,11 +148,11 @@ class Keys:
                 DriveFault.OLD_VIEW, "a drive of the set was replaced since this commit was sent"
             )
         if epoch in self._let_go.since or (register.entries and register.find(epoch)):
-            highest = reg.effective_top(register, catalog.floor)
+            highest = reg.highest_answered(register, catalog.floor)
             return verbs.Committed(True, highest), self._waits(key, register)
         bucket = key.partition(b"\0")[0]
         if record.bucket_generation <= catalog.generations.get(bucket, -1):
-            highest = reg.effective_top(register, catalog.floor)
+            highest = reg.highest_answered(register, catalog.floor)
             waits = self._waits(key, register) or catalog.unsynced(rows.BUCKET + bucket)
             return verbs.Committed(False, highest, bucket_gone=True), waits
         if isinstance(verb, verbs.Commit):
@@ -162,7 +162,7 @@ class Keys:
         row = rows.EntryRow(epoch, record.base, verb.record, rows.shard_field(shard))
         after, accepted = reg.commit(register, catalog.floor, record.base, Entry(epoch, False, row))
         if not accepted:
-            highest = reg.effective_top(register, catalog.floor)
+            highest = reg.highest_answered(register, catalog.floor)
             recalls_ms = 0 if _never_had(register, epoch) else self._let_go.recalls_ms
             return verbs.Committed(False, highest, recalls_ms=recalls_ms), self._waits(
                 key, register
@@ -219,13 +219,13 @@ class Keys:
         if known is not None:
             gone = (*gone, known)  # its references are counted anew, with those of the record
         plan = catalog.plan_references(record, gone, bare=verb.bare)
-        catalog.alone.pop(key, None)  # an older version may come in below an undecided one
+        catalog.alone.pop(key, None)  # an older version may come in below an in-doubt one
         if lost:
             self._forget_lost(key)
         catalog.tallies.change(key, tallied(register), tallied(after))
         self._forget(key, gone, after, keep=record.epoch)
         catalog.store(key, after)
-        catalog.drop_undecided(key, record.epoch)
+        catalog.drop_in_doubt(key, record.epoch)
         if len(verb.shard) > DRIVE_EMBEDDED_SHARD_BYTES:
             catalog.put_shard(key + record.epoch, verb.shard)
         if record.kind == rec.Kind.TOMBSTONE:
@@ -253,18 +253,18 @@ class Keys:
             raise bad_key(key)
         if missed:
             catalog.enqueue(key, epoch, missed)
-        if epoch not in catalog.undecided.get(key, ()):
+        if epoch not in catalog.in_doubt.get(key, ()):
             return
         alone = catalog.alone.get(key)
         if alone is not None and alone[0] == epoch:  # most writes: there is nothing older
             catalog.tallies.change(key, rec.NOTHING, alone[1])
-            catalog.drop_undecided(key, epoch)
+            catalog.drop_in_doubt(key, epoch)
             return
         register = catalog.at_hand.get(key) or catalog.load(key)
         after, gone = reg.decided(register, epoch)
         plan = catalog.plan_references(None, gone) if gone else []
         catalog.tallies.change(key, tallied(register), tallied(after))
-        catalog.drop_undecided(key, epoch)
+        catalog.drop_in_doubt(key, epoch)
         if gone:
             self._forget(key, gone, after)
             catalog.store(key, after)
@@ -367,7 +367,7 @@ class Keys:
             if entry.epoch == keep:
                 continue
             if not entry.decided:
-                self._catalog.drop_undecided(key, entry.epoch)
+                self._catalog.drop_in_doubt(key, entry.epoch)
             if entry.payload.shard == rows.SHARD_APART:
                 self._catalog.delete_shard(key + entry.epoch)
             self._let_go.add(entry.epoch)

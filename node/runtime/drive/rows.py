@@ -1,7 +1,7 @@
 """Rows of a drive's catalog, byte by byte.
 
-    r key          register: top and entries, small inline shards embedded
-    u key epoch    an undecided entry: when it was accepted. So deciding a plain write is one delete
+    r key          register: highest epoch and entries, small inline shards embedded
+    u key epoch    an in-doubt entry: when it was accepted. So deciding a plain write is one delete
     q key          repair entry: the newest epoch known to be missing somewhere, since when, on which slots
     d data_id      a shard file that records refer to: its size and how many entries name it
     s data_id      a shard file that is whole and synced, but that no record refers to yet
@@ -34,7 +34,7 @@ B = TypeVar("B", bytes, memoryview)
 
 CATALOG_FORMAT = 1
 
-REGISTER, UNDECIDED, QUEUE, DATA, STAGED, BUCKET, META = b"r", b"u", b"q", b"d", b"s", b"b", b"m"
+REGISTER, IN_DOUBT, QUEUE, DATA, STAGED, BUCKET, META = b"r", b"u", b"q", b"d", b"s", b"b", b"m"
 TOMBSTONE, TALLY = b"t", b"c"
 ROW_FORMAT = META + b"format"
 ROW_FLOOR = META + b"floor"
@@ -166,11 +166,11 @@ def decode_generation(row: bytes, value: bytes) -> int:
     return generation
 
 
-def undecided_row(key: bytes, epoch: bytes) -> bytes:
-    return UNDECIDED + key + epoch
+def in_doubt_row(key: bytes, epoch: bytes) -> bytes:
+    return IN_DOUBT + key + epoch
 
 
-def split_undecided(row: bytes) -> tuple[bytes, bytes]:
+def split_in_doubt(row: bytes) -> tuple[bytes, bytes]:
     """(key, epoch) of an undecided row."""
     return row[1 : -ep.EPOCH_BYTES], row[-ep.EPOCH_BYTES :]
 

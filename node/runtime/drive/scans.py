@@ -56,7 +56,7 @@ class Scans:
         limit = min(max(verb.limit, 0), MAX_PAGE)
         cursor = self._catalog.engine.cursor(rows.after(base + prefix))
         cursor.seek(base + _start(verb))
-        undecided = self._catalog.undecided
+        in_doubt = self._catalog.in_doubt
         skip = len(base)
         listed: list[verbs.Listed] = []
         sent_bytes = 0  # of whole records: one of a large multipart object takes two megabytes
@@ -73,7 +73,7 @@ class Scans:
                 continue
             key, newest = row[skip:], entries[-1]
             record = rec.summary_of(newest.record)
-            decided = newest.epoch not in undecided.get(row[1:], ())
+            decided = newest.epoch not in in_doubt.get(row[1:], ())
             if delimiter and decided and record.kind == rec.Kind.OBJECT:
                 # Only a decided object proves that its common prefix is not empty. Undecided keys and
                 # tombstones before it are listed one by one, for the reader that merges drives.
@@ -149,7 +149,7 @@ class Scans:
         if newest.shard == rows.SHARD_LOST:
             return verbs.RawEntry(key, register.highest, b"", False, 0, False)
         data = [(data_id, self._catalog.size_of(data_id)) for data_id in sorted(data_ids(record))]
-        decided = newest.epoch not in self._catalog.undecided.get(key, ())
+        decided = newest.epoch not in self._catalog.in_doubt.get(key, ())
         alone = len(register.entries) == 1
         return verbs.RawEntry(
             key, register.highest, newest.epoch, decided, record.kind, alone, tuple(data)
@@ -199,7 +199,7 @@ class Scans:
             return 0.0  # the row is a hint; whether it is old enough hangs on nothing
 
     def pending(self, verb: verbs.Pending) -> tuple[verbs.Reply, bool]:
-        """Undecided writes and repair entries by key; all of one key stand on one page."""
+        """In-doubt writes and repair entries by key; all of one key stand on one page."""
         catalog = self._catalog
         catalog.write_out()
         limit = min(max(verb.limit, 1), MAX_PAGE)
@@ -213,12 +213,12 @@ class Scans:
                 if len(queued) > limit:
                     break
         if verb.writes:
-            writes = heapq.nsmallest(limit + 1, (k for k in catalog.undecided if k > verb.after))
+            writes = heapq.nsmallest(limit + 1, (k for k in catalog.in_doubt if k > verb.after))
         keys = sorted({*queued, *writes})
         found: list[verbs.PendingEntry] = []
         for key in keys[:limit]:
             for epoch, since_s in sorted(
-                catalog.undecided.get(key, {}).items() if verb.writes else ()
+                catalog.in_doubt.get(key, {}).items() if verb.writes else ()
             ):
                 found.append(verbs.PendingEntry(key, epoch, False, since_s))
             if (repair := queued.get(key)) is not None:
@@ -228,7 +228,7 @@ class Scans:
         page = verbs.PendingPage(
             tuple(found),
             len(keys) > limit,
-            sum(len(epochs) for epochs in catalog.undecided.values()),
+            sum(len(epochs) for epochs in catalog.in_doubt.values()),
             catalog.queue_depth,
         )
         return page, catalog.anything_unsynced()

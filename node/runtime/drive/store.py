@@ -385,7 +385,7 @@ class Store:
             total,
             free,
             catalog.engine.keys_estimate(),
-            len(catalog.undecided),
+            len(catalog.in_doubt),
             catalog.queue_depth,
             took_s,
             catalog.filling,

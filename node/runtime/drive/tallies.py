@@ -1,6 +1,6 @@
 """How many objects a drive has of each bucket, and their bytes, kept with the registers they are counted from.
 
-Theory of operation. A key counts by its decided version, if that is an object: what is undecided, deleted or a
+Theory of operation. A key counts by its decided version, if that is an object: what is in doubt, deleted or a
 delete marker counts nothing. A register and the tally of its bucket change in one batch, so a power-off takes both
 back or neither. Drives that hold the same registers have the same tallies; what the cluster makes of them is in
 node.buckets.usage.
@@ -46,7 +46,7 @@ class Catalog(Protocol):
     engine: Engine
     wall: Callable[[], float]
     filling: bool
-    undecided: dict[bytes, dict[bytes, float]]
+    in_doubt: dict[bytes, dict[bytes, float]]
 
     def get(self, row: bytes) -> bytes | None: ...
     def put(self, row: bytes, value: bytes) -> None: ...
@@ -152,7 +152,7 @@ class Tallies:
         """What a register counts; a rotten one nothing, and whoever rebuilds it doubts the tallies."""
         try:
             entries = rows.decode_register(row, value).entries
-            if entries and entries[0].epoch not in self._catalog.undecided.get(row[1:], ()):
+            if entries and entries[0].epoch not in self._catalog.in_doubt.get(row[1:], ()):
                 return rec.counted_of(entries[0].record)
         except (DriveError, rec.RecordError, msgspec.MsgspecError):
             pass

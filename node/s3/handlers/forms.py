@@ -109,13 +109,13 @@ def _headers(fields: dict[str, str]) -> dict[str, str]:
 async def _in_turn(
     request: Request, form: Form, policy: PostPolicy | None, new: NewObject
 ) -> Record:
-    """Takes the file in while it has a place among those that hold a buffer."""
+    """Takes the file in while it has a permit among those that hold a buffer."""
     places = request.services.forms
     try:
         async with asyncio.timeout(limits.ADMISSION_WAIT_S):
             await places.enter()
     except TimeoutError:
-        raise Shed("no place for a form came free in time") from None
+        raise Shed("no permit for a form came free in time") from None
     try:
         piece = await form.take(_PIECE_BYTES)
         if len(piece) < _PIECE_BYTES:
