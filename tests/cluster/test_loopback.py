@@ -95,7 +95,7 @@ def test_a_cut_is_silent_for_the_client_and_for_the_peers(world: LoopbackWorld) 
         assert echo(to2, b"ping"), "the others go on"
         with socket.create_connection(world.s3(4), timeout=1) as new:
             assert not echo(new, b"anyone?", 0.5)
-        time.sleep(0.3)
+        time.sleep(0.3)  # the time in which nothing may arrive
         assert "RST" not in world.log_path(1).read_text()
         assert "FIN" not in world.log_path(1).read_text()
         world.poweroff(3)

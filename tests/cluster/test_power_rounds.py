@@ -21,7 +21,7 @@ from .report import REPORT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
-LOAD = ["--seconds", "120", "--rate", "120", "--conns", "16", "--timeout", "10"]
+LOAD = ["--seconds", "300", "--rate", "120", "--conns", "16", "--timeout", "10"]
 
 
 def seed() -> str:
@@ -102,7 +102,7 @@ def test_two_nodes_at_the_same_moment_under_load(whole: Cluster) -> None:
     world.poweron(3)
     world.poweron(4)
     wait_for("all nodes take writes", whole.ready, START_S, since=returned)
-    time.sleep(1.0)  # some more of the load, unless its time was up meanwhile
+    whole.load_goes_on(survivors)
     figures = finish(writer, say="stop")
     stall_s = max(end - start for start, end, _, _ in figures["operations"])
     REPORT.figure("6 pair", "longest request at the survivors", stall_s, limit=15)

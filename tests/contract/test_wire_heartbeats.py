@@ -144,8 +144,7 @@ async def test_heartbeats_go_on_and_tell_the_lag_while_the_loop_stands_still() -
         await b.listen()
         names["b"] = b.name
         ready.set()
-        while "a" not in names:  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
+        await until(lambda: "a" in names)
         b.begin(names["a"])
         while not stop.is_set():
             assert b.membership is not None

@@ -8,4 +8,4 @@ async def until(condition: Callable[[], object], seconds: float = 30.0) -> None:
     """TimeoutError when it does not happen."""
     async with asyncio.timeout(seconds):
         while not condition():  # noqa: ASYNC110 - there is nothing to be told by
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(0.005)

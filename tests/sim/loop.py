@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 START_S = 1000.0
 # So many handles without time going on is a loop that spins, not work.
-_SPIN = 3_000_000
+SPIN = 3_000_000
 
 _life: contextvars.ContextVar[Life | None] = contextvars.ContextVar("life", default=None)
 
@@ -200,7 +200,7 @@ class SimLoop(asyncio.BaseEventLoop):
             return
         if began == self._still_since:
             self._still += count
-            if self._still > _SPIN:
+            if self._still > SPIN:
                 raise Spinning(f"{self._still} handles at {began:.6f} s")
         else:
             self._still_since, self._still = began, 0

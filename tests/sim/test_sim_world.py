@@ -106,7 +106,7 @@ def test_waiting_for_nothing_is_a_deadlock() -> None:
 
 
 def test_a_loop_that_spins_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tests.sim.loop._SPIN", 1000)
+    monkeypatch.setattr("tests.sim.loop.SPIN", 1000)
 
     async def spin() -> None:
         while True:  # noqa: ASYNC110 - it is what must be found

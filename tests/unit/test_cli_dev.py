@@ -22,6 +22,7 @@ from node.errors import ConfigError
 from node.limits import GIB
 from node.store.format import encode_format, new_format, new_pool
 from tests.cluster.dev_world import free_base_port
+from tests.fakes.waiting import until
 
 CREDENTIALS = Credentials(user="admin", password="long-enough", cluster_secret="s" * 32)
 
@@ -35,6 +36,13 @@ print("serving", flush=True)
 http.server.HTTPServer(("127.0.0.1", port), Handler).serve_forever()
 """
 DYING = "import sys; print('the reason why'); sys.exit(7)"
+
+
+async def printed(capsys: pytest.CaptureFixture[str], words: str) -> str:
+    """All that the real processes say until these words."""
+    said: list[str] = []
+    await until(lambda: said.append(capsys.readouterr().out) or words in "".join(said), 90)
+    return "".join(said)
 
 
 def members_in(directory: Path, nodes: int, **changes: object) -> tuple[Member, ...]:
@@ -156,10 +164,7 @@ async def test_it_gets_ready_tells_so_and_stops_when_told(
     members = members_in(tmp_path, 2)
     cluster = LocalCluster(members, CREDENTIALS, (sys.executable, "-c", ANSWERING))
     running = asyncio.create_task(cluster.run())
-    said = ""
-    while "\nready\n" not in said:
-        await asyncio.sleep(0.02)  # the processes are real
-        said += capsys.readouterr().out
+    said = await printed(capsys, "\nready\n")
     assert members[1].s3 in said
     assert "aws s3 mb s3://demo" in said
     assert "boto3.client" in said
@@ -193,16 +198,10 @@ async def test_a_node_that_was_stopped_leaves_the_others_running(
     cluster = LocalCluster(members, CREDENTIALS, (sys.executable, "-c", leaving))
     running = asyncio.create_task(cluster.run())
 
-    async def until(words: str) -> None:
-        said = ""
-        while words not in said:
-            await asyncio.sleep(0.02)  # the processes are real
-            said += capsys.readouterr().out
-
-    await until("\nready\n")
+    await printed(capsys, "\nready\n")
     first, second = cluster.processes
     first.terminate()
-    await until("node1 was stopped; the others go on")
+    await printed(capsys, "node1 was stopped; the others go on")
     assert second.returncode is None and not running.done()
     second.terminate()
     assert await running == 0

@@ -18,6 +18,7 @@ from node.runtime.system import SystemClock, SystemRng
 from node.store import drive_gate
 from node.store.drive_gate import DriveGate, DriveState
 from tests.fakes.virtual_time import LoopClock, run_virtual
+from tests.fakes.waiting import until
 
 DRIVE = b"d" * 16
 CHECK_S = 0.05
@@ -133,14 +134,7 @@ class World:
         return self.gate.call(DRIVE, verb, deadline=deadline, **more)  # type: ignore[arg-type]
 
     async def until(self, state: DriveState) -> None:
-        await self.when(lambda: self.gate.state(DRIVE) is state)
-
-    async def when(self, condition: Callable[[], bool]) -> None:
-        async with asyncio.timeout(20):
-            while True:
-                if condition():
-                    return
-                await asyncio.sleep(0.005)
+        await until(lambda: self.gate.state(DRIVE) is state)
 
 
 @pytest.fixture
@@ -218,7 +212,7 @@ async def test_a_hung_drive_is_refused_at_once_counted_and_comes_back_by_itself(
     sent = len(world.drive.frames)
     counted = len(world.metrics.timeouts)
     # Each check that is due counts, though none is sent to a drive that hangs.
-    await world.when(lambda: len(world.metrics.timeouts) >= counted + 4)
+    await until(lambda: len(world.metrics.timeouts) >= counted + 4)
     assert len(world.drive.frames) == sent
     assert set(world.metrics.timeouts) == {"2-7"}
     assert max(world.metrics.checks) >= CHECK_S
@@ -253,7 +247,7 @@ async def test_a_condemned_drive_is_started_anew(world: World) -> None:
     await world.until(DriveState.ONLINE)
     world.drive.reply = lambda verb: verbs.Failed(DriveFault.CONDEMNED, "sync failed")
     await world.call(verbs.Read(b"k"))
-    await world.when(lambda: world.drive.restarts > 0)
+    await until(lambda: world.drive.restarts > 0)
     with pytest.raises(TargetDown):
         await world.call(verbs.Read(b"k"))
     await world.until(DriveState.ONLINE)

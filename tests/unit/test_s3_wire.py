@@ -7,11 +7,11 @@ import socket
 import zlib
 from base64 import b64encode
 from collections.abc import Iterator
-from typing import Any
 from urllib.parse import parse_qsl
 
 import pytest
 
+from chaos.observer import wait_for
 from iam import canonical, sigv4
 from node import limits
 from node.errors import (
@@ -544,17 +544,6 @@ def test_a_client_that_takes_nothing_is_cut_off(monkeypatch: pytest.MonkeyPatch)
             assert taken < size
 
 
-def _wait_for(what: Any) -> bool:
-    import threading
-
-    tick = threading.Event()
-    for _ in range(1000):
-        if what():
-            return True
-        tick.wait(0.01)
-    return False
-
-
 def test_a_download_that_breaks_is_never_ended_cleanly(wire: Wire) -> None:
     size = 2 * limits.MIB
     wire.ask("PUT", "/bucket/breaks", bytes(size))
@@ -625,7 +614,9 @@ def test_anonymous_requests_are_denied(wire: Wire) -> None:
 def test_in_flight_is_given_back(wire: Wire) -> None:
     wire.ask("GET", "/bucket/none")
     wire.ask("GET", "/bucket")
-    assert _wait_for(lambda: not any(wire.world.metrics.running.values()))
+    wait_for(
+        "the server has come so far", lambda: not any(wire.world.metrics.running.values()), 10, 0.01
+    )
 
 
 def test_health_and_metrics(wire: Wire) -> None:
