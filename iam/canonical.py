@@ -137,7 +137,6 @@ def iso_date(now_s: float) -> str:
     return datetime.fromtimestamp(now_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-@lru_cache(maxsize=256)  # requests of one second name the same
 def date_seconds(value: str) -> float:
     """Seconds since 1970 of a YYYYMMDDTHHMMSSZ; ValueError when there is no such moment."""
     return datetime(

@@ -532,8 +532,11 @@ def test_a_client_that_takes_nothing_is_cut_off(monkeypatch: pytest.MonkeyPatch)
         lines = "".join(f"{n}: {v}\r\n" for n, v in wire.signed("GET", "/bucket/big"))
         with wire.connect() as connection:
             connection.sendall(f"GET /bucket/big HTTP/1.1\r\n{lines}\r\n".encode())
-            reading = _wait_for(lambda: world.store.readings and world.store.readings[-1].closed)
-            assert reading, "the download was never given up"
+            wait_for(
+                "its reading is closed",
+                lambda: world.store.readings and world.store.readings[-1].closed,
+                10,
+            )
             taken = 0
             with pytest.raises(ConnectionError):
                 while True:
