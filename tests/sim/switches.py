@@ -14,10 +14,11 @@ from unittest import mock
 from locks.driver import HeldLock
 from node.protocol import judge as judging
 from node.protocol import register as registers
+from node.protocol import verbs
 from node.protocol.judge import Answer, Outcome, Verdict
 from node.protocol.register import Entry, Register
 from node.quorum import lookup
-from node.runtime.drive.catalog import Catalog
+from node.runtime.drive.keys import Keys
 from node.runtime.drive.let_go import LetGo
 from node.runtime.drive.syncer import Encoded
 from tests.sim.drive import SimSyncer
@@ -47,25 +48,10 @@ def _commit_alone(
 _rules_commit = registers.commit
 
 
-class _Word(Register):
-    """A promise that is only said."""
-
-
-def _fence_in_words(register: Register, epoch: bytes) -> Register:
+def _fence_in_words(self: Keys, verb: verbs.Fence) -> tuple[verbs.Reply, bool]:
     """Answers as if it had promised, and forgets it."""
-    after = _rules_fence(register, epoch)
-    return after if after is register else _Word(after.highest, after.entries)
-
-
-_rules_fence = registers.fence
-
-
-def _store_no_word(self: Catalog, key: bytes, register: Register) -> None:
-    if not isinstance(register, _Word):
-        _rules_store(self, key, register)
-
-
-_rules_store = Catalog.store
+    state, waits = self.read(verbs.Read(verb.key))
+    return verbs.State(max(state.highest, verb.epoch), state.floor, state.entries), waits
 
 
 def _collect_without_floor(
@@ -120,7 +106,7 @@ _everything = property(lambda _: 0)
 
 _TARGETS: dict[str, tuple[tuple[Any, str, Any], ...]] = {
     "base check": ((registers, "commit", _commit_unchecked),),
-    "fence": ((registers, "fence", _fence_in_words), (Catalog, "store", _store_no_word)),
+    "fence": ((Keys, "fence", _fence_in_words),),
     "sync before ack": ((SimSyncer, "answer", _answer_unsynced),),
     "decided check": ((lookup, "judge", _newest_is_the_version),),
     "refusal": ((lookup, "judge", _older_will_do),),
