@@ -41,8 +41,9 @@ class Answer:
 class _Exchange:
     """One request and its answer, as an ASGI server carries them."""
 
-    def __init__(self, body: bytes) -> None:
+    def __init__(self, body: bytes, bytes_per_s: float | None = None) -> None:
         self.body = body
+        self.pause_s = 0.0002 if bytes_per_s is None else _CHUNK / bytes_per_s
         self.sent = 0
         self.status = 0
         self.headers: dict[str, str] = {}
@@ -56,7 +57,7 @@ class _Exchange:
             await asyncio.get_running_loop().create_future()
         data = self.body[self.sent : self.sent + _CHUNK]
         self.sent += len(data) or 1
-        await asyncio.sleep(0.0002)
+        await asyncio.sleep(self.pause_s)
         return {
             "type": "http.request",
             "body": data,
@@ -107,11 +108,13 @@ class Client:
         timeout_s: float = 90.0,
         port: int = S3_PORT,
         trickles: bool = False,
+        bytes_per_s: float | None = None,
         service: str = "s3",
     ) -> Answer:
         """A request to the node with this number, answered, broken or given up after `timeout_s`.
 
-        `trickles`: the body comes at a byte a second. `service`: what it is signed for; "": not at all.
+        `trickles`: the body comes at a byte a second; `bytes_per_s`: at this rate. `service`: what it is signed
+        for; "": not at all.
         """
         self.requests += 1
         box = self._world.boxes[number]
@@ -123,7 +126,7 @@ class Client:
         if served is None:
             return Answer(status=0, error="refused")
         life, app = served
-        exchange = _Trickle(body) if trickles else _Exchange(body)
+        exchange = _Trickle(body) if trickles else _Exchange(body, bytes_per_s)
         scope = self._scope(method, path, query, headers or {}, body, box.name, service)
         scope["extensions"] = {ABORT: exchange.abort}
         task = life.spawn(app(scope, exchange.receive, exchange.send), "request")
