@@ -121,6 +121,8 @@ BUFFER_PATIENCE_S = (
 CPU_WORK_S = 10.0  # one piece of work that a thread was given: a stripe to encode, a key to derive
 SMALL_BODY_BYTES = 64 * KIB  # digested and encoded on the loop, a thread would cost more
 STRIPES_IN_FLIGHT = 3  # stripe buffers an upload or download holds at the most
+STRIPES_TOGETHER = 4  # that a drive reads or writes with one verb, where memory is to spare,
+DRIVE_RUN_BYTES = 2 * MIB  # and no more of them than make so much of its shard
 
 # ---- memory --------------------------------------------------------------------------------------
 PROCESS_BYTES = 144 * MIB  # a node and four drive processes, before clients ask for anything
@@ -222,6 +224,8 @@ COMPACTION_NICE = 10  # by so much the threads that do it stand back
 DRIVE_CATALOG_FILES = 128  # files the catalog keeps open
 DRIVE_FILE_THREADS = 4
 DRIVE_WRITE_BEHIND_BYTES = 4 * MIB  # of a shard file, that may gather before they go to the device
+DRIVE_DIRECT_FILE_BYTES = 1 * MIB  # shard files of this size and more go past the page cache,
+DRIVE_ALLOCATE_AHEAD_BYTES = 16 * MIB  # into room that is taken so far ahead
 DRIVE_BULK_GROUPS = 8  # stripes that a node's drives are given at once; others wait
 DRIVE_OPEN_STAGES = 1024  # shard files being written at once
 DRIVE_DOUBT_S = (

@@ -148,6 +148,7 @@ class Node:
         self.arena = machine.arena(self.memory.arena_bytes)
         drives = DriveSettings(
             relaxed=settings.durability == "relaxed",
+            direct_io=settings.direct_io,
             reserve=settings.drive_reserve,
             shared=workplace is not None,
         )

@@ -304,6 +304,8 @@ OPTIONS: tuple[Option, ...] = (
            "one where there are one or two, and no more than one for each 512 MiB of the memory limit"),
     Option(name="drive_reserve", parse=parse_reserve, help="what shards leave free on each drive, for deletes "
            "and repair: a share (2%) or a size (10GiB); 1 %, and 1 GiB at least, when absent"),
+    Option(name="direct_io", parse=_one_of("on", "off"), default="on",
+           help="on: large objects are written past the page cache, on ext4 and XFS"),
     Option(name="log_level", parse=_one_of("debug", "info", "warning", "error"), default="info",
            help="debug, info, warning or error"),
     Option(name="feature_level", parse=_parse_level, default=str(NEWEST),

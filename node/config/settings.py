@@ -79,6 +79,7 @@ class Settings:
     memory_limit_bytes: int = 512 * MIB
     workers: int = 1  # processes that serve clients; one is the node's own
     drive_reserve: Reserve = DEFAULT_RESERVE
+    direct_io: bool = True
     feature_level: int = levels.NEWEST
     guarded: bool = True  # False: only to measure what the guard costs
     log_level: str = "info"
@@ -203,6 +204,7 @@ def build(resolved: Resolved) -> Settings:
         memory_limit_bytes=parsed["memory_limit"],
         workers=parsed["workers"] or usual(parsed["memory_limit"]),
         drive_reserve=parsed["drive_reserve"] or DEFAULT_RESERVE,
+        direct_io=parsed["direct_io"] != "off",
         log_level=parsed["log_level"],
         feature_level=parsed["feature_level"],
         guarded=parsed["guard"] != "off",

@@ -295,12 +295,16 @@ class StageDrop(msgspec.Struct, array_like=True, frozen=True, tag=23):
 
 
 class ShardRead(msgspec.Struct, array_like=True, frozen=True, tag=24):
-    """-> Count. Reads `length` bytes at `offset` of the shard file into the arena at `arena_offset`."""
+    """-> Count. Reads `length` bytes at `offset` of the shard file into the arena at `arena_offset`.
+
+    `more`: (length, arena offset) for what follows in the file. The count is of all together.
+    """
 
     data_id: bytes
     offset: int
     length: int
     arena_offset: int
+    more: tuple[tuple[int, int], ...] = ()
 
 
 class ShardCheck(msgspec.Struct, array_like=True, frozen=True, tag=25):

@@ -405,6 +405,7 @@ class Healer:
         writers = ShardWriters(
             self._cluster,
             self._gate,
+            self._arena,
             view,
             layout,
             part.data_id,

@@ -12,6 +12,9 @@ long after the caller has given up, and then it must not be somebody else's.
 Clients' transfers wait for peers, and a peer's answer needs a slab of the peer's arena. So clients get
 CLIENT_SHARE of the arena at the most and wait in a queue of their own: what a peer asks for never waits
 behind a client that itself waits for a peer, and nodes cannot lock each other up.
+
+What only saves work, as reading several stripes at once, takes spare memory: SPARE_SHARE of the arena at the most, and
+only while much of it is free. Nobody waits for that.
 """
 
 from __future__ import annotations
@@ -29,6 +32,7 @@ from node.runtime.drive.door import ARENA_SHIFT
 
 PAGE_BYTES = mmap.PAGESIZE
 CLIENT_SHARE = 0.625
+SPARE_SHARE = 0.25
 
 
 class Share(enum.IntEnum):
@@ -36,6 +40,7 @@ class Share(enum.IntEnum):
 
     CLIENT = 0
     PEER = 1
+    SPARE = 2
 
 
 def new_memory(size_bytes: int) -> int:
@@ -113,8 +118,8 @@ class Arena:
         self.free_bytes = size_bytes
         self._offsets = [self.base]  # of the free runs, ascending
         self._sizes = {self.base: size_bytes}
-        self._used = [0, 0]  # by share
-        self._limits = [int(size_bytes * CLIENT_SHARE), size_bytes]
+        self._used = [0, 0, 0]  # by share
+        self._limits = [int(size_bytes * CLIENT_SHARE), size_bytes, int(size_bytes * SPARE_SHARE)]
         self._queues: tuple[deque[_Place], deque[_Place]] = (deque(), deque())
 
     @property
@@ -127,6 +132,12 @@ class Arena:
         if self._queues[share]:
             return None
         return self._take(nbytes, share)
+
+    def spare(self, nbytes: int) -> Slab | None:
+        """A slab that one can do without; None when others wait, or may soon."""
+        if self.waiting or self.free_bytes - nbytes < self.size_bytes * (1 - CLIENT_SHARE):
+            return None
+        return self._take(nbytes, Share.SPARE)
 
     async def alloc(self, nbytes: int, *, deadline: float, share: Share = Share.PEER) -> Slab:
         """A slab of `nbytes`. Shed when it can never fit or the queue is full; DeadlineExceeded."""

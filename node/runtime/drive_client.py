@@ -35,6 +35,7 @@ class DriveSettings:
     """How drive processes of this node run. `shared`: by workers of the node, too."""
 
     relaxed: bool = False
+    direct_io: bool = True
     reserve: Reserve = DEFAULT_RESERVE
     unlink_after_s: float = DRIVE_UNLINK_AFTER_S
     shared: bool = False
@@ -156,6 +157,7 @@ class DriveProcess(DriveLink):
             f"arena_bytes={self._arena.size_bytes}",
             f"witness={self._witness}",
             f"relaxed={int(settings.relaxed)}",
+            f"direct_io={int(settings.direct_io)}",
             f"reserve={reserve.fraction},{reserve.size_bytes},{reserve.most}",
             f"unlink_after_s={settings.unlink_after_s}",
         ]

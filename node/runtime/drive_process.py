@@ -32,6 +32,7 @@ def main(arguments: list[str]) -> None:
     options = DriveOptions(
         path=path,
         relaxed=given["relaxed"] == "1",
+        direct_io=given["direct_io"] == "1",
         reserve=Reserve(fraction=float(fraction), size_bytes=int(size), most=float(most)),
         unlink_after_s=float(given["unlink_after_s"]),
     )

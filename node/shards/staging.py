@@ -1,9 +1,9 @@
 """Bringing shards to the drives of a set: one stream a node, dropped when it fails or stays behind.
 
 Theory of operation. The producer hands over stripe buffers; every node of the set has a sink of its
-own that takes its slice of each: this node's sink lets its drives write straight from the shared buffer,
-a peer's sends the slice over one stream. A buffer goes back to the arena when the last sink is done
-with it. A sink that fails, or that stays SHARD_WRITER_LAG_S behind while enough others are ahead, is dropped:
+own that brings its slice of each to that node's receiver (node.shards.receiver), a peer's over one stream.
+A buffer goes back to the arena when the last sink is done with it.
+A sink that fails, or that stays SHARD_WRITER_LAG_S behind while enough others are ahead, is dropped:
 the producer waits for W drives, never for all. For nodes that are quiet or known to be slow it waits less: an
 upload may take half as long again for their sake, not more. `sync` asks every sink that is left to make its
 shards durable and says which slots have them.
@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from types import MappingProxyType
@@ -35,8 +35,9 @@ from node.quorum.fan_out import FanOut
 from node.quorum.latencies import Work
 from node.quorum.sets import Cluster, SetView
 from node.rpc.transfer import Upload
-from node.runtime.arena import Slab
-from node.store.drive_gate import DriveGate, keeps_unfinished
+from node.runtime.arena import Arena, Slab
+from node.shards.receiver import ShardReceiver
+from node.store.drive_gate import DriveGate
 
 _MOMENT_S = 0.0005  # less than that is not waited for
 
@@ -49,6 +50,10 @@ class Stripe:
     slab: Slab
     frame_bytes: int
     users: int = 0
+
+    def frames(self, rows: Sequence[Row]) -> memoryview:
+        """Of rows that follow each other."""
+        return self.slab.view[rows[0].row * self.frame_bytes :][: len(rows) * self.frame_bytes]
 
     def done(self) -> None:
         self.users -= 1
@@ -72,7 +77,6 @@ class Sink:
         self.node = node
         self.rows = rows
         self.error: BaseException | None = None
-        self.written = 0  # stripes taken and done
         self.full: set[int] = set()  # slots whose drives have no room
         self.queue: deque[Stripe] = deque()
         self.arrived = asyncio.Event()
@@ -81,163 +85,78 @@ class Sink:
     async def open(self) -> None:
         raise AssertionError("a sink defines its own way to open")
 
-    async def write(self, stripe: Stripe) -> None:
+    async def write(self, frames: memoryview) -> None:
+        """Its rows of the next stripe. On return they may change."""
         raise AssertionError("a sink defines its own way to write")
 
-    async def sync(self) -> tuple[int, ...]:
-        """-> the slots whose shards are durable."""
-        raise AssertionError("a sink defines its own way to sync")
+    async def finish(self) -> Sequence[bytes]:
+        """-> what each row's drive said to its sync."""
+        raise AssertionError("a sink defines its own way to finish")
 
     def abort(self) -> None:
         """Nothing of it is wanted."""
 
-    def _note(self, slot: int, failed: verbs.Failed) -> None:
-        if failed.fault == verbs.DriveFault.NO_SPACE:
-            self.full.add(slot)
+    async def sync(self) -> tuple[int, ...]:
+        """-> the slots whose shards are durable."""
+        replies = list(map(verbs.decode_reply, await self.finish()))
+        self._note(enumerate(replies))
+        told = zip(self.rows, replies, strict=True)
+        return tuple(row.slot for row, reply in told if isinstance(reply, verbs.Done))
+
+    def _note(self, replies: Iterable[tuple[int, verbs.Reply]]) -> None:
+        for index, reply in replies:
+            if isinstance(reply, verbs.Failed) and reply.fault == verbs.DriveFault.NO_SPACE:
+                self.full.add(self.rows[index].slot)
 
 
 class LocalSink(Sink):
-    """This node's drives write from the arena."""
+    """This node's drives. What they refuse is known at once."""
 
-    def __init__(
-        self,
-        node: str,
-        rows: tuple[Row, ...],
-        view: SetView,
-        layout: StripeLayout,
-        data_id: bytes,
-        gate: DriveGate,
-        deadline: float,
-    ) -> None:
+    def __init__(self, node: str, rows: tuple[Row, ...], receiver: ShardReceiver) -> None:
         super().__init__(node, rows)
-        self._view = view
-        self._layout = layout
-        self._data_id = data_id
-        self._gate = gate
-        self._deadline = deadline
-        self._good = {row.slot: view.drive_of[row.slot] for row in rows}
+        self._receiver = receiver
 
     async def open(self) -> None:
-        await self._each(
-            {
-                row.slot: verbs.StageOpen(
-                    self._data_id,
-                    ShardHeader.of(
-                        self._layout, data_id=self._data_id, shard=row.shard, n=self._view.n
-                    ).encode(),
-                )
-                for row in self.rows
-            }
-        )
+        await self._receiver.open()
+        self._check()
 
-    async def write(self, stripe: Stripe) -> None:
-        size = stripe.frame_bytes
-        offset = self._layout.frame_offset(stripe.index)
-        await self._each(
-            {
-                row.slot: verbs.StageWrite(
-                    self._data_id, offset, stripe.slab.offset + row.row * size, size
-                )
-                for row in self.rows
-                if row.slot in self._good
-            },
-            stripe.slab,
-        )
+    async def write(self, frames: memoryview) -> None:
+        await self._receiver.send(frames)
+        self._check()
 
-    async def sync(self) -> tuple[int, ...]:
-        whole = self._layout.shard_file_bytes
-        await self._each({slot: verbs.StageSync(self._data_id, whole) for slot in list(self._good)})
-        return tuple(self._good)
+    async def finish(self) -> Sequence[bytes]:
+        return await self._receiver.finish()
 
     def abort(self) -> None:
-        for row in self.rows:  # those that failed or were late may have a part of it as well
-            self._leave(self._view.drive_of[row.slot])
+        self._receiver.abort()
 
-    def _leave(self, drive: bytes) -> None:
-        drop = verbs.encode(verbs.StageDrop(self._data_id))
-        call = self._gate.call(drive, drop, operation="StageDrop", deadline=self._deadline)
-        call.add_done_callback(_consume)
-
-    async def _each(self, wanted: dict[int, verbs.Verb], slab: Slab | None = None) -> None:
-        """One verb to each slot's drive, all the same kind. A drive that fails or stays behind is out."""
-        call_group = partial(
-            self._gate.together,
-            [(self._good[slot], verbs.encode(verb)) for slot, verb in wanted.items()],
-            tuple,
-            operation=type(next(iter(wanted.values()))).__name__,
-            deadline=self._deadline,
-            late_s=SHARD_WRITER_LAG_S,
-            slabs=(slab,) if slab is not None else (),
-        )
-        answers = await (call_group() if slab is None else self._gate.in_turn(call_group))
-        for slot, answer in zip(list(wanted), answers, strict=True):
-            reply = verbs.decode_reply(answer)
-            if isinstance(reply, verbs.Failed):
-                self._note(slot, reply)
-                drive = self._good.pop(slot)
-                if keeps_unfinished(wanted[slot], reply):
-                    self._leave(drive)
-        if not self._good:
+    def _check(self) -> None:
+        self._note(self._receiver.faults.items())
+        if len(self._receiver.faults) == len(self.rows):
             raise TargetFailed("no local drive takes the shards")
 
 
 class PeerSink(Sink):
-    """One stream of raw bytes to a peer, its rows of every stripe in order."""
+    """One stream of raw bytes to a peer's receiver."""
 
     def __init__(
-        self,
-        node: str,
-        rows: tuple[Row, ...],
-        view: SetView,
-        layout: StripeLayout,
-        data_id: bytes,
-        cluster: Cluster,
-        deadline: float,
+        self, node: str, rows: tuple[Row, ...], begin: Callable[[], Awaitable[Upload]]
     ) -> None:
         super().__init__(node, rows)
-        self._cluster = cluster
-        self._deadline = deadline
-        self._header = messages.encode(
-            messages.ShardWriteHeader(
-                data_id,
-                layout.size_bytes,
-                layout.k,
-                layout.stripe_data_bytes,
-                tuple(
-                    (
-                        view.drive_of[row.slot],
-                        ShardHeader.of(layout, data_id=data_id, shard=row.shard, n=view.n).encode(),
-                    )
-                    for row in rows
-                ),
-            )
-        )
+        self._begin = begin
         self._upload: Upload | None = None
 
     async def open(self) -> None:
-        self._upload = await self._cluster.peers.open_upload(
-            self.node, self._header, deadline=self._deadline
-        )
+        self._upload = await self._begin()
 
-    async def write(self, stripe: Stripe) -> None:
+    async def write(self, frames: memoryview) -> None:
         assert self._upload is not None
-        begin = self.rows[0].row * stripe.frame_bytes
-        end = begin + len(self.rows) * stripe.frame_bytes
-        for position in range(begin, end, PEER_FRAME_BYTES):
-            past = min(position + PEER_FRAME_BYTES, end)
-            await self._upload.send(stripe.slab.view[position:past])
+        for at in range(0, len(frames), PEER_FRAME_BYTES):
+            await self._upload.send(frames[at : at + PEER_FRAME_BYTES])
 
-    async def sync(self) -> tuple[int, ...]:
+    async def finish(self) -> Sequence[bytes]:
         assert self._upload is not None
-        answers = messages.decode_replies(await self._upload.finish()).replies
-        good = []
-        for row, answer in zip(self.rows, answers, strict=True):
-            reply = verbs.decode_reply(answer)
-            if isinstance(reply, verbs.Done):
-                good.append(row.slot)
-            elif isinstance(reply, verbs.Failed):
-                self._note(row.slot, reply)
-        return tuple(good)
+        return messages.decode_replies(await self._upload.finish()).replies
 
     def abort(self) -> None:
         if self._upload is not None:
@@ -251,6 +170,7 @@ class ShardWriters:
         self,
         cluster: Cluster,
         gate: DriveGate,
+        arena: Arena,
         view: SetView,
         layout: StripeLayout,
         data_id: bytes,
@@ -281,14 +201,14 @@ class ShardWriters:
             if node in reachable:
                 by_node.setdefault(node, []).append(row)
         for node, mine in by_node.items():
+            header = _header(view, layout, data_id, mine)
             if node == cluster.me:
-                self.sinks.append(
-                    LocalSink(node, tuple(mine), view, layout, data_id, gate, deadline)
-                )
+                receiver = ShardReceiver(header, gate, arena, cluster.clock)
+                self.sinks.append(LocalSink(node, tuple(mine), receiver))
             else:
-                self.sinks.append(
-                    PeerSink(node, tuple(mine), view, layout, data_id, cluster, deadline)
-                )
+                asked = messages.encode(header)
+                begin = partial(cluster.peers.open_upload, node, asked, deadline=deadline)
+                self.sinks.append(PeerSink(node, tuple(mine), begin))
         self._check()
 
     def _live(self) -> list[Sink]:
@@ -336,10 +256,9 @@ class ShardWriters:
                     sink.arrived.clear()
                     await sink.arrived.wait()
                 began = self._clock.monotonic()
-                await sink.write(sink.queue[0])
+                await sink.write(sink.queue[0].frames(sink.rows))
                 speeds.note(Work.STORE, sink.node, self._clock.monotonic() - began)
                 sink.queue.popleft().done()
-                sink.written += 1
                 self._progress.set()
         except (HoldfastError, asyncio.CancelledError) as error:
             self._drop(sink, error)
@@ -463,6 +382,16 @@ class ShardWriters:
             self._drop(sink, DeadlineExceeded("the upload was given up"))
 
 
-def _consume(future: asyncio.Future[bytes]) -> None:
-    if not future.cancelled():
-        future.exception()
+def _header(
+    view: SetView, layout: StripeLayout, data_id: bytes, rows: Iterable[Row]
+) -> messages.ShardWriteHeader:
+    files = tuple(
+        (
+            view.drive_of[row.slot],
+            ShardHeader.of(layout, data_id=data_id, shard=row.shard, n=view.n).encode(),
+        )
+        for row in rows
+    )
+    return messages.ShardWriteHeader(
+        data_id, layout.size_bytes, layout.k, layout.stripe_data_bytes, files
+    )

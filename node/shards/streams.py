@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import struct
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
 
@@ -20,6 +22,7 @@ from node.limits import (
     ROWS_READ_AT_ONCE,
     ROWS_REBUILT_AT_ONCE,
     SHARD_READ_AHEAD,
+    STRIPES_TOGETHER,
     TRANSFER_LIMIT_S,
 )
 from node.protocol import verbs
@@ -28,6 +31,7 @@ from node.quorum.latencies import Work
 from node.quorum.sets import Cluster
 from node.runtime.arena import Arena, Share, Slab
 from node.runtime.ports import Clock
+from node.shards.stripes import stripes_together
 from node.shards.under_way import UnderWay
 from node.store.drive_gate import DriveGate
 
@@ -64,92 +68,94 @@ class Frames:
             self.slab = None
 
 
-async def read_frames(
-    gate: DriveGate,
-    arena: Arena,
-    clock: Clock,
-    data_id: bytes,
-    drives: Sequence[bytes],
-    layout: StripeLayout,
-    stripe: int,
-    share: Share = Share.CLIENT,
-    lead: int = 0,
-) -> Frames:
-    """Reads one stripe's frames from local drives into one slab, behind `lead` free bytes; release it after use."""
-    size, offset = layout.frame_bytes(stripe), layout.frame_offset(stripe)
-    now = clock.monotonic()
-    slab = await arena.alloc(lead + size * len(drives), deadline=now + BUFFER_WAIT_S, share=share)
-    try:
-        answers = await gate.together(
-            [
-                (
-                    drive,
-                    verbs.encode(
-                        verbs.ShardRead(data_id, offset, size, slab.offset + lead + index * size)
-                    ),
-                )
-                for index, drive in enumerate(drives)
-            ],
-            tuple,
-            operation="ShardRead",
-            deadline=now + BUFFER_WAIT_S,
-            slabs=(slab,),
-        )
-        frames: list[bytes | memoryview | None] = []
-        for index, answer in enumerate(answers):
-            reply = verbs.decode_reply(answer)
-            whole = isinstance(reply, verbs.Count) and reply.count == size
-            frames.append(
-                slab.view[lead + index * size : lead + (index + 1) * size] if whole else None
+@dataclass(frozen=True, slots=True)
+class LocalShards:
+    """Shard files of one run of data on this node's drives. `lead`: bytes that stay free in front of each stripe."""
+
+    gate: DriveGate
+    arena: Arena
+    clock: Clock
+    data_id: bytes
+    drives: Sequence[bytes]
+    layout: StripeLayout
+    share: Share = Share.CLIENT
+    lead: int = 0
+
+    async def stripes(
+        self, first: int, last: int, *, ahead: bool = False
+    ) -> AsyncGenerator[Frames, None]:
+        """Each in a slab of its own, to be released after use. `ahead`: the next ones are read meanwhile."""
+        read: deque[Frames] = deque()
+        fetching: asyncio.Task[list[Frames]] | None = None
+        together = stripes_together(self.layout)
+        try:
+            for stripe in range(first, last):
+                if fetching is not None:
+                    fetched, fetching = fetching, None
+                    read += await fetched
+                elif not read:
+                    # The first one alone: somebody waits for it, and may want no more.
+                    read += await self._read(
+                        range(stripe, last)[: 1 if stripe == first else together]
+                    )
+                if ahead and len(read) == 1 and stripe + 1 < last:
+                    fetching = asyncio.ensure_future(self._read(range(stripe + 1, last)[:together]))
+                yield read.popleft()
+        finally:
+            _release(read)
+            if fetching is not None:
+                fetching.add_done_callback(_release_result)
+
+    async def _read(self, stripes: range) -> list[Frames]:
+        """The first of them, and as many others as there is memory to spare for, with one verb to each drive."""
+        sizes = list(map(self.layout.frame_bytes, stripes))
+        deadline = self.clock.monotonic() + BUFFER_WAIT_S
+        wanted = [self.lead + size * len(self.drives) for size in sizes]
+        slabs = [await self.arena.alloc(wanted[0], deadline=deadline, share=self.share)]
+        while len(slabs) < len(wanted) and (slab := self.arena.spare(wanted[len(slabs)])):
+            slabs.append(slab)
+        read = [Frames(stripe, [], slab) for stripe, slab in zip(stripes, slabs, strict=False)]
+        offset, calls = self.layout.frame_offset(stripes.start), []
+        for index, drive in enumerate(self.drives):
+            run, *more = [
+                (size, slab.offset + self.lead + index * size)
+                for size, slab in zip(sizes, slabs, strict=False)
+            ]
+            verb = verbs.ShardRead(self.data_id, offset, *run, tuple(more))
+            calls.append((drive, verbs.encode(verb)))
+        try:
+            answers = await self.gate.together(
+                calls, tuple, operation="ShardRead", deadline=deadline, slabs=slabs
             )
-    except BaseException:
-        slab.release()
-        raise
-    return Frames(stripe, frames, slab)
+        except BaseException:
+            _release(read)
+            raise
+        for index, reply in enumerate(map(verbs.decode_reply, answers)):
+            left = reply.count if isinstance(reply, verbs.Count) else 0
+            for frames, size, slab in zip(read, sizes, slabs, strict=False):
+                left, at = left - size, self.lead + index * size
+                frames.frames.append(slab.view[at : at + size] if left >= 0 else None)
+        return read
 
 
 async def serve_download(
     gate: DriveGate, arena: Arena, clock: Clock, header: bytes
 ) -> AsyncIterator[bytes | memoryview]:
-    """A peer's side of a download: reads the next stripe while one is on the wire.
-
-    A message is valid until the next is asked for.
-    """
+    """A peer's side of a download. A message is valid until the next is asked for."""
     ask = messages.decode_shard_read(header)
     layout = StripeLayout(ask.size, ask.k, ask.stripe_bytes)
-
-    def fetch(stripe: int) -> asyncio.Task[Frames]:
-        return asyncio.ensure_future(
-            read_frames(
-                gate,
-                arena,
-                clock,
-                ask.data_id,
-                ask.drives,
-                layout,
-                stripe,
-                Share.PEER,
-                _MESSAGE.size,
-            )
-        )
-
-    ahead: asyncio.Task[Frames] | None = fetch(ask.first) if ask.first < ask.last else None
-    try:
-        for stripe in range(ask.first, ask.last):
-            assert ahead is not None
-            frames, ahead = await ahead, None
-            if stripe + 1 < ask.last:
-                ahead = fetch(stripe + 1)
+    shards = LocalShards(
+        gate, arena, clock, ask.data_id, ask.drives, layout, Share.PEER, _MESSAGE.size
+    )
+    async with aclosing(shards.stripes(ask.first, ask.last, ahead=True)) as stripes:
+        async for frames in stripes:
             try:
-                size = layout.frame_bytes(stripe)
+                size = layout.frame_bytes(frames.stripe)
                 group = max(1, PEER_FRAME_BYTES // size)
                 for first in range(0, len(frames.frames), group):
                     yield _message(frames, first, group, size)
             finally:
                 frames.release()
-    finally:
-        if ahead is not None:
-            ahead.add_done_callback(_release)
 
 
 def _message(read: Frames, first: int, most: int, size: int) -> bytes | memoryview:
@@ -165,9 +171,14 @@ def _message(read: Frames, first: int, most: int, size: int) -> bytes | memoryvi
     return message
 
 
-def _release(task: asyncio.Future[Frames]) -> None:
+def _release(read: Iterable[Frames]) -> None:
+    for frames in read:
+        frames.release()
+
+
+def _release_result(task: asyncio.Future[list[Frames]]) -> None:
     if not task.cancelled() and task.exception() is None:
-        task.result().release()
+        _release(task.result())
 
 
 class ShardStream:
@@ -181,16 +192,19 @@ class ShardStream:
         self._ready: asyncio.Queue[Frames | HoldfastError] = asyncio.Queue(SHARD_READ_AHEAD)
         self._task: asyncio.Task[None] | None = None
 
-    def start(self, frames: AsyncIterator[Frames], took: Callable[[float], None]) -> None:
-        """`took(seconds)` is told how long each stripe was waited for."""
+    def start(self, frames: AsyncGenerator[Frames, None], took: Callable[[float], None]) -> None:
+        """`took(seconds)` is told how long a stripe is waited for: the mean of so many as are read together."""
         self._task = asyncio.get_running_loop().create_task(self._pump(frames, took))
 
-    async def _pump(self, frames: AsyncIterator[Frames], took: Callable[[float], None]) -> None:
+    async def _pump(
+        self, frames: AsyncGenerator[Frames, None], took: Callable[[float], None]
+    ) -> None:
         time = asyncio.get_running_loop().time
-        began = time()
+        began, waits_s = time(), deque[float](maxlen=STRIPES_TOGETHER)
         try:
             async for item in frames:
-                took(time() - began)
+                waits_s.append(time() - began)
+                took(sum(waits_s) / len(waits_s))
                 try:
                     await self._ready.put(item)
                 except BaseException:
@@ -204,7 +218,7 @@ class ShardStream:
         else:
             await self._ready.put(TargetFailed(f"{self.node} ended the stream"))
         finally:
-            await frames.aclose()  # type: ignore[attr-defined]
+            await frames.aclose()
 
     async def next(self, timeout_s: float) -> Frames:
         """The next stripe's frames; HoldfastError when the stream is broken, TimeoutError when it is late."""
@@ -250,19 +264,14 @@ class ShardSources:
     ) -> ShardStream:
         stream = ShardStream(node, shards, first, last)
         if node == self.cluster.me:
-            frames = self._local(data_id, drives, layout, first, last)
+            local = LocalShards(
+                self._gate, self._arena, self.cluster.clock, data_id, drives, layout
+            )
+            frames = local.stripes(first, last)
         else:
             frames = self._remote(node, data_id, drives, layout, first, last)
         stream.start(frames, partial(self.cluster.speeds.note, Work.FETCH, node))
         return stream
-
-    async def _local(
-        self, data_id: bytes, drives: Sequence[bytes], layout: StripeLayout, first: int, last: int
-    ) -> AsyncIterator[Frames]:
-        for stripe in range(first, last):
-            yield await read_frames(
-                self._gate, self._arena, self.cluster.clock, data_id, drives, layout, stripe
-            )
 
     async def _remote(
         self,
@@ -272,7 +281,7 @@ class ShardSources:
         layout: StripeLayout,
         first: int,
         last: int,
-    ) -> AsyncIterator[Frames]:
+    ) -> AsyncGenerator[Frames, None]:
         header = messages.encode(
             messages.ShardReadHeader(
                 data_id,

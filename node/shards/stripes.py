@@ -12,6 +12,8 @@ from erasure import frame
 from erasure.codec import get_codec
 from erasure.errors import NotEnoughShards
 from erasure.stripe import CHECKSUM_BYTES, StripeLayout
+from node.limits import DRIVE_RUN_BYTES, STRIPES_TOGETHER
+from node.runtime.buffers import uncleared
 
 __all__ = [
     "NotEnoughShards",
@@ -22,6 +24,7 @@ __all__ = [
     "joined",
     "rebuild",
     "row_views",
+    "stripes_together",
 ]
 
 
@@ -30,6 +33,11 @@ def row_views(buffer: memoryview, rows: int, frame_bytes: int) -> list[memoryvie
     return [
         buffer[row * frame_bytes + CHECKSUM_BYTES : (row + 1) * frame_bytes] for row in range(rows)
     ]
+
+
+def stripes_together(layout: StripeLayout) -> int:
+    """How many a drive is best given, or asked for, at once."""
+    return max(1, min(STRIPES_TOGETHER, DRIVE_RUN_BYTES // layout.full_block_bytes))
 
 
 def encode(
@@ -81,7 +89,7 @@ def rebuild(
 ) -> dict[int, memoryview]:
     """The wanted shards out of any k payloads; NotEnoughShards when there are fewer."""
     size = len(next(iter(payloads.values()), b""))
-    out = {shard: memoryview(bytearray(size)) for shard in wanted}
+    out = {shard: memoryview(uncleared(size)) for shard in wanted}
     get_codec(k, n).reconstruct(payloads, list(wanted), list(out.values()))
     return out
 

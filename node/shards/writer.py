@@ -153,6 +153,7 @@ class Intake:
         writers = ShardWriters(
             self._cluster,
             self._gate,
+            self._arena,
             view,
             layout,
             data_id,

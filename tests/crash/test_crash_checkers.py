@@ -13,7 +13,6 @@ from locks.messages import LockMode
 from node.buckets.listing import Lister
 from node.errors import OutcomeUnknown, Undecided
 from node.objects.upload_records import UploadRecords
-from node.peer.storage import ShardReceiver
 from node.protocol import register as reg
 from node.protocol import verbs
 from node.protocol.judge import Outcome, Verdict, judge
@@ -23,6 +22,7 @@ from node.quorum.lookup import Lookup
 from node.repair.heal import Healed, Healer
 from node.runtime.drive.catalog import Catalog
 from node.runtime.drive.keys import Keys
+from node.shards.receiver import ShardReceiver
 from tests.crash import checkers
 from tests.crash.drive import CrashDrive
 from tests.crash.points import Back, Point, Unsynced, Victim, When

@@ -370,9 +370,12 @@ class MemoryDrive:
                 if verb.data_id in catalog.staged:
                     self._drop_staged(verb.data_id)
             case verbs.ShardRead():
-                data = self._file(verb.data_id)[verb.offset : verb.offset + verb.length]
-                self._arena[verb.arena_offset : verb.arena_offset + len(data)] = data
-                return verbs.Count(len(data)), False
+                at = verb.offset
+                for length, arena_offset in ((verb.length, verb.arena_offset), *verb.more):
+                    data = self._file(verb.data_id)[at : at + length]
+                    self._arena[arena_offset : arena_offset + len(data)] = data
+                    at += len(data)
+                return verbs.Count(at - verb.offset), False
             case verbs.ShardCheck():
                 return self._check(verb), False
             case verbs.IdentityRead():

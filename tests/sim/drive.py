@@ -24,7 +24,18 @@ from node import limits
 from node.errors import HoldfastError, Shed, TargetFailed
 from node.protocol.verbs import DriveFault
 from node.runtime.arena import Arena
-from node.runtime.drive import files, layout, remains, serve, store, sweep, watermarks, whole
+from node.runtime.drive import (
+    direct,
+    files,
+    layout,
+    remains,
+    serve,
+    store,
+    sweep,
+    vectors,
+    watermarks,
+    whole,
+)
 from node.runtime.drive.catalog import Catalog
 from node.runtime.drive.faults import DriveError
 from node.runtime.drive.inbox import HEAD, Message
@@ -37,6 +48,7 @@ from tests.sim.filesystem import Disk, FileSystem, SimOpen, SimOs
 from tests.sim.loop import Life, current_life
 
 _FAILED_TAG = 100
+_DIRECT_BYTES = 180_000  # half of the shard files of a scenario are longer
 Answered = Callable[[bytes | HoldfastError], None]
 
 
@@ -531,7 +543,7 @@ def installed(room: DriveRoom) -> Iterator[DriveRoom]:
     kept: Any = functools.partial(remains.Remains, monotonic=monotonic)
     lock: Any = SimpleNamespace(flock=lambda *_: None, LOCK_EX=0, LOCK_NB=0)
     with contextlib.ExitStack() as stack:
-        for module in (files, layout, store, sweep, watermarks, whole):
+        for module in (direct, files, layout, store, sweep, vectors, watermarks, whole):
             stack.enter_context(mock.patch.object(module, "os", room.os))
         for module in (files, layout, store):
             stack.enter_context(mock.patch.object(module, "time", clock))
@@ -539,6 +551,8 @@ def installed(room: DriveRoom) -> Iterator[DriveRoom]:
             stack.enter_context(mock.patch.object(module, "threading", threads))
         stack.enter_context(mock.patch.object(layout, "open", open_, create=True))
         stack.enter_context(mock.patch.object(files, "queue", SimpleNamespace(SimpleQueue=_Jobs)))
+        stack.enter_context(mock.patch.object(direct, "block_bytes", lambda _path: 4096))
+        stack.enter_context(mock.patch.object(limits, "DRIVE_DIRECT_FILE_BYTES", _DIRECT_BYTES))
         stack.enter_context(mock.patch.object(store, "fcntl", lock))
         stack.enter_context(mock.patch.object(store, "print", room.say, create=True))
         for module in (store, serve):

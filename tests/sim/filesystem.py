@@ -12,6 +12,7 @@ get in place of `os`, `SimOpen` in place of `open`.
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import io
 import itertools
@@ -30,6 +31,11 @@ _DIRECTORY, _FILE = stat.S_IFDIR | 0o700, stat.S_IFREG | 0o600
 
 def _fail(number: int, path: str = "") -> OSError:
     return OSError(number, os.strerror(number), path)
+
+
+def _is_aligned(buffer: memoryview) -> bool:
+    address = ctypes.addressof(ctypes.c_char.from_buffer(buffer)) if buffer else 0
+    return address % _PAGE == 0 and len(buffer) % _PAGE == 0
 
 
 @dataclass(eq=False, slots=True)
@@ -68,6 +74,7 @@ class Disk:
         self.size_bytes = 1 << 34
         self.used_bytes = 1 << 30
         self.full = False
+        self.direct_writes = 0  # which a power-off treats like all others: the device has a cache
         # Called before each operation that touches the disk; may raise OSError.
         self.before: Callable[[str, str], None] = lambda operation, path: None
         self.lost: dict[str, int] = {"kept": 0, "lost": 0, "torn": 0}
@@ -229,6 +236,7 @@ class _Open:
     disk: Disk
     path: str
     what: Inode | Directory
+    is_direct: bool = False
 
 
 class FileSystem:
@@ -266,7 +274,7 @@ class SimOs:
     """The functions of `os` that the drive process uses, on a FileSystem."""
 
     O_RDONLY, O_RDWR, O_CREAT = os.O_RDONLY, os.O_RDWR, os.O_CREAT
-    O_DIRECTORY, O_CLOEXEC = os.O_DIRECTORY, os.O_CLOEXEC
+    O_DIRECTORY, O_CLOEXEC, O_DIRECT = os.O_DIRECTORY, os.O_CLOEXEC, os.O_DIRECT
     POSIX_FADV_DONTNEED = 4
     path = posixpath
 
@@ -296,7 +304,9 @@ class SimOs:
             disk.link(*disk.parent(path), found)
         if flags & os.O_DIRECTORY and not isinstance(found, Directory):
             raise _fail(errno.ENOTDIR, path)
-        return self._files.open(disk, path, found)
+        descriptor = self._files.open(disk, path, found)
+        self._files.opened(descriptor).is_direct = bool(flags & os.O_DIRECT)
+        return descriptor
 
     def close(self, descriptor: int) -> None:
         self._files.opened(descriptor)
@@ -322,6 +332,12 @@ class SimOs:
         disk, inode = self._inode("write", descriptor)
         disk.truncate(inode, length)
 
+    def posix_fallocate(self, descriptor: int, offset: int, length: int) -> None:
+        disk, inode = self._inode("write", descriptor)
+        if disk.full:
+            raise _fail(errno.ENOSPC)
+        disk.truncate(inode, max(len(inode.data), offset + length))
+
     def pwrite(self, descriptor: int, data: bytes, offset: int) -> int:
         return self.pwritev(descriptor, [data], offset)
 
@@ -329,6 +345,9 @@ class SimOs:
         disk, inode = self._inode("write", descriptor)
         if disk.full:
             raise _fail(errno.ENOSPC)
+        if self._files.opened(descriptor).is_direct:
+            assert offset % _PAGE == 0 and all(map(_is_aligned, buffers)), "a device refuses this"
+            disk.direct_writes += 1
         data = b"".join(bytes(buffer) for buffer in buffers)
         disk.write(inode, data, offset)
         return len(data)

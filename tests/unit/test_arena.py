@@ -140,3 +140,14 @@ async def test_peers_find_room_while_clients_have_used_up_theirs() -> None:
     assert mine[0] is not None
     mine[0].release()
     assert (await waiting).view.nbytes == PAGE_BYTES
+
+
+async def test_spare_memory_is_bounded_and_keeps_nobody_waiting() -> None:
+    arena = Arena(32 * PAGE_BYTES)
+    spare = list(iter(lambda: arena.spare(PAGE_BYTES), None))
+    assert len(spare) == 8
+    assert arena.try_alloc(20 * PAGE_BYTES, Share.CLIENT), "clients have all of their share"
+    assert arena.try_alloc(4 * PAGE_BYTES, Share.PEER), "and peers something"
+    for slab in spare:
+        slab.release()
+    assert arena.spare(PAGE_BYTES) is None, "there is room, but little"

@@ -8,7 +8,6 @@ from collections.abc import Sequence
 
 import pytest
 
-from erasure.stripe import StripeLayout
 from node.errors import DeadlineExceeded, HoldfastError, NoSuchKey, QuorumLost, Unavailable
 from node.limits import LATE_DRIVE_S, MIB, QUIET_AFTER_S
 from node.model.listings import CompletedPart
@@ -16,8 +15,9 @@ from node.model.objects import NewObject
 from node.observe.condition import Step
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
+from node.quorum.messages import ShardWriteHeader
 from node.shards.bodies import BytesBody
-from node.shards.staging import LocalSink, Row
+from node.shards.receiver import ShardReceiver
 from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
 from tests.fakes.memory_drive import Disk
 from tests.unit.test_objects_everyday import content
@@ -511,12 +511,12 @@ def test_an_upload_that_is_given_up_leaves_no_file_behind_at_a_late_drive() -> N
     async def story(world: ClusterWorld) -> None:
         node = world.node(1)
         view = node.engine.cluster.views[0]
-        rows = tuple(Row(slot, slot, slot) for slot in view.by_node[node.name].slots)
-        layout = StripeLayout(LARGE, view.geometry.k, MIB)
+        rows = tuple((drive, b"header") for drive in view.by_node[node.name].drives)
+        header = ShardWriteHeader(bytes(16), LARGE, view.geometry.k, MIB, rows)
         node.drives[0].disk.delay_s = 1.5
-        sink = LocalSink(node.name, rows, view, layout, bytes(16), node.gate, 1e9)
-        await world.spawn(node.life, sink.open())
-        sink.abort()
+        receiver = ShardReceiver(header, node.gate, node.arena, node.engine.cluster.clock)
+        await world.spawn(node.life, receiver.open())
+        receiver.abort()
         await asyncio.sleep(5)
         assert not any(drive.stages for drive in node.drives)
 

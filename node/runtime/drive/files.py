@@ -21,12 +21,16 @@ import time
 from collections import deque
 from collections.abc import Callable, Mapping
 
+from erasure.errors import ShardHeaderError
+from erasure.frame import HEADER_BYTES, ShardHeader
 from node import limits
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
 from node.runtime.drive import layout
+from node.runtime.drive.direct import DirectFile
 from node.runtime.drive.door import ARENA_SHIFT
 from node.runtime.drive.faults import DriveError, of_os_error
+from node.runtime.drive.vectors import read_all, write_all
 from node.runtime.drive.writeback import start_writing
 
 REBUILD_SUFFIX = ".new"
@@ -43,6 +47,7 @@ class Stage:
         "broken",
         "data_id",
         "descriptor",
+        "direct",
         "idle_since",
         "operations",
         "path",
@@ -57,6 +62,7 @@ class Stage:
         self.target = target
         self.path = target + REBUILD_SUFFIX if rebuild else target
         self.descriptor = -1
+        self.direct: DirectFile | None = None  # while it is written past the page cache
         self.operations: deque[tuple[Callable[[Stage], verbs.Reply], Finish]] = deque()
         self.running = False
         self.broken: DriveError | None = None
@@ -66,6 +72,9 @@ class Stage:
 
     def wrote(self, begin: int, end: int) -> None:
         """Notes a run of bytes. Writers go from the front to the back, so there is hardly ever more than one."""
+        if begin == self.written[-1][1]:
+            self.written[-1] = (self.written[-1][0], end)
+            return
         first, *others = sorted((*self.written, (begin, end)))
         self.written = [first]
         for run in others:
@@ -74,6 +83,17 @@ class Stage:
                 self.written[-1] = (last[0], max(last[1], run[1]))
             else:
                 self.written.append(run)
+
+    def leave_direct(self) -> None:
+        """What did not fill a block, and all that follows, goes through the page cache. OSError."""
+        if self.direct is not None:
+            write_all(self.descriptor, [memoryview(self.direct.rest)], self.direct.offset)
+            self.close_direct()
+
+    def close_direct(self) -> None:
+        direct, self.direct = self.direct, None
+        if direct is not None:
+            direct.close()
 
 
 class _Timing:
@@ -91,13 +111,23 @@ class _Timing:
 class Files:
     """The shard files of one drive. Verbs return at once; `finish` is called on any thread."""
 
-    def __init__(self, path: str, arena: mmap.mmap, space: layout.Space, *, relaxed: bool) -> None:
+    def __init__(
+        self,
+        path: str,
+        arena: mmap.mmap,
+        space: layout.Space,
+        *,
+        relaxed: bool,
+        direct_block_bytes: int = 0,
+    ) -> None:
+        """`direct_block_bytes`: of node.runtime.drive.direct; 0: all files go through the page cache."""
         self._path = path
         self._quarantine = os.path.join(path, layout.QUARANTINE)
         self._arena = memoryview(arena)
         self.arenas: Mapping[int, memoryview] = {}  # of the node's workers, by their numbers
         self._space = space
         self._relaxed = relaxed
+        self._direct_block_bytes = direct_block_bytes
         self._lock = threading.Lock()
         self._stages: dict[bytes, Stage] = {}
         self.seen: set[bytes] | None = None  # ids opened while a sweep runs: not its business
@@ -133,7 +163,8 @@ class Files:
 
     def _is_behind(self, stage: Stage, verb: verbs.StageWrite) -> bool:
         gathered = verb.offset + verb.length - stage.started
-        return not self._relaxed and gathered >= limits.DRIVE_WRITE_BEHIND_BYTES
+        cached = stage.direct is None and not self._relaxed
+        return cached and gathered >= limits.DRIVE_WRITE_BEHIND_BYTES
 
     def sync(self, verb: verbs.StageSync, whole: Callable[[], None], finish: Finish) -> None:
         """`whole` is called on the file thread once the file and its directory are durable."""
@@ -272,15 +303,26 @@ class Files:
             if stage.descriptor < 0:
                 flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC
                 stage.descriptor = os.open(stage.path, flags, 0o600)
+            stage.close_direct()
             os.ftruncate(stage.descriptor, 0)
             stage.started = 0
-            stage.written = [(0, 0)]
-            _write_all(stage.descriptor, memoryview(header), 0)
-            stage.wrote(0, len(header))
+            stage.written = [(0, len(header))]
+            stage.direct = self._direct(stage.path, header)
+            if stage.direct is None:
+                write_all(stage.descriptor, [memoryview(header)], 0)
         except OSError as error:
             raise of_os_error(error, "creating a shard file", writing=True) from error
         stage.broken = None
         return verbs.Done()
+
+    def _direct(self, path: str, header: bytes) -> DirectFile | None:
+        """For a file that is long by its header, where the file system agrees."""
+        if self._direct_block_bytes and len(header) == HEADER_BYTES:
+            with contextlib.suppress(ShardHeaderError, OSError):
+                size = ShardHeader.decode(header).layout.shard_file_bytes
+                if size >= limits.DRIVE_DIRECT_FILE_BYTES:
+                    return DirectFile(path, size, header, self._direct_block_bytes)
+        return None
 
     def _write(self, stage: Stage, verb: verbs.StageWrite) -> verbs.Reply:
         if stage.broken is not None or stage.descriptor < 0:
@@ -289,7 +331,12 @@ class Files:
         self._space.need(verb.length)
         began = time.monotonic()
         try:
-            _write_all(stage.descriptor, view, verb.offset)
+            direct = stage.direct
+            if direct is not None and not self._space.tight():
+                direct.allocate(verb.offset + verb.length)
+            if direct is None or not direct.append(view, verb.offset, verb.arena_offset):
+                stage.leave_direct()
+                write_all(stage.descriptor, [view], verb.offset)
         except OSError as error:
             raise of_os_error(error, "writing a shard file", writing=True) from error
         end = verb.offset + verb.length
@@ -310,6 +357,7 @@ class Files:
                 DriveFault.BAD_REQUEST, f"the file has bytes {there}, not the {size} announced"
             )
         try:
+            stage.leave_direct()
             if not self._relaxed:
                 os.fsync(stage.descriptor)
             if stage.path != stage.target:
@@ -330,6 +378,7 @@ class Files:
         return verbs.Done()
 
     def _end(self, stage: Stage) -> None:
+        stage.close_direct()
         descriptor, stage.descriptor = stage.descriptor, -1
         with self._lock:
             if self._stages.get(stage.data_id) is stage:
@@ -339,17 +388,13 @@ class Files:
                 os.close(descriptor)
 
     def _read(self, verb: verbs.ShardRead) -> verbs.Reply:
-        view = self._slab(verb.arena_offset, verb.length)
+        runs = ((verb.length, verb.arena_offset), *verb.more)
+        views = [self._slab(arena_offset, length) for length, arena_offset in runs]
         began = time.monotonic()
         try:
             descriptor = os.open(self.path_of(verb.data_id), os.O_RDONLY | os.O_CLOEXEC)
             try:
-                done = 0
-                while done < len(view):
-                    count = os.preadv(descriptor, [view[done:]], verb.offset + done)
-                    if count == 0:
-                        break
-                    done += count
+                done = read_all(descriptor, views, verb.offset)
             finally:
                 os.close(descriptor)
         except OSError as error:
@@ -446,10 +491,3 @@ class Files:
     def _remove(self, path: str) -> None:
         with contextlib.suppress(OSError):  # what stays is found by the sweep
             os.unlink(path)
-
-
-def _write_all(descriptor: int, view: memoryview, offset: int) -> None:
-    while view:
-        count = os.pwritev(descriptor, [view], offset)
-        view = view[count:]
-        offset += count

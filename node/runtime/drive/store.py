@@ -17,7 +17,7 @@ from node import limits
 from node.config.reserve import DEFAULT_RESERVE, Reserve
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
-from node.runtime.drive import layout, recheck, rows, sweep
+from node.runtime.drive import direct, layout, recheck, rows, sweep
 from node.runtime.drive.ballast import Ballast
 from node.runtime.drive.catalog import Catalog
 from node.runtime.drive.engine import Engine, LockedError
@@ -50,6 +50,7 @@ class DriveOptions:
 
     path: str
     relaxed: bool = False
+    direct_io: bool = True
     reserve: Reserve = DEFAULT_RESERVE
     unlink_after_s: float = limits.DRIVE_UNLINK_AFTER_S
 
@@ -122,7 +123,14 @@ class Store:
         except DriveError:
             os.close(self._directory)
             raise
-        self.files = Files(options.path, arena, self._space, relaxed=options.relaxed)
+        is_direct = options.direct_io and not options.relaxed
+        self.files = Files(
+            options.path,
+            arena,
+            self._space,
+            relaxed=options.relaxed,
+            direct_block_bytes=direct.block_bytes(options.path) if is_direct else 0,
+        )
         self._syncer = Syncer(self.catalog, outlet.send, self._sync_failed, witness)
         self._scans = Scans(self.catalog)
         self._keys = Keys(self.catalog, self._space, time.monotonic)

@@ -1,0 +1,27 @@
+"""Reading and writing several buffers with one system call, which may do a part of it only."""
+
+from __future__ import annotations
+
+import os
+
+
+def read_all(descriptor: int, views: list[memoryview], offset: int) -> int:
+    """-> the bytes read: fewer than there is room for only at the end of the file."""
+    done = 0
+    while views and (count := os.preadv(descriptor, views, offset + done)):
+        views, done = _behind(views, count), done + count
+    return done
+
+
+def write_all(descriptor: int, views: list[memoryview], offset: int) -> None:
+    while any(views):
+        count = os.pwritev(descriptor, views, offset)
+        views, offset = _behind(views, count), offset + count
+
+
+def _behind(views: list[memoryview], count: int) -> list[memoryview]:
+    for index, view in enumerate(views):
+        if count < len(view):
+            return [view[count:], *views[index + 1 :]]
+        count -= len(view)
+    return []

@@ -1,0 +1,183 @@
+"""An upload on its way to this node's drives, from a peer or from this node itself.
+
+Theory of operation. The bytes come stripe after stripe, each with a frame for every drive. They are sorted into a slab
+by drive, so that a drive gets the frames of several stripes with one verb where memory is to spare: being woken costs
+it more than writing. Drives write from one slab while the next one fills.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from dataclasses import dataclass
+
+from erasure.stripe import StripeLayout
+from node.errors import TargetFailed
+from node.limits import BUFFER_WAIT_S, SHARD_WRITER_LAG_S, STRIPES_IN_FLIGHT, SYNC_BUDGET_S
+from node.protocol import verbs
+from node.quorum import messages
+from node.runtime.arena import PAGE_BYTES, Arena, Share, Slab
+from node.runtime.ports import Clock
+from node.shards.stripes import stripes_together
+from node.store.drive_gate import DriveGate, keeps_unfinished
+
+_SKIPPED = verbs.Failed(verbs.DriveFault.BAD_REQUEST, "not for a drive here")
+
+
+@dataclass(frozen=True, slots=True)
+class _Run:
+    """The frames of some stripes: `length` bytes at `offset` of each shard file."""
+
+    stripes: range
+    offset: int
+    length: int
+
+    @classmethod
+    def of(cls, layout: StripeLayout, first: int, most: int) -> _Run:
+        stripes = range(first, min(first + most, layout.stripes))
+        return cls(stripes, layout.frame_offset(first), sum(map(layout.frame_bytes, stripes)))
+
+    def start(self, row: int) -> int:
+        """Where a row lies in its slab: as far into a page as in its file, as direct I/O wants it."""
+        lead = self.offset % PAGE_BYTES
+        return lead + row * -(-(lead + self.length) // PAGE_BYTES) * PAGE_BYTES
+
+    def slab_bytes(self, rows: int) -> int:
+        return self.start(rows - 1) + self.length
+
+
+class ShardReceiver:
+    """One upload: `open`, `send` until all is there, `finish`; or `abort`. One user at a time."""
+
+    def __init__(
+        self,
+        header: messages.ShardWriteHeader,
+        gate: DriveGate,
+        arena: Arena,
+        clock: Clock,
+    ) -> None:
+        self._gate = gate
+        self._arena = arena
+        self._clock = clock
+        self._data_id = header.data_id
+        self._layout = StripeLayout(header.size, header.k, header.stripe_bytes)
+        self._rows = header.rows
+        self.faults = {row: _SKIPPED for row, (drive, _) in enumerate(header.rows) if not drive}
+        self._writing: deque[asyncio.Task[None]] = deque()
+        self._stripe = 0  # the first one that has no slab yet
+        self._filling: tuple[_Run, Slab] | None = None
+        self._gaps: deque[memoryview] = deque()  # of that slab, in the order of the bytes to come
+
+    async def open(self) -> None:
+        heads = enumerate(head for _, head in self._rows)
+        await self._each({row: verbs.StageOpen(self._data_id, head) for row, head in heads})
+
+    async def send(self, data: bytes | memoryview) -> None:
+        """The next bytes, however they are cut. On return `data` may change."""
+        left, gaps = memoryview(data), self._gaps
+        while left:
+            if not gaps:
+                await self._take_slab()
+            gap = gaps.popleft()
+            take = min(len(gap), len(left))
+            gap[:take], left = left[:take], left[take:]
+            if take < len(gap):
+                gaps.appendleft(gap[take:])
+            elif not gaps:
+                await self._write()
+
+    async def finish(self) -> tuple[bytes, ...]:
+        """-> an encoded reply for each row: Done where its file is durable."""
+        if self._gaps or self._stripe < self._layout.stripes:
+            raise TargetFailed("an upload ended early")
+        try:
+            await asyncio.gather(*self._writing)
+        except BaseException:
+            self.abort()  # nobody is going to end these files
+            raise
+        rows = range(len(self._rows))
+        whole = verbs.StageSync(self._data_id, self._layout.shard_file_bytes)
+        await self._each(dict.fromkeys(rows, whole))
+        return tuple(verbs.encode(self.faults.get(row, verbs.Done())) for row in rows)
+
+    def abort(self) -> None:
+        """Nothing of it is wanted."""
+        for task in self._writing:
+            task.cancel()
+        if self._filling is not None:
+            self._filling[1].release()
+            self._filling = None
+            self._gaps.clear()
+        for drive, _ in self._rows:  # those that failed or were late may have a part of it as well
+            if drive:
+                self._leave(drive)
+
+    async def _take_slab(self) -> None:
+        layout, rows = self._layout, len(self._rows)
+        if self._stripe >= layout.stripes:
+            raise TargetFailed("an upload brought more than it announced")
+        run = _Run.of(layout, self._stripe, stripes_together(layout))
+        slab = self._arena.spare(run.slab_bytes(rows)) if len(run.stripes) > 1 else None
+        if slab is None:
+            run, deadline = (
+                _Run.of(layout, self._stripe, 1),
+                self._clock.monotonic() + BUFFER_WAIT_S,
+            )
+            slab = await self._arena.alloc(
+                run.slab_bytes(rows), deadline=deadline, share=Share.PEER
+            )
+        self._filling, self._stripe = (run, slab), run.stripes.stop
+        starts = list(map(run.start, range(rows)))
+        for size in map(layout.frame_bytes, run.stripes):
+            self._gaps += [slab.view[at : at + size] for at in starts]
+            starts = [at + size for at in starts]
+
+    async def _write(self) -> None:
+        """Hands the slab that is full to the drives."""
+        assert self._filling is not None
+        (run, slab), self._filling = self._filling, None
+        wanted: dict[int, verbs.Verb] = {
+            row: verbs.StageWrite(
+                self._data_id, run.offset, slab.offset + run.start(row), run.length
+            )
+            for row in range(len(self._rows))
+        }
+        writing = asyncio.ensure_future(self._each(wanted, slab))
+        # Not in the task itself: what is called off before it began runs no line of it.
+        writing.add_done_callback(lambda _: slab.release())
+        self._writing.append(writing)
+        while len(self._writing) >= STRIPES_IN_FLIGHT:
+            await self._writing.popleft()
+
+    async def _each(self, wanted: dict[int, verbs.Verb], slab: Slab | None = None) -> None:
+        """One verb to each row's drive, all of one kind. A drive that fails or stays behind is out."""
+        chosen = [row for row in wanted if row not in self.faults]
+        if not chosen:
+            return
+
+        def call_group() -> asyncio.Future[tuple[bytes, ...]]:
+            return self._gate.together(
+                [(self._rows[row][0], verbs.encode(wanted[row])) for row in chosen],
+                tuple,
+                operation=type(wanted[chosen[0]]).__name__,
+                deadline=self._clock.monotonic() + SYNC_BUDGET_S,
+                late_s=SHARD_WRITER_LAG_S,
+                slabs=(slab,) if slab is not None else (),
+            )
+
+        answers = await (call_group() if slab is None else self._gate.in_turn(call_group))
+        for row, reply in zip(chosen, map(verbs.decode_reply, answers), strict=True):
+            if isinstance(reply, verbs.Failed):
+                self.faults.setdefault(row, reply)
+                if keeps_unfinished(wanted[row], reply):
+                    self._leave(self._rows[row][0])
+
+    def _leave(self, drive: bytes) -> None:
+        drop = verbs.StageDrop(self._data_id)
+        call = self._gate.call(drive, drop, deadline=self._clock.monotonic() + SYNC_BUDGET_S)
+        call.add_done_callback(_consume)
+
+
+def _consume(future: asyncio.Future[bytes]) -> None:
+    if not future.cancelled():
+        future.exception()

@@ -1,0 +1,141 @@
+"""Long shard files on a real file system: past the page cache, and the same bytes whatever happens on the way."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import mmap
+import os
+import queue
+import random
+from pathlib import Path
+
+import pytest
+
+from erasure.frame import HEADER_BYTES, ShardHeader
+from erasure.stripe import StripeLayout
+from node.limits import DRIVE_DIRECT_FILE_BYTES, MIB
+from node.protocol import verbs
+from node.protocol.verbs import DriveFault
+from node.runtime.drive import direct, files, layout
+from tests.contract.drive_world import LONG_S, NO_RESERVE
+
+DATA = b"1" * 16
+
+
+class Drive:
+    """One shard file with random content, and the verbs that write it."""
+
+    def __init__(self, path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        block = direct.block_bytes(str(path))
+        if not block:
+            pytest.skip("the temporary folder is on neither ext4 nor XFS")
+        self.arena = mmap.mmap(-1, 4 * MIB)
+        space = layout.Space(str(path), NO_RESERVE)
+        self.files = files.Files(
+            str(path), self.arena, space, relaxed=False, direct_block_bytes=block
+        )
+        self.path = Path(self.files.path_of(DATA))
+        self.path.parent.mkdir(parents=True)
+        self.cached_bytes = 0  # that went through the page cache
+        self.refuses: int | None = None  # the errno of direct writes
+        self._pwritev = os.pwritev
+        monkeypatch.setattr(os, "pwritev", self._watched)
+
+    def _watched(self, descriptor: int, views: list[memoryview], offset: int) -> int:
+        if not fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_DIRECT:
+            self.cached_bytes += sum(map(len, views))
+        elif self.refuses is not None:
+            raise OSError(self.refuses, os.strerror(self.refuses))
+        return self._pwritev(descriptor, views, offset)
+
+    def _ask(self, call, *arguments, **named):
+        done = queue.SimpleQueue()
+        call(*arguments, finish=done.put, **named)
+        return done.get(timeout=LONG_S)
+
+    def open(self, shard_bytes: int) -> None:
+        cut = StripeLayout(shard_bytes, 1, MIB)
+        header = ShardHeader.of(cut, data_id=DATA, shard=0, n=2).encode()
+        self.size = cut.shard_file_bytes
+        self.content = header + random.Random(shard_bytes).randbytes(self.size - HEADER_BYTES)
+        verb = verbs.StageOpen(DATA, header)
+        assert self._ask(self.files.open, verb, referenced=False, staged=False) == verbs.Done()
+
+    def write(self, begin: int, end: int, *, askew: int = 0):
+        at = begin % mmap.PAGESIZE + askew
+        self.arena[at : at + end - begin] = self.content[begin:end]
+        return self._ask(self.files.write, verbs.StageWrite(DATA, begin, at, end - begin))
+
+    def is_whole(self) -> bool:
+        synced = self._ask(self.files.sync, verbs.StageSync(DATA, self.size), lambda: None)
+        return synced == verbs.Done() and self.path.read_bytes() == self.content
+
+    def descriptors(self) -> int:
+        links = [os.path.realpath(each) for each in Path("/proc/self/fd").iterdir()]
+        return sum(link.startswith(str(self.path)) for link in links)
+
+
+@pytest.fixture
+def drive(tmp_path, monkeypatch):
+    return Drive(tmp_path, monkeypatch)
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_less_than_a_block_goes_through_the_page_cache_however_it_is_cut(drive, seed):
+    rng = random.Random(seed)
+    drive.open(rng.randrange(MIB, 3 * MIB))
+    at = HEADER_BYTES
+    while at < drive.size:
+        step = rng.choice((1, 100, -at % 4096 or 4096, 4096, 5000, 131_088, 524_304))
+        begin, at = at, min(at + step, drive.size)
+        assert drive.write(begin, at) == verbs.Done()
+    assert drive.is_whole()
+    assert drive.cached_bytes == drive.size % direct.block_bytes(str(drive.path))
+    assert drive.descriptors() == 0
+
+
+def test_a_short_file_stays_in_the_page_cache(drive):
+    drive.open(DRIVE_DIRECT_FILE_BYTES // 2)
+    drive.write(HEADER_BYTES, drive.size)
+    assert drive.is_whole() and drive.cached_bytes == drive.size
+
+
+@pytest.mark.parametrize("trouble", ["a gap", "memory askew", "the device"])
+def test_what_cannot_go_past_the_cache_goes_through_it(drive, trouble):
+    drive.open(3 * MIB)
+    drive.write(HEADER_BYTES, MIB + 5)
+    drive.refuses = errno.EINVAL if trouble == "the device" else None
+    pieces = [(MIB + 5, 2 * MIB + 9), (2 * MIB + 9, drive.size)]
+    for begin, end in reversed(pieces) if trouble == "a gap" else pieces:
+        assert drive.write(begin, end, askew=int(trouble == "memory askew")) == verbs.Done()
+    assert drive.is_whole() and drive.cached_bytes == drive.size - MIB
+
+
+def test_a_file_that_is_begun_anew_has_nothing_of_its_first_time(drive):
+    drive.open(3 * MIB)
+    drive.write(HEADER_BYTES, 2 * MIB + 5)
+    drive.open(2 * MIB)
+    drive.write(HEADER_BYTES, drive.size)
+    assert drive.is_whole() and drive.descriptors() == 0
+
+
+def test_room_that_was_taken_ahead_does_not_make_a_file_whole(drive):
+    drive.open(3 * MIB)
+    drive.write(HEADER_BYTES, MIB)
+    assert drive.path.stat().st_size == drive.size
+    assert not drive.is_whole()
+
+
+def test_a_full_device_ends_the_file_and_a_failing_one_condemns_the_drive(drive):
+    drive.open(2 * MIB)
+    drive.refuses = errno.ENOSPC
+    assert drive.write(HEADER_BYTES, MIB).fault == DriveFault.NO_SPACE
+    assert not drive.path.exists() and drive.descriptors() == 0
+    drive.open(2 * MIB)
+    drive.refuses = errno.EIO
+    assert drive.write(HEADER_BYTES, MIB).condemns
+
+
+def test_other_file_systems_are_left_alone():
+    assert direct.block_bytes("/proc") == direct.block_bytes("/no/such/folder") == 0

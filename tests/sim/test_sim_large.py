@@ -1,0 +1,61 @@
+"""Large objects in whole nodes: written past the page cache, and at the pace of the slowest client that is served."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import re
+
+import pytest
+
+from node.limits import MIB, MIN_CLIENT_BYTES_PER_S
+from tests.sim.world import World, simulate
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_what_went_past_the_page_cache_outlives_a_power_off_of_all(seed):
+    rng = random.Random(seed)
+    answered, under_way = (rng.randbytes(rng.randrange(2 * MIB, 7 * MIB)) for _ in range(2))
+
+    async def scenario(world: World) -> None:
+        await world.start()
+        request = world.client.request
+        assert (await request(1, "PUT", "/bucket")).status == 200
+        assert (await request(1, "PUT", "/bucket/key", body=answered)).status == 200
+        assert all(drive.disk.direct_writes for drive in world.room.drives.values())
+        second = asyncio.ensure_future(request(2, "PUT", "/bucket/key", body=under_way))
+        await asyncio.sleep(rng.uniform(0, 0.03))
+        for number in world.boxes:
+            world.power_off(number)
+        allowed = [under_way] if (await second).status == 200 else [answered, under_way]
+        for number in world.boxes:
+            world.power_on(number)
+        await world.until(world.all_serving, 60)
+        await world.settled(60)
+        assert (await request(3, "GET", "/bucket/key")).body in allowed
+
+    simulate(scenario, seed=seed)
+
+
+def test_a_slow_client_may_take_minutes_over_a_large_stripe():
+    """Peers hear nothing of the upload for that long."""
+    part = random.Random(1).randbytes(5 * MIB)
+
+    async def scenario(world: World) -> None:
+        await world.start()
+        request = world.client.request
+        assert (await request(1, "PUT", "/bucket")).status == 200
+        begun = await request(1, "POST", "/bucket/key", query=[("uploads", "")])
+        upload = re.search("<UploadId>(.*)</UploadId>", begun.body.decode())[1]
+        answer = await request(
+            1,
+            "PUT",
+            "/bucket/key",
+            query=[("partNumber", "7"), ("uploadId", upload)],
+            body=part,
+            bytes_per_s=MIN_CLIENT_BYTES_PER_S,
+            timeout_s=600,
+        )
+        assert answer.status == 200, answer
+
+    simulate(scenario, seed=1)

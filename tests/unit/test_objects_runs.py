@@ -1,0 +1,121 @@
+"""Drives get several stripes with one verb where memory is to spare, and the same bytes where it is not."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+
+import pytest
+
+from erasure.stripe import StripeLayout
+from node.errors import TargetFailed
+from node.limits import MIB
+from node.quorum.messages import ShardWriteHeader
+from node.shards.receiver import ShardReceiver
+from node.store.drive_gate import operation_of
+from tests.fakes.cluster_world import ClusterWorld, simulate
+from tests.fakes.memory_drive import MemoryDrive
+from tests.unit.test_objects_everyday import content
+from tests.unit.test_objects_faults import no_buffer_is_held
+
+SIZE = 8 * MIB + 77  # nine stripes
+
+
+@pytest.fixture
+def asked(monkeypatch):
+    """How often drives were asked for each verb."""
+    counts, answer = Counter(), MemoryDrive.answer
+
+    def counted(drive, frame):
+        counts[operation_of(frame[16:])] += 1
+        return answer(drive, frame)
+
+    monkeypatch.setattr(MemoryDrive, "answer", counted)
+    return counts
+
+
+def receiver_at(world: ClusterWorld) -> tuple[ShardReceiver, bytes]:
+    """For the drives of the first node; and as many bytes as it waits for."""
+    node = world.node(1)
+    rows = tuple((drive.disk.drive_id, bytes(256)) for drive in node.drives)
+    header = ShardWriteHeader(bytes(16), SIZE, 8, MIB, rows)
+    stream = content(len(rows) * (StripeLayout(SIZE, 8, MIB).shard_file_bytes - 256))
+    return ShardReceiver(header, node.gate, node.arena, node.engine.cluster.clock), stream
+
+
+@pytest.mark.parametrize(("is_short", "verbs_a_drive"), [(False, 3), (True, 9)])
+def test_verbs_are_few_unless_memory_is_short(asked, is_short, verbs_a_drive):
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        arenas = [node.arena for node in world.up() if is_short]
+        taken = [arena.try_alloc(arena.size_bytes * 2 // 3) for arena in arenas]
+        await world.put("k", content(SIZE))
+        assert await world.get("k") == content(SIZE)
+        assert (asked["StageWrite"], asked["ShardRead"]) == (16 * verbs_a_drive, 8 * verbs_a_drive)
+        for slab in taken:
+            slab.release()
+        await no_buffer_is_held(world)
+
+    simulate(story)
+
+
+def test_files_that_end_within_a_run_give_the_frames_that_they_have():
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        await world.put("k", content(SIZE))
+        for drive in world.node(1).drives:
+            (data,) = drive.disk.files.values()
+            del data[len(data) // 3 :]
+        assert await world.get("k", at=1) == await world.get("k", at=2) == content(SIZE)
+        await no_buffer_is_held(world)
+
+    simulate(story)
+
+
+@pytest.mark.parametrize("cut", [1000, 131_088, MIB + 4096, SIZE])
+def test_each_drive_gets_its_frames_however_the_stream_is_cut(cut):
+    async def story(world: ClusterWorld) -> None:
+        receiver, stream = receiver_at(world)
+        await receiver.open()
+        for at in range(0, len(stream), cut):
+            await receiver.send(stream[at : at + cut])
+        await receiver.finish()
+        layout, files, at = StripeLayout(SIZE, 8, MIB), [bytes(256)] * 4, 0
+        for size in map(layout.frame_bytes, range(layout.stripes)):
+            for row in range(4):
+                files[row], at = files[row] + stream[at : at + size], at + size
+        assert [drive.disk.files[bytes(16)] for drive in world.node(1).drives] == files
+
+    simulate(story)
+
+
+@pytest.mark.parametrize(("more", "why"), [(1, "more than it announced"), (-MIB, "ended early")])
+def test_a_stream_of_another_length_leaves_nothing_behind(more, why):
+    async def story(world: ClusterWorld) -> None:
+        receiver, stream = receiver_at(world)
+        await receiver.open()
+        with pytest.raises(TargetFailed, match=why):
+            await receiver.send((stream + b"x")[: len(stream) + more])
+            await receiver.finish()
+        receiver.abort()
+        await no_buffer_is_held(world)
+        assert not any(drive.stages or drive.disk.files for drive in world.node(1).drives)
+
+    simulate(story)
+
+
+def test_files_that_nobody_waits_for_while_they_are_written_are_dropped():
+    async def story(world: ClusterWorld) -> None:
+        receiver, stream = receiver_at(world)
+        await receiver.open()
+        for drive in world.node(1).drives:
+            drive.disk.delay_s = 0.5
+        await receiver.send(stream[:-1])
+        await asyncio.sleep(2)
+        await receiver.send(stream[-1:])
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(receiver.finish(), 1e-6)
+        await no_buffer_is_held(world)
+        assert not any(drive.stages for drive in world.node(1).drives)
+
+    simulate(story)
