@@ -24,7 +24,8 @@ class Case:
     clear: bool = False  # delete what it wrote: big objects would fill a tmpfs
     nodes: int = 4
     workers: tuple[int, ...] = ()  # HOLDFAST_WORKERS of the clusters that take turns
-    beside: bool = False  # measured in turns with bench.yardstick, where that is installed
+    beside: bool = False  # on a disk, in turns with bench.yardstick where that is installed
+    aim_beside: float | None = None  # so many times what the yardstick takes
 
 
 PER_MIB = "server_cpu_ms_per_mib"
@@ -66,12 +67,17 @@ def _sizes() -> list[Case]:
 def _large() -> list[Case]:
     """Large objects one and eight at a time, and those of a MiB."""
     found = []
-    for size, conns, count in (("64M", 1, 4), ("64M", 8, 16), ("1M", 8, 200)):
-        common = f"--size {size} --conns {conns} --count {count}"
-        for op, load in (
-            ("put", f"--op put {common}"),
-            # Several keys: a node has data shards of some, and has to decode the others.
-            ("get", f"--op get --prepare --keys {max(conns, 4)} {common}"),
+    for size, conns, count in (("64M", 1, 8), ("64M", 8, 16), ("1M", 8, 200)):
+        common, is_large = f"--size {size} --conns {conns}", size == "64M"
+        for op, load, aim, aim_beside in (
+            ("put", f"--op put {common} --count {count}", 14, 0.8),
+            # Several keys: a node has data shards of some, and has to decode the others. Out of the page cache.
+            (
+                "get",
+                f"--op get --prepare --keys 8 --warmup 8 {common} --count {3 * count}",
+                4,
+                0.45,
+            ),
         ):
             found.append(
                 Case(
@@ -81,6 +87,8 @@ def _large() -> list[Case]:
                     metric=PER_MIB,
                     clear=True,
                     beside=True,
+                    aim=None if is_large else aim,
+                    aim_beside=aim_beside if is_large else None,
                 )
             )
     return found
@@ -134,7 +142,7 @@ CASES: tuple[Case, ...] = (
         name="put-4k-32",
         durability="strict",
         load=_load("--op put --size 4K --conns 32 --duration 8"),
-        aim=1.2,
+        aim=1.5,
     ),
     Case(
         name="overwrite-4k-32",
@@ -145,12 +153,13 @@ CASES: tuple[Case, ...] = (
         name="get-4k-32",
         durability="strict",
         load=_load("--op get --prepare --prepare-conns 32 --keys 2000 --random --size 4K --conns 32 --duration 6"),
-        aim=0.8,
+        aim=0.7,
     ),
     Case(
         name="put-4k-1",
         durability="strict",
         load=_load("--op put --size 4K --conns 1 --count 500"),
+        aim=5,
     ),
     Case(
         name="get-4k-1",

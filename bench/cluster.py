@@ -26,8 +26,10 @@ NODES = 4
 DEV = [sys.executable, "-m", "node.cli", "dev"]
 
 
-def scratch_dir() -> Path:
+def scratch_dir(*, on_disk: bool = False) -> Path:
     """Memory where there is room, so that no disk is measured; else the temporary folder."""
+    if on_disk:
+        return Path(tempfile.mkdtemp(prefix="holdfast-bench-", dir="/var/tmp"))
     shm = Path("/dev/shm")
     with contextlib.suppress(OSError):
         if shutil.disk_usage(shm).free >= ROOM:
@@ -55,8 +57,10 @@ class ClusterFailed(RuntimeError):
 class DevCluster:
     """Nodes of four drives on this machine."""
 
-    def __init__(self, folder: Path, settings: dict[str, str], nodes: int = NODES) -> None:
-        self.folder, self.settings, self.nodes = folder, settings, nodes
+    def __init__(
+        self, folder: Path, settings: dict[str, str], nodes: int = NODES, checkout: Path = ROOT
+    ) -> None:
+        self.folder, self.settings, self.nodes, self.checkout = folder, settings, nodes, checkout
         self.access_key, self.secret_key = "bench-root", secrets.token_hex(16)
         self.base_port = free_base_port()
         self.process: subprocess.Popen[str] | None = None
@@ -77,6 +81,7 @@ class DevCluster:
         durability = settings.pop("HOLDFAST_DURABILITY", "strict")  # `dev` has an option for it
         env = {
             **inherited,
+            "PYTHONPATH": str(self.checkout),
             "HOLDFAST_ROOT_USER": self.access_key,
             "HOLDFAST_ROOT_PASSWORD": self.secret_key,
             **settings,
@@ -86,7 +91,7 @@ class DevCluster:
         begun = time.monotonic()
         self.process = subprocess.Popen(
             [*DEV, *options, "--base-port", str(self.base_port)],
-            cwd=ROOT,
+            cwd=self.checkout,
             env=env,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -6,18 +6,19 @@ import contextlib
 import secrets
 import shutil
 import subprocess
+import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from bench.cluster import ClusterFailed, free_base_port
+from bench.cluster import ROOT, ClusterFailed, free_base_port
 
 READY_S = 30.0
 
 
 def program() -> str | None:
-    """Where it is installed, if it is."""
-    return shutil.which("rclone")
+    """Where it is installed, if it is; `make test` fetches one."""
+    return shutil.which("rclone") or shutil.which(ROOT / "var/tools/clients/bin/rclone")
 
 
 class Rclone:
@@ -48,6 +49,8 @@ class Rclone:
         assert self.process.stderr is not None
         for line in self.process.stderr:
             if b"Starting s3 server" in line:
+                # It would stand still once the pipe is full.
+                threading.Thread(target=self.process.stderr.read, daemon=True).start()
                 return time.monotonic() - begun
         raise ClusterFailed("rclone did not start")
 
