@@ -17,8 +17,8 @@ import rocksdict
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.verbs import Tally
-from node.runtime.drive import rows
-from node.runtime.drive.engine import Engine, options_of
+from node.runtime.drive.catalog import rows
+from node.runtime.drive.catalog.engine import Engine, options_of
 
 
 def fill(folder: Path, bucket: str, like: str, keys: Iterable[str]) -> None:

@@ -188,6 +188,10 @@ GATHER_TURNS = 4  # of the event loop, that a batch of messages or verbs waits f
 PEER_MAX_MESSAGE_BYTES = 16 * MIB
 PEER_QUEUE_FRAMES = 8192
 PEER_STREAM_AHEAD_BYTES = 1 * MIB  # of each stream, received and not yet taken
+# A peer relays at its client's pace, so a download may stand still as long as a client may, and a bit.
+PEER_DOWNLOAD_IDLE_S = BODY_PROGRESS_TIMEOUT_S + 10.0
+# An upload comes in whole stripes, the first one when the second is there: that takes the slowest client minutes.
+PEER_UPLOAD_IDLE_S = PEER_DOWNLOAD_IDLE_S + 2 * LARGE_STRIPE_DATA_BYTES / MIN_CLIENT_BYTES_PER_S
 TELL_WAIT_S = 0.005  # how long a message that wants no reply waits for one to travel with
 HEARTBEAT_INTERVAL_S = 0.5
 QUIET_AFTER_S = 0.8  # a peer so long without a sign of life is asked last and waited for by nobody

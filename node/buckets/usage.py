@@ -1,4 +1,4 @@
-"""How much buckets hold: put together from the tallies that drives keep (node.runtime.drive.tallies).
+"""How much buckets hold: put together from the tallies that drives keep (node.runtime.drive.catalog.tallies).
 
 Theory of operation. Every drive of a set holds the records of all its keys, so drives that missed nothing have the same
 tallies, and one answer a set is enough. At least R of them are asked, and the middle answer counts: those that

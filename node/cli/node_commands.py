@@ -13,8 +13,8 @@ import typer
 from erasure.errors import ErasureError
 from erasure.geometry import Tolerance, tolerance
 from erasure.sites import SiteLoss, losses, pool_parity
-from node.cli import declaring
 from node.cli.client import get_status
+from node.cli.declare import declaring
 from node.cli.screen import screen, table
 from node.config.options import parse_listen
 from node.config.settings import WrongConfig, build, load

@@ -1,8 +1,8 @@
 """How far each drive had come, remembered by the other nodes: a drive that has forgotten is not asked again.
 
 Theory of operation (checked in tests/model/watermark_model.py). A drive's watermark is the number of the last write
-that it acknowledged (node.runtime.drive.watermarks). Nodes that share an erasure set tell each other what they know
-of all its drives whenever that has grown, and keep it on their own drives. After a start the drives of a node
+that it acknowledged (node.runtime.drive.catalog.watermarks). Nodes that share an erasure set tell each other what they
+know of all its drives whenever that has grown, and keep it on their own drives. After a start the drives of a node
 answer no question about keys until it has heard the others:
 
     round     every node that is not known to be dead has spoken; if one dies that has not, all speak again, since

@@ -12,15 +12,16 @@ from fastapi.responses import JSONResponse, Response
 from starlette.exceptions import HTTPException
 
 from iam.errors import IamError
-from node.console import api, bucket_pages, cluster_pages, identity_pages
 from node.console.access import Access
+from node.console.admin import api
 from node.console.data import data_router
 from node.console.edge import Edge
 from node.console.endings import Endings
 from node.console.errors import Fault, NotLoggedIn, translate
 from node.console.links import add_links
 from node.console.operations import add_operations
-from node.console.pages import PageModule, Pages, is_page, page_router, to_login
+from node.console.pages import bucket_pages, cluster_pages, identity_pages
+from node.console.pages.frame import PageModule, Pages, is_page, page_router, to_login
 from node.console.ports import ClusterView, Judge, Metrics, Migrations, Store
 from node.console.services import Identity, Services, Settings
 from node.console.storage import Storage

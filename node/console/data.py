@@ -10,7 +10,7 @@ from fastapi.responses import JSONResponse, Response
 from node import limits
 from node.console import models
 from node.console.access import Access
-from node.console.api import cluster_facts
+from node.console.admin.api import cluster_facts
 from node.console.objects import add_bucket_routes, add_object_routes
 from node.console.services import Services
 

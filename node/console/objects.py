@@ -15,8 +15,8 @@ from iam.model import owner_shown
 from node import limits
 from node.console import models
 from node.console.access import Access, Visitor
+from node.console.admin.buckets import seen
 from node.console.archive import Archive, names_in_archive
-from node.console.buckets import seen
 from node.console.services import Services, deadline_of
 from node.console.transfer import Download, announced_size, transfer_s
 from node.errors import CodedError

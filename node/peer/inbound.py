@@ -46,10 +46,6 @@ from node.runtime.turns import after_what_waits, wake
 T = TypeVar("T")
 
 HANDSHAKE_S = 3.0
-# A peer relays at its client's pace, so a download may stand still as long as a client may, and a bit.
-DOWNLOAD_IDLE_S = limits.BODY_PROGRESS_TIMEOUT_S + 10.0
-# An upload comes in whole stripes, the first one when the second is there: that takes the slowest client minutes.
-UPLOAD_IDLE_S = DOWNLOAD_IDLE_S + 2 * limits.LARGE_STRIPE_DATA_BYTES / limits.MIN_CLIENT_BYTES_PER_S
 STANDSTILL_S = 1.0
 # A handler's coroutine bounds itself by its deadline; this ends one that does not.
 OVERTIME_S = 1.0
@@ -305,7 +301,7 @@ class _Transfer:
 
     async def incoming(self) -> AsyncIterator[bytes]:
         while True:
-            data = await self._bounded(self._stream.receive(), UPLOAD_IDLE_S)
+            data = await self._bounded(self._stream.receive(), limits.PEER_UPLOAD_IDLE_S)
             if data is None:
                 raise TransferBroken("the upload broke off before its end mark")
             if not data:
@@ -313,7 +309,7 @@ class _Transfer:
             yield data
 
     async def send(self, data: bytes | memoryview) -> None:
-        await self._bounded(self._stream.send(data), DOWNLOAD_IDLE_S)
+        await self._bounded(self._stream.send(data), limits.PEER_DOWNLOAD_IDLE_S)
 
     async def _bounded(self, step: Awaitable[T], idle_s: float) -> T:
         try:

@@ -1,7 +1,7 @@
 """Drives that have forgotten what they acknowledged are made new ones, where the others of their set can fill them.
 
-Theory of operation. Such a drive never answers again (node.runtime.drive.watermarks), and what it holds is old, not
-lost: as a new drive it takes back every shard file that is still right, and gets the rest from the others
+Theory of operation. Such a drive never answers again (node.runtime.drive.catalog.watermarks), and what it holds is
+old, not lost: as a new drive it takes back every shard file that is still right, and gets the rest from the others
 (node.repair.rebuild). Nobody needs to say so while a read quorum of drives is left: one of them knows of whatever was
 acknowledged. With fewer, somebody has to decide: perhaps the right content of a drive is at hand.
 """

@@ -31,7 +31,7 @@ from node.s3.bucket_imports import Draft, Drafting, Import, settings_in
 from node.s3.handlers import objects
 from node.s3.handlers.buckets import delete as delete_bucket
 from node.s3.handlers.buckets import seen_by
-from node.s3.handlers.performing import authorize, perform
+from node.s3.handlers.common.performing import authorize, perform
 from node.s3.messages import members
 from node.s3.operations.table import OPERATIONS
 from node.s3.routing import header_map

@@ -11,7 +11,7 @@ import pytest
 
 from node.limits import MIB
 from node.protocol import verbs
-from node.runtime.drive.ballast import PARTS, Ballast
+from node.runtime.drive.catalog.ballast import PARTS, Ballast
 from node.runtime.drive_client import DriveSettings
 from tests.contract.drive_world import drive_world, new_epoch, object_record, tombstone
 

@@ -17,7 +17,8 @@ from erasure.stripe import StripeLayout
 from node.limits import DRIVE_DIRECT_FILE_BYTES, MIB
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
-from node.runtime.drive import direct, files, layout
+from node.runtime.drive import layout
+from node.runtime.drive.shards import direct, files
 from tests.contract.drive_world import LONG_S, NO_RESERVE
 
 DATA = b"1" * 16

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from node.protocol import verbs
 from node.runtime.arena import Arena
-from node.runtime.drive.engine import Engine
+from node.runtime.drive.catalog.engine import Engine
 from tests.contract.drive_world import (
     DRIVE,
     drive_world,

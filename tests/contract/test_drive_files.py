@@ -17,8 +17,9 @@ from node.protocol import epoch as ep
 from node.protocol import verbs
 from node.protocol.register import Repaired
 from node.protocol.verbs import DriveFault
-from node.runtime.drive import files, layout
-from node.runtime.drive.writeback import start_writing
+from node.runtime.drive import layout
+from node.runtime.drive.shards import files
+from node.runtime.drive.shards.writeback import start_writing
 from tests.contract.drive_world import (
     NO_RESERVE,
     World,

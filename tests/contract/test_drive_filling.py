@@ -117,7 +117,7 @@ async def test_commits_of_an_older_view_are_refused_for_good(tmp_path: Path) -> 
 
 
 async def test_a_catalog_that_lost_its_rows_is_refused_until_it_is_retired(tmp_path: Path) -> None:
-    from node.runtime.drive.engine import Engine
+    from node.runtime.drive.catalog.engine import Engine
 
     async with drive_world(tmp_path, formatted=False) as world:
         assert await world.ask(verbs.FormatWrite(FORMED), NO_DRIVE) == verbs.Done()

@@ -19,7 +19,7 @@ from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
-from node.runtime.drive.engine import Engine
+from node.runtime.drive.catalog.engine import Engine
 from node.runtime.drive.faults import DriveError
 from node.runtime.drive_client import DriveSettings
 from tests.contract.drive_world import (

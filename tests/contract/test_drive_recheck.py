@@ -15,8 +15,9 @@ import pytest
 
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
-from node.runtime.drive import layout, lost_tail, recheck
-from node.runtime.drive.engine import Engine
+from node.runtime.drive import layout, recheck
+from node.runtime.drive.catalog import lost_tail
+from node.runtime.drive.catalog.engine import Engine
 from node.runtime.drive.faults import DriveError
 from node.runtime.drive.serve import HEAD, Server
 from node.runtime.drive.store import DriveOptions

@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 from node.protocol import verbs
-from node.runtime.drive.remains import Remains
+from node.runtime.drive.shards.remains import Remains
 from node.runtime.drive_client import DriveSettings
 from tests.contract.drive_world import (
     NO_RESERVE,

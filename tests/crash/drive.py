@@ -1,7 +1,7 @@
 """A drive in memory whose syncs take time, and which a power-off may cut at any operation.
 
 What is written is seen at once and durable after the next flush; answers that name it wait for that, as
-node.runtime.drive.syncer has it. A power-off keeps, loses or tears what was not flushed: of the catalog
+node.runtime.drive.catalog.syncer has it. A power-off keeps, loses or tears what was not flushed: of the catalog
 a beginning of its batches is left, since its log is read up to the first broken record; of a shard file that
 was being written anything may be left.
 """

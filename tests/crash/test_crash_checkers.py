@@ -20,8 +20,8 @@ from node.protocol.record import Kind
 from node.protocol.verbs import DriveFault
 from node.quorum.lookup import Lookup
 from node.repair.heal import Healed, Healer
-from node.runtime.drive.catalog import Catalog
-from node.runtime.drive.keys import Keys
+from node.runtime.drive.catalog.catalog import Catalog
+from node.runtime.drive.catalog.keys import Keys
 from node.shards.receiver import ShardReceiver
 from tests.crash import checkers
 from tests.crash.drive import CrashDrive

@@ -12,7 +12,7 @@ from node.protocol import record as records
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
 from node.repair.pending import turn_of
-from node.runtime.drive import rows
+from node.runtime.drive.catalog import rows
 from tests.crash.story import (
     KEY,
     LARGE_NEW,

@@ -21,19 +21,19 @@ from node.limits import (
 )
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
-from node.runtime.drive.catalog import Catalog
+from node.runtime.drive.catalog.catalog import Catalog
+from node.runtime.drive.catalog.keys import Keys
+from node.runtime.drive.catalog.scans import Scans
+from node.runtime.drive.catalog.scrub import Scrubs
+from node.runtime.drive.catalog.several import several
 from node.runtime.drive.faults import DriveError
-from node.runtime.drive.keys import Keys
-from node.runtime.drive.remains import Remains
-from node.runtime.drive.scans import Scans
-from node.runtime.drive.scrub import Scrubs
-from node.runtime.drive.several import several
+from node.runtime.drive.shards.remains import Remains
 
 DELAY_S = 0.0005
 
 
 class MemoryEngine:
-    """node.runtime.drive.engine.Engine without a disk."""
+    """node.runtime.drive.catalog.engine.Engine without a disk."""
 
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes] = {}
@@ -434,7 +434,7 @@ class MemoryDrive:
 
 
 def check_frames(data: bytes, data_id: bytes) -> None:
-    """What node.runtime.drive.whole does to a file, on bytes."""
+    """What node.runtime.drive.shards.whole does to a file, on bytes."""
     scan_frames(data, data_id, 0, 1 << 62)
 
 
@@ -442,7 +442,7 @@ def scan_frames(data: bytes, data_id: bytes, block: int, max_bytes: int) -> tupl
     """The same to a piece of it."""
     import os
 
-    from node.runtime.drive.whole import scan_blocks
+    from node.runtime.drive.shards.whole import scan_blocks
 
     descriptor = os.memfd_create("shard")
     try:

@@ -17,10 +17,10 @@ from node.protocol import record as rec
 from node.protocol import register as reg
 from node.protocol import verbs
 from node.protocol.register import Entry, Register
-from node.runtime.drive.catalog import Catalog
-from node.runtime.drive.engine import Engine
+from node.runtime.drive.catalog.catalog import Catalog
+from node.runtime.drive.catalog.engine import Engine
+from node.runtime.drive.catalog.keys import Keys
 from node.runtime.drive.faults import DriveError
-from node.runtime.drive.keys import Keys
 from node.runtime.drive.layout import Space
 from tests.contract.drive_world import NO_RESERVE
 

@@ -15,12 +15,12 @@ from hypothesis import strategies as st
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol import verbs
-from node.runtime.drive import rows
-from node.runtime.drive.catalog import Catalog
-from node.runtime.drive.engine import Engine
-from node.runtime.drive.keys import Keys
+from node.runtime.drive.catalog import rows
+from node.runtime.drive.catalog.catalog import Catalog
+from node.runtime.drive.catalog.engine import Engine
+from node.runtime.drive.catalog.keys import Keys
+from node.runtime.drive.catalog.scans import Scans
 from node.runtime.drive.layout import Space
-from node.runtime.drive.scans import Scans
 from tests.contract.drive_world import NO_RESERVE
 
 OBJECT, TOMBSTONE, UNDECIDED = "object", "tombstone", "undecided"

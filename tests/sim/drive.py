@@ -24,24 +24,15 @@ from node import limits
 from node.errors import HoldfastError, Shed, TargetFailed
 from node.protocol.verbs import DriveFault
 from node.runtime.arena import Arena
-from node.runtime.drive import (
-    direct,
-    files,
-    layout,
-    remains,
-    serve,
-    store,
-    sweep,
-    vectors,
-    watermarks,
-    whole,
-)
-from node.runtime.drive.catalog import Catalog
+from node.runtime.drive import layout, serve, store
+from node.runtime.drive.catalog import watermarks
+from node.runtime.drive.catalog.catalog import Catalog
+from node.runtime.drive.catalog.syncer import Encoded
 from node.runtime.drive.faults import DriveError
 from node.runtime.drive.inbox import HEAD, Message
 from node.runtime.drive.serve import Server
+from node.runtime.drive.shards import direct, files, remains, sweep, vectors, whole
 from node.runtime.drive.store import DriveOptions
-from node.runtime.drive.syncer import Encoded
 from node.runtime.drive.witness import Witness
 from tests.fakes.memory_drive import MemoryEngine
 from tests.sim.filesystem import Disk, FileSystem, SimOpen, SimOs
@@ -105,7 +96,7 @@ class Log(MemoryEngine):
 
 
 class SimEngine:
-    """node.runtime.drive.engine.Engine on the disk at a path."""
+    """node.runtime.drive.catalog.engine.Engine on the disk at a path."""
 
     damage = ""  # rows rot one by one here, never a whole block
 
@@ -158,7 +149,7 @@ class SimEngine:
 
 
 class SimSyncer:
-    """node.runtime.drive.syncer.Syncer with timers in place of its thread."""
+    """node.runtime.drive.catalog.syncer.Syncer with timers in place of its thread."""
 
     is_quick = False  # every flush takes its time here
 

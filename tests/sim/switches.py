@@ -18,9 +18,9 @@ from node.protocol import verbs
 from node.protocol.judge import Answer, Outcome, Verdict
 from node.protocol.register import Entry, Register
 from node.quorum import lookup
-from node.runtime.drive.keys import Keys
-from node.runtime.drive.let_go import LetGo
-from node.runtime.drive.syncer import Encoded
+from node.runtime.drive.catalog.keys import Keys
+from node.runtime.drive.catalog.let_go import LetGo
+from node.runtime.drive.catalog.syncer import Encoded
 from tests.sim.drive import SimSyncer
 
 

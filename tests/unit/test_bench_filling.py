@@ -8,11 +8,11 @@ from bench.filling import fill
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol import verbs
-from node.runtime.drive.catalog import Catalog
-from node.runtime.drive.engine import Engine
-from node.runtime.drive.keys import Keys
+from node.runtime.drive.catalog.catalog import Catalog
+from node.runtime.drive.catalog.engine import Engine
+from node.runtime.drive.catalog.keys import Keys
+from node.runtime.drive.catalog.scans import Scans
 from node.runtime.drive.layout import Space
-from node.runtime.drive.scans import Scans
 from tests.contract.drive_world import NO_RESERVE
 
 DRIVE = bytes(range(16))

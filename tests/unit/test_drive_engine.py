@@ -9,7 +9,7 @@ import pytest
 import rocksdict
 
 from node.limits import COMPACTION_NICE, KIB
-from node.runtime.drive.engine import Engine
+from node.runtime.drive.catalog.engine import Engine
 from node.runtime.drive.faults import DriveError
 
 ROWS = 12_000

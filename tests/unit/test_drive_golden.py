@@ -16,9 +16,10 @@ import xxhash
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol.verbs import DriveFault
-from node.runtime.drive import catalog as catalogs
-from node.runtime.drive import layout, rows
-from node.runtime.drive.catalog import Catalog
+from node.runtime.drive import layout
+from node.runtime.drive.catalog import catalog as catalogs
+from node.runtime.drive.catalog import rows
+from node.runtime.drive.catalog.catalog import Catalog
 from node.runtime.drive.faults import DriveError
 from node.store import format as formats
 from node.store.format import VERSION, FormatError, decode_format, encode_format, migrated

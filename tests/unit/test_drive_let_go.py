@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from node.limits import ATTEMPT_LIFE_S, DRIVE_LET_GO_KEPT, DRIVE_RECALL_S
 from node.protocol import verbs
-from node.runtime.drive.keys import Keys
+from node.runtime.drive.catalog.keys import Keys
+from node.runtime.drive.catalog.let_go import LetGo
 from node.runtime.drive.layout import Space
-from node.runtime.drive.let_go import LetGo
 from tests.contract.drive_world import NO_RESERVE
 from tests.property.test_catalog_oracle import KEYS, SMALL, Drive, drive, epoch, record
 

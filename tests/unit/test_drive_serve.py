@@ -20,10 +20,12 @@ from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
-from node.runtime.drive import files, layout, sweep, syncer
-from node.runtime.drive.engine import Engine
+from node.runtime.drive import layout
+from node.runtime.drive.catalog import syncer
+from node.runtime.drive.catalog.engine import Engine
 from node.runtime.drive.faults import DriveError
 from node.runtime.drive.serve import HEAD, Server
+from node.runtime.drive.shards import files, sweep
 from node.runtime.drive.store import DriveOptions
 from tests.contract.drive_world import NO_RESERVE
 from tests.fakes.footprint import remembered

@@ -11,10 +11,10 @@ from node.protocol import record as rec
 from node.protocol import verbs
 from node.protocol.record import SYSTEM_BUCKET, VERSION_PREFIX
 from node.protocol.verbs import Tally
-from node.runtime.drive import rows
-from node.runtime.drive.catalog import Catalog
+from node.runtime.drive.catalog import rows
+from node.runtime.drive.catalog.catalog import Catalog
+from node.runtime.drive.catalog.keys import Keys
 from node.runtime.drive.faults import DriveError
-from node.runtime.drive.keys import Keys
 from tests.fakes.memory_drive import Disk
 
 BUCKETS = ("one", "two", "empty")

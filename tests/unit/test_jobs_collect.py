@@ -12,7 +12,7 @@ from node.limits import COLLECT_AFTER_S, COLLECT_SETTLE_S, COLLECT_STRAY_S, MIB
 from node.protocol import record as records
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
-from node.runtime.drive import rows
+from node.runtime.drive.catalog import rows
 from tests.fakes.cluster_world import ClusterWorld, FakeNode, simulate
 from tests.fakes.memory_drive import Disk
 from tests.unit.test_objects_everyday import content

@@ -9,7 +9,7 @@ import pytest
 
 from node.limits import DRIVE_STATE_CHECK_S, MIB, SCRUB_EVERY_S
 from node.protocol import verbs
-from node.runtime.drive import rows
+from node.runtime.drive.catalog import rows
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.unit.test_objects_everyday import content
 from tests.unit.test_objects_faults import rot_file, rot_inline

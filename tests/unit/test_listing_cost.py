@@ -12,7 +12,7 @@ from node.model.listings import Listing
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol import verbs
-from node.runtime.drive import rows
+from node.runtime.drive.catalog import rows
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.fakes.memory_drive import Disk, MemoryCursor
 

@@ -33,7 +33,7 @@ def rot_file(disk: Disk, at: int = -5) -> None:
 
 def rot_inline(world: ClusterWorld, disk: Disk, key: str) -> None:
     """Flips a bit of an inline shard, and lets the row's checksum agree: rot from before it was sealed."""
-    from node.runtime.drive import rows
+    from node.runtime.drive.catalog import rows
 
     name = b"bucket\0" + key.encode()
     row = rows.REGISTER + name

@@ -16,7 +16,7 @@ from node.model.listings import CompletedPart
 from node.model.objects import Conditions, NewObject
 from node.protocol import record as records
 from node.protocol.record import Kind
-from node.runtime.drive import rows
+from node.runtime.drive.catalog import rows
 from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
 from tests.sim.history import Kind as Did

@@ -34,7 +34,7 @@ async def background_census(world: ClusterWorld, number: int = 1) -> Census:
 
 def lose_row(world: ClusterWorld, slot: int, key: bytes) -> None:
     """A drive that forgot a key altogether, as after a lying sync."""
-    from node.runtime.drive import rows
+    from node.runtime.drive.catalog import rows
 
     disk = world.disk(slot)
     disk.engine.write({rows.REGISTER + key: None}, {})

@@ -40,7 +40,7 @@ def filling(world: ClusterWorld) -> bool:
 
 
 def registers(disk: Disk) -> dict[bytes, bytes]:
-    from node.runtime.drive import rows
+    from node.runtime.drive.catalog import rows
 
     found = disk.engine.scan(rows.REGISTER, rows.after(rows.REGISTER))
     return {row[1:]: rows.decode_register(row, value).highest for row, value in found}

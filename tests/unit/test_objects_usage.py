@@ -16,7 +16,7 @@ from node.model.objects import NewObject
 from node.model.versions import ENABLED, VERSIONING
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
-from node.runtime.drive import rows
+from node.runtime.drive.catalog import rows
 from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, simulate
 

@@ -27,7 +27,7 @@ from tests.fakes.virtual_time import LoopClock, run_virtual
 
 
 class Drive:
-    """One drive: what node.runtime.drive.watermarks answers, in a few lines."""
+    """One drive: what node.runtime.drive.catalog.watermarks answers, in a few lines."""
 
     def __init__(self, name: str) -> None:
         self.drive_id = name.encode().ljust(16)

@@ -13,9 +13,10 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable
 
-from node.runtime.drive import layout, lost_tail
+from node.runtime.drive import layout
+from node.runtime.drive.catalog import lost_tail
 from node.runtime.drive.faults import DriveError, of_os_error
-from node.runtime.drive.whole import check_blocks
+from node.runtime.drive.shards.whole import check_blocks
 
 
 def drop_cached(directory: str) -> None:

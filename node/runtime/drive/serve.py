@@ -22,12 +22,12 @@ import msgspec
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
 from node.runtime.drive import layout
-from node.runtime.drive.engine import Engine
+from node.runtime.drive.catalog.engine import Engine
+from node.runtime.drive.catalog.syncer import Encoded
+from node.runtime.drive.catalog.watermarks import believe
 from node.runtime.drive.faults import DriveError
 from node.runtime.drive.inbox import HEAD, Inbox, Message
 from node.runtime.drive.store import DriveOptions, Outlet, Store
-from node.runtime.drive.syncer import Encoded
-from node.runtime.drive.watermarks import believe
 from node.runtime.drive.witness import Witness
 
 DRIVE_ID_BYTES = 16

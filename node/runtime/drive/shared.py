@@ -25,11 +25,11 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from node.protocol import verbs
+from node.runtime.drive.catalog.syncer import Encoded
 from node.runtime.drive.door import LETTER
 from node.runtime.drive.inbox import HEAD, Inbox, Message
 from node.runtime.drive.serve import DRIVE_ID_BYTES, Server
 from node.runtime.drive.store import DriveOptions
-from node.runtime.drive.syncer import Encoded
 from node.runtime.drive.witness import Witness
 
 _CALL_BITS = 32

@@ -17,19 +17,21 @@ from node import limits
 from node.config.reserve import DEFAULT_RESERVE, Reserve
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
-from node.runtime.drive import direct, layout, recheck, rows, sweep
-from node.runtime.drive.ballast import Ballast
-from node.runtime.drive.catalog import Catalog
-from node.runtime.drive.engine import Engine, LockedError
+from node.runtime.drive import layout, recheck
+from node.runtime.drive.catalog import rows
+from node.runtime.drive.catalog.ballast import Ballast
+from node.runtime.drive.catalog.catalog import Catalog
+from node.runtime.drive.catalog.engine import Engine, LockedError
+from node.runtime.drive.catalog.keys import Keys
+from node.runtime.drive.catalog.scans import Scans
+from node.runtime.drive.catalog.scrub import Scrubs
+from node.runtime.drive.catalog.several import several
+from node.runtime.drive.catalog.syncer import Encoded, Syncer
+from node.runtime.drive.catalog.watermarks import Memory, forgetful
 from node.runtime.drive.faults import DriveError
-from node.runtime.drive.files import Files
-from node.runtime.drive.keys import Keys
-from node.runtime.drive.remains import Remains
-from node.runtime.drive.scans import Scans
-from node.runtime.drive.scrub import Scrubs
-from node.runtime.drive.several import several
-from node.runtime.drive.syncer import Encoded, Syncer
-from node.runtime.drive.watermarks import Memory, forgetful
+from node.runtime.drive.shards import direct, sweep
+from node.runtime.drive.shards.files import Files
+from node.runtime.drive.shards.remains import Remains
 from node.runtime.drive.witness import Witness
 
 # What a drive answers before the node has heard how far it had come.

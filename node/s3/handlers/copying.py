@@ -9,10 +9,10 @@ from node.errors import CodedError, IsDeleteMarker, NoSuchKey, NoSuchVersion
 from node.model import names
 from node.model.objects import NewObject
 from node.protocol.record import Record
-from node.s3.handlers.announcing import announce
+from node.s3.handlers.common.announcing import announce
+from node.s3.handlers.common.records import reveal_missing
 from node.s3.handlers.keeping import keeping_headers
 from node.s3.handlers.objects import new_object
-from node.s3.handlers.records import reveal_missing
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, Headers, escape

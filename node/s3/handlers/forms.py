@@ -22,7 +22,7 @@ from node.model.listings import CompletedPart
 from node.model.objects import Body, NewObject
 from node.protocol.record import Record
 from node.s3.authorization.context import condition_context
-from node.s3.handlers.announcing import announce
+from node.s3.handlers.common.announcing import announce
 from node.s3.handlers.configuration import TAGGING_GRAMMAR, tags_of
 from node.s3.handlers.objects import new_object
 from node.s3.messages import encryption, grammar, members

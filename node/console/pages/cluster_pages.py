@@ -9,8 +9,8 @@ from fastapi import Request
 from fastapi.responses import Response
 
 from node.console import models, runbooks, verdict
-from node.console.api import active_alerts, cluster_facts
-from node.console.pages import Link, PageRouter, Pages, clock_time
+from node.console.admin.api import active_alerts, cluster_facts
+from node.console.pages.frame import Link, PageRouter, Pages, clock_time
 from node.console.services import Services, deadline_of
 from node.errors import CodedError, HoldfastError
 from node.model.replication import REPLICATION

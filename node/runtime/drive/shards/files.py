@@ -27,11 +27,11 @@ from node import limits
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault
 from node.runtime.drive import layout
-from node.runtime.drive.direct import DirectFile
 from node.runtime.drive.door import ARENA_SHIFT
 from node.runtime.drive.faults import DriveError, of_os_error
-from node.runtime.drive.vectors import read_all, write_all
-from node.runtime.drive.writeback import start_writing
+from node.runtime.drive.shards.direct import DirectFile
+from node.runtime.drive.shards.vectors import read_all, write_all
+from node.runtime.drive.shards.writeback import start_writing
 
 REBUILD_SUFFIX = ".new"
 _WEIGHT = 1 / 16  # of one frame in the smoothed time
@@ -120,7 +120,7 @@ class Files:
         relaxed: bool,
         direct_block_bytes: int = 0,
     ) -> None:
-        """`direct_block_bytes`: of node.runtime.drive.direct; 0: all files go through the page cache."""
+        """`direct_block_bytes`: of node.runtime.drive.shards.direct; 0: all files go through the page cache."""
         self._path = path
         self._quarantine = os.path.join(path, layout.QUARANTINE)
         self._arena = memoryview(arena)
@@ -428,7 +428,7 @@ class Files:
         return found
 
     def _check(self, verb: verbs.ShardCheck, path: str = "") -> verbs.Reply:
-        from node.runtime.drive.whole import check_blocks
+        from node.runtime.drive.shards.whole import check_blocks
 
         try:
             descriptor = os.open(path or self.path_of(verb.data_id), os.O_RDONLY | os.O_CLOEXEC)
@@ -447,7 +447,7 @@ class Files:
         return verbs.Count(found)
 
     def _scan(self, verb: verbs.ShardScan) -> verbs.Reply:
-        from node.runtime.drive.whole import scan_blocks
+        from node.runtime.drive.shards.whole import scan_blocks
 
         try:
             descriptor = os.open(self.path_of(verb.data_id), os.O_RDONLY | os.O_CLOEXEC)

@@ -16,7 +16,7 @@ import mmap
 import os
 
 from node.limits import DRIVE_ALLOCATE_AHEAD_BYTES
-from node.runtime.drive.vectors import write_all
+from node.runtime.drive.shards.vectors import write_all
 
 # Others take the flag and copy all the same (tmpfs), or make other promises with it (NFS, ZFS, Btrfs).
 _EXT4, _XFS = 0xEF53, 0x58465342

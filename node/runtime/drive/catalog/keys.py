@@ -15,12 +15,12 @@ from node.protocol import register as reg
 from node.protocol import verbs
 from node.protocol.register import Entry, Register
 from node.protocol.verbs import DriveFault
-from node.runtime.drive import rows
-from node.runtime.drive.catalog import MAX_KEY_BYTES, Catalog, bad_key
+from node.runtime.drive.catalog import rows
+from node.runtime.drive.catalog.catalog import MAX_KEY_BYTES, Catalog, bad_key
+from node.runtime.drive.catalog.let_go import LetGo
+from node.runtime.drive.catalog.tallies import tallied
 from node.runtime.drive.faults import DriveError
 from node.runtime.drive.layout import Space
-from node.runtime.drive.let_go import LetGo
-from node.runtime.drive.tallies import tallied
 
 Answer = tuple[verbs.Reply, bool]
 

@@ -12,8 +12,8 @@ from node.protocol import record as rec
 from node.protocol import verbs
 from node.protocol.register import Entry
 from node.protocol.verbs import DriveFault
-from node.runtime.drive import rows
-from node.runtime.drive.catalog import Catalog, data_ids
+from node.runtime.drive.catalog import rows
+from node.runtime.drive.catalog.catalog import Catalog, data_ids
 from node.runtime.drive.faults import DriveError
 
 MAX_PAGE = 10_000

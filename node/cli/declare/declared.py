@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from node.cli.bucket_documents import SETTINGS
+from node.cli.declare.bucket_documents import SETTINGS
 from node.config import text_files
 from node.config.sizes import parse_size
 from node.errors import ConfigError
@@ -52,7 +52,7 @@ class Limits(msgspec.Struct, omit_defaults=True):
 
 
 class Bucket(msgspec.Struct):
-    """`settings`: by their names in node.cli.bucket_documents, in its order."""
+    """`settings`: by their names in node.cli.declare.bucket_documents, in its order."""
 
     limits: Limits
     settings: dict[str, Table]

@@ -20,9 +20,9 @@ import tomli_w
 import typer
 
 from node.cli.asking import ConsoleOption, Endpoint, ask, ask_all
-from node.cli.bucket_documents import SETTINGS, Buckets, Table, same
 from node.cli.client import Access, RequestFailed, access_from, send_signed
-from node.cli.declared import Bucket, Declared, Key, User, read, secret_of
+from node.cli.declare.bucket_documents import SETTINGS, Buckets, Table, same
+from node.cli.declare.declared import Bucket, Declared, Key, User, read, secret_of
 from node.cli.moving_in import DryRun
 from node.config.sources import environment
 from node.errors import ConfigError

@@ -16,7 +16,7 @@ from node import limits
 from node.console import session
 from node.console.access import Access
 from node.console.errors import TooManyAttempts
-from node.console.pages import PageRouter, Pages, is_ours
+from node.console.pages.frame import PageRouter, Pages, is_ours
 from node.console.services import Services, deadline_of
 from node.errors import ClientError, CodedError, Unavailable
 from node.identity.callers import Credential

@@ -1,4 +1,4 @@
-"""Groups and roles of the caller's account, under /admin/v1. Judged as users are: see node.console.identities."""
+"""Groups and roles of the caller's account, under /admin/v1. Judged as users are: see node.console.admin.identities."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from iam.model import Group as StoredGroup
 from iam.model import Role as StoredRole
 from node.console import models
 from node.console.access import Access
-from node.console.identities import page
+from node.console.admin.identities import page
 from node.console.ports import Allowed
 
 

@@ -14,7 +14,7 @@ from collections.abc import Callable
 
 from node.limits import DRIVE_QUARANTINE_KEEP_S
 from node.runtime.drive import layout
-from node.runtime.drive.files import REBUILD_SUFFIX
+from node.runtime.drive.shards.files import REBUILD_SUFFIX
 
 
 def sweep(path: str, owned: Callable[[bytes], bool], rebuilding: Callable[[bytes], bool]) -> int:

@@ -22,8 +22,8 @@ from node.protocol import verbs
 from node.protocol.record import NOTHING, Counted
 from node.protocol.register import Register
 from node.protocol.verbs import Tally
-from node.runtime.drive import rows
-from node.runtime.drive.engine import Engine
+from node.runtime.drive.catalog import rows
+from node.runtime.drive.catalog.engine import Engine
 from node.runtime.drive.faults import DriveError
 
 _MAX_PAGE = 10_000
@@ -41,7 +41,7 @@ class _Recount:
 
 
 class Catalog(Protocol):
-    """Of node.runtime.drive.catalog."""
+    """Of node.runtime.drive.catalog.catalog."""
 
     engine: Engine
     wall: Callable[[], float]

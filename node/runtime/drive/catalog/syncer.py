@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable, Sequence
 
 from node import limits
-from node.runtime.drive.catalog import Catalog
+from node.runtime.drive.catalog.catalog import Catalog
 from node.runtime.drive.faults import DriveError
 from node.runtime.drive.witness import Witness
 

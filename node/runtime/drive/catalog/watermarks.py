@@ -23,9 +23,9 @@ from node.limits import DRIVE_OPENINGS_KEPT
 from node.protocol import verbs
 from node.protocol.verbs import DriveFault, Watermark
 from node.protocol.watermarks import Watermarks
-from node.runtime.drive import rows
-from node.runtime.drive.catalog import Catalog
-from node.runtime.drive.engine import Engine
+from node.runtime.drive.catalog import rows
+from node.runtime.drive.catalog.catalog import Catalog
+from node.runtime.drive.catalog.engine import Engine
 from node.runtime.drive.faults import DriveError
 from node.runtime.drive.witness import Witness
 

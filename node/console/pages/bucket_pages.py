@@ -7,9 +7,9 @@ from urllib.parse import quote
 from fastapi import Request
 from fastapi.responses import RedirectResponse, Response
 
-from node.console.buckets import seen
+from node.console.admin.buckets import seen
 from node.console.objects import list_page
-from node.console.pages import Link, PageRouter, Pages
+from node.console.pages.frame import Link, PageRouter, Pages
 from node.console.services import deadline_of
 
 NAVIGATION = (Link(group="Storage", title="Buckets", path="/buckets", icon="bucket"),)

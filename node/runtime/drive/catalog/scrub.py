@@ -13,8 +13,8 @@ from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol import verbs
 from node.protocol.register import Entry
-from node.runtime.drive import rows
-from node.runtime.drive.catalog import Catalog, data_ids
+from node.runtime.drive.catalog import rows
+from node.runtime.drive.catalog.catalog import Catalog, data_ids
 from node.runtime.drive.faults import DriveError
 
 _MAX_FILES = 10_000  # named on one page

@@ -15,11 +15,11 @@ from iam.model import canonical_id
 from node import limits
 from node.console import models
 from node.console.access import Access
-from node.console.buckets import add_bucket_routes
-from node.console.groups import add_group_routes, add_role_routes
-from node.console.identities import add_identity_routes, page
-from node.console.migrations import add_migration_routes
-from node.console.policy_tools import add_policy_tools
+from node.console.admin.buckets import add_bucket_routes
+from node.console.admin.groups import add_group_routes, add_role_routes
+from node.console.admin.identities import add_identity_routes, page
+from node.console.admin.migrations import add_migration_routes
+from node.console.admin.policy_tools import add_policy_tools
 from node.console.runbooks import runbook
 from node.console.services import Services, deadline_of
 from node.errors import CodedError

@@ -1,7 +1,7 @@
 """RocksDB behind one narrow class: the only module that imports rocksdict, the seam where its errors end.
 
 rocksdict holds the GIL in everything but `flush_wal`; that is why a drive has a process of its own,
-and why writes go without sync and the flush follows in a thread (node.runtime.drive.syncer).
+and why writes go without sync and the flush follows in a thread (node.runtime.drive.catalog.syncer).
 """
 
 from __future__ import annotations

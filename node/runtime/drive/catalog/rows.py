@@ -7,7 +7,7 @@
     s data_id      a shard file that is whole and synced, but that no record refers to yet
     t key          a tombstone was accepted here, when: a hint for the collector, the register is the truth
     b bucket       the bucket's fenced generation
-    c bucket       how many objects it has, and their bytes (node.runtime.drive.tallies)
+    c bucket       how many objects it has, and their bytes (node.runtime.drive.catalog.tallies)
     m name         format of the catalog, floor, clean shutdown
     (shards) key epoch   inline shards too large to be embedded, in a column family with blob files
 

@@ -21,10 +21,10 @@ from node.protocol import record as rec
 from node.protocol import verbs
 from node.protocol.register import Entry, Register
 from node.protocol.verbs import DriveFault
-from node.runtime.drive import rows
-from node.runtime.drive.engine import Engine
+from node.runtime.drive.catalog import rows
+from node.runtime.drive.catalog.engine import Engine
+from node.runtime.drive.catalog.tallies import Tallies
 from node.runtime.drive.faults import DriveError
-from node.runtime.drive.tallies import Tallies
 
 # What happens to shard files: (data id, new row, staged used up).
 References = list[tuple[bytes, rows.DataRow | None, bool]]

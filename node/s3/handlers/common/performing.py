@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from node.errors import NoSuchKey, NoSuchVersion
 from node.s3.authorization.context import condition_context
-from node.s3.handlers.records import reveal_missing
+from node.s3.handlers.common.records import reveal_missing
 from node.s3.shapes import Operation, Request
 
 T = TypeVar("T")

@@ -1,6 +1,6 @@
 """The frame of the console's pages: templates, the menu, errors, and the files that pages load.
 
-A page is a module like node.console.cluster_pages; static/console.js says how one is added.
+A page is a module like node.console.pages.cluster_pages; static/console.js says how one is added.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from node.console.errors import Fault
 from node.console.services import Services
 from node.errors import CodedError
 
-_HERE = Path(__file__).parent
+_CONSOLE = Path(__file__).parents[1]
 _TYPES = {
     ".css": "text/css; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",
@@ -84,7 +84,7 @@ class Pages:
             loader=jinja2.DictLoader(
                 {
                     path.name: path.read_text("utf-8")
-                    for path in (_HERE / "templates").glob("*.html")
+                    for path in (_CONSOLE / "templates").glob("*.html")
                 }
             ),
             autoescape=True,
@@ -164,7 +164,7 @@ def page_router(pages: Pages, modules: Sequence[PageModule]) -> PageRouter:
     router.page("/login")(pages.login)
     for module in modules:
         module.add_pages(router, pages)
-    static = _HERE / "static"
+    static = _CONSOLE / "static"
     files = {
         path.relative_to(static).as_posix(): (path.read_bytes(), _TYPES[path.suffix])
         for path in static.rglob("*")

@@ -1,0 +1,1 @@
+"""A drive's shard files: writing, reading and verifying them, and letting them go."""
