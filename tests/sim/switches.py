@@ -18,9 +18,9 @@ from node.protocol import verbs
 from node.protocol.judge import Answer, Outcome, Verdict
 from node.protocol.register import Entry, Register
 from node.quorum import lookup
-from node.runtime.drive.catalog.keys import Keys
 from node.runtime.drive.catalog.let_go import LetGo
 from node.runtime.drive.catalog.syncer import Encoded
+from node.runtime.drive.store import Store
 from tests.sim.drive import SimSyncer
 
 
@@ -48,10 +48,15 @@ def _commit_alone(
 _rules_commit = registers.commit
 
 
-def _fence_in_words(self: Keys, verb: verbs.Fence) -> tuple[verbs.Reply, bool]:
-    """Answers as if it had promised, and forgets it."""
-    state, waits = self.read(verbs.Read(verb.key))
+def _fence_in_words(self: Store, verb: object) -> tuple[verbs.Reply, bool] | None:
+    """Answers as if it had promised, and forgets it. Not in Keys: a drive that is open has its methods bound."""
+    if not isinstance(verb, verbs.Fence):
+        return _rules_small(self, verb)
+    state, waits = _rules_small(self, verbs.Read(verb.key))
     return verbs.State(max(state.highest, verb.epoch), state.floor, state.entries), waits
+
+
+_rules_small = Store.small
 
 
 def _collect_without_floor(
@@ -106,7 +111,7 @@ _everything = property(lambda _: 0)
 
 _TARGETS: dict[str, tuple[tuple[Any, str, Any], ...]] = {
     "base check": ((registers, "commit", _commit_unchecked),),
-    "fence": ((Keys, "fence", _fence_in_words),),
+    "fence": ((Store, "small", _fence_in_words),),
     "sync before ack": ((SimSyncer, "answer", _answer_unsynced),),
     "decided check": ((lookup, "judge", _newest_is_the_version),),
     "refusal": ((lookup, "judge", _older_will_do),),
