@@ -214,7 +214,8 @@ class ShardStream:
         except HoldfastError as error:
             await self._ready.put(error)
         except asyncio.CancelledError:
-            raise
+            # By `close`. A task that ends cancelled keeps the traceback: megabytes in a circle.
+            return
         else:
             await self._ready.put(TargetFailed(f"{self.node} ended the stream"))
         finally:

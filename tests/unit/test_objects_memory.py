@@ -5,14 +5,17 @@ It comes seldom, pages and shards are large, and each of its walks stops the nod
 
 from __future__ import annotations
 
+import asyncio
 import gc
+import weakref
 from collections import Counter
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncGenerator, Callable, Coroutine
 from typing import Any
 
 import pytest
 
 from node.limits import MIB
+from node.shards.streams import Frames, ShardStream
 from tests.fakes.cluster_world import ClusterWorld
 from tests.fakes.virtual_time import run_virtual
 
@@ -73,3 +76,33 @@ def test_an_operation_leaves_nothing_to_the_garbage_collector(story: Story) -> N
         gc.garbage.clear()
         gc.enable()
     assert left.total() < 10, left
+
+
+async def test_a_stream_that_is_closed_while_it_waits_lets_go_of_what_it_holds() -> None:
+    """As for every client who turns out to be slow, or leaves."""
+    waits, ended = asyncio.Event(), asyncio.Event()
+    held = []
+
+    async def frames() -> AsyncGenerator[Frames, None]:
+        message = memoryview(bytearray(MIB))
+        held.append(weakref.ref(message))
+        try:
+            bound = asyncio.timeout(60)  # which knows its task
+            async with bound:
+                waits.set()
+                await asyncio.Event().wait()
+            yield Frames(0, [message])
+        finally:
+            asyncio.get_running_loop().call_soon(ended.set)
+
+    gc.disable()
+    try:
+        stream = ShardStream("node", (0,), 0, 1)
+        stream.start(frames(), lambda seconds: None)
+        await waits.wait()
+        stream.close()
+        del stream
+        await ended.wait()
+        assert held[0]() is None
+    finally:
+        gc.enable()
