@@ -74,7 +74,7 @@ def _large() -> list[Case]:
             # Several keys: a node has data shards of some, and has to decode the others. Out of the page cache.
             (
                 "get",
-                f"--op get --prepare --keys 8 --warmup 8 {common} --count {3 * count}",
+                f"--op get --prepare --keys 4 --warmup {4 * conns} {common} --count {3 * count}",
                 4,
                 0.45,
             ),

@@ -8,6 +8,7 @@ import mmap
 import os
 import queue
 import random
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -19,7 +20,7 @@ from node.protocol import verbs
 from node.protocol.verbs import DriveFault
 from node.runtime.drive import layout
 from node.runtime.drive.shards import direct, files
-from tests.contract.drive_world import LONG_S, NO_RESERVE
+from tests.contract.drive_world import LONG_S, NO_RESERVE, SETTINGS, drive_world
 
 DATA = b"1" * 16
 
@@ -136,6 +137,19 @@ def test_a_full_device_ends_the_file_and_a_failing_one_condemns_the_drive(drive)
     drive.open(2 * MIB)
     drive.refuses = errno.EIO
     assert drive.write(HEADER_BYTES, MIB).condemns
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_direct"),
+    [({}, True), ({"direct_io": False}, False), ({"relaxed": True}, False)],
+)
+async def test_a_drive_process_does_as_it_is_set(drive, tmp_path, settings, is_direct):
+    cut = StripeLayout(2 * MIB, 1, MIB)
+    header = ShardHeader.of(cut, data_id=DATA, shard=0, n=2).encode()
+    async with drive_world(tmp_path / "drive", settings=replace(SETTINGS, **settings)) as world:
+        assert await world.ask(verbs.StageOpen(DATA, header)) == verbs.Done()
+        assert await world.ask(verbs.StageWrite(DATA, 256, 256, 8192)) == verbs.Done()
+        assert (world.file(DATA).stat().st_size != 256 + 8192) is is_direct
 
 
 def test_other_file_systems_are_left_alone():

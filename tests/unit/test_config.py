@@ -54,6 +54,11 @@ def test_a_plain_environment() -> None:
     assert settings.region == "us-east-1"
 
 
+def test_direct_io_is_on_unless_it_is_switched_off() -> None:
+    assert load_with().direct_io and not load_with(DIRECT_IO="OFF").direct_io
+    assert "HOLDFAST_DIRECT_IO: 'auto' is none of on, off" in problems_with(DIRECT_IO="auto")
+
+
 def test_flags_beat_the_environment_which_beats_the_file(tmp_path: Path) -> None:
     file = tmp_path / "holdfast.toml"
     file.write_text('region = "from-file"\nlog_level = "debug"\ndomain = "s3.example.com"\n')
