@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from erasure.stripe import StripeLayout
@@ -76,15 +77,27 @@ class ShardReceiver:
         """The next bytes, however they are cut. On return `data` may change."""
         left, gaps = memoryview(data), self._gaps
         while left:
-            if not gaps:
-                await self._take_slab()
+            if not gaps and not self._try_slab():
+                await self._await_slab()
             gap = gaps.popleft()
             take = min(len(gap), len(left))
             gap[:take], left = left[:take], left[take:]
             if take < len(gap):
                 gaps.appendleft(gap[take:])
             elif not gaps:
-                await self._write()
+                await self._hand_over()
+
+    async def send_stripe(self, slab: Slab, begin: int, end: int) -> None:
+        """The same for a whole stripe that lies in this node's arena.
+
+        Who holds one slab must not wait for another: where there is none, the drives write from this one.
+        """
+        if self._gaps or self._try_slab():
+            await self.send(slab.view[begin:end])
+            return
+        run = _Run.of(self._layout, self._stripe, 1)
+        self._stripe += 1
+        await self._write(run, slab, lambda row: begin + row * run.length)
 
     async def finish(self) -> tuple[bytes, ...]:
         """-> an encoded reply for each row: Done where its file is durable."""
@@ -112,42 +125,49 @@ class ShardReceiver:
             if drive:
                 self._leave(drive)
 
-    async def _take_slab(self) -> None:
-        layout, rows = self._layout, len(self._rows)
-        if self._stripe >= layout.stripes:
+    def _try_slab(self) -> bool:
+        """Takes one for the next stripes, if there is one now."""
+        if self._stripe >= self._layout.stripes:
             raise TargetFailed("an upload brought more than it announced")
-        run = _Run.of(layout, self._stripe, stripes_together(layout))
-        slab = self._arena.spare(run.slab_bytes(rows)) if len(run.stripes) > 1 else None
+        run = _Run.of(self._layout, self._stripe, stripes_together(self._layout))
+        slab = self._arena.spare(run.slab_bytes(len(self._rows))) if len(run.stripes) > 1 else None
         if slab is None:
-            run, deadline = (
-                _Run.of(layout, self._stripe, 1),
-                self._clock.monotonic() + BUFFER_WAIT_S,
-            )
-            slab = await self._arena.alloc(
-                run.slab_bytes(rows), deadline=deadline, share=Share.PEER
-            )
+            run = _Run.of(self._layout, self._stripe, 1)
+            slab = self._arena.try_alloc(run.slab_bytes(len(self._rows)), Share.PEER)
+        if slab is not None:
+            self._begin(run, slab)
+        return slab is not None
+
+    async def _await_slab(self) -> None:
+        run = _Run.of(self._layout, self._stripe, 1)
+        size, deadline = run.slab_bytes(len(self._rows)), self._clock.monotonic() + BUFFER_WAIT_S
+        self._begin(run, await self._arena.alloc(size, deadline=deadline, share=Share.PEER))
+
+    def _begin(self, run: _Run, slab: Slab) -> None:
         self._filling, self._stripe = (run, slab), run.stripes.stop
-        starts = list(map(run.start, range(rows)))
-        for size in map(layout.frame_bytes, run.stripes):
+        starts = list(map(run.start, range(len(self._rows))))
+        for size in map(self._layout.frame_bytes, run.stripes):
             self._gaps += [slab.view[at : at + size] for at in starts]
             starts = [at + size for at in starts]
 
-    async def _write(self) -> None:
-        """Hands the slab that is full to the drives."""
+    async def _hand_over(self) -> None:
+        """The slab is full."""
         assert self._filling is not None
         (run, slab), self._filling = self._filling, None
-        wanted: dict[int, verbs.Verb] = {
-            row: verbs.StageWrite(
-                self._data_id, run.offset, slab.offset + run.start(row), run.length
-            )
-            for row in range(len(self._rows))
-        }
-        writing = asyncio.ensure_future(self._each(wanted, slab))
+        writing = asyncio.ensure_future(self._write(run, slab, run.start))
         # Not in the task itself: what is called off before it began runs no line of it.
         writing.add_done_callback(lambda _: slab.release())
         self._writing.append(writing)
         while len(self._writing) >= STRIPES_IN_FLIGHT:
             await self._writing.popleft()
+
+    async def _write(self, run: _Run, slab: Slab, start: Callable[[int], int]) -> None:
+        """`start(row)`: where its frames lie in the slab."""
+        wanted: dict[int, verbs.Verb] = {
+            row: verbs.StageWrite(self._data_id, run.offset, slab.offset + start(row), run.length)
+            for row in range(len(self._rows))
+        }
+        await self._each(wanted, slab)
 
     async def _each(self, wanted: dict[int, verbs.Verb], slab: Slab | None = None) -> None:
         """One verb to each row's drive, all of one kind. A drive that fails or stays behind is out."""

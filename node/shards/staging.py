@@ -51,9 +51,9 @@ class Stripe:
     frame_bytes: int
     users: int = 0
 
-    def frames(self, rows: Sequence[Row]) -> memoryview:
-        """Of rows that follow each other."""
-        return self.slab.view[rows[0].row * self.frame_bytes :][: len(rows) * self.frame_bytes]
+    def span(self, rows: Sequence[Row]) -> tuple[int, int]:
+        """Begin and end in the slab of rows that follow each other."""
+        return rows[0].row * self.frame_bytes, (rows[0].row + len(rows)) * self.frame_bytes
 
     def done(self) -> None:
         self.users -= 1
@@ -85,7 +85,7 @@ class Sink:
     async def open(self) -> None:
         raise AssertionError("a sink defines its own way to open")
 
-    async def write(self, frames: memoryview) -> None:
+    async def write(self, stripe: Stripe) -> None:
         """Its rows of the next stripe. On return they may change."""
         raise AssertionError("a sink defines its own way to write")
 
@@ -120,8 +120,8 @@ class LocalSink(Sink):
         await self._receiver.open()
         self._check()
 
-    async def write(self, frames: memoryview) -> None:
-        await self._receiver.send(frames)
+    async def write(self, stripe: Stripe) -> None:
+        await self._receiver.send_stripe(stripe.slab, *stripe.span(self.rows))
         self._check()
 
     async def finish(self) -> Sequence[bytes]:
@@ -149,10 +149,11 @@ class PeerSink(Sink):
     async def open(self) -> None:
         self._upload = await self._begin()
 
-    async def write(self, frames: memoryview) -> None:
+    async def write(self, stripe: Stripe) -> None:
         assert self._upload is not None
-        for at in range(0, len(frames), PEER_FRAME_BYTES):
-            await self._upload.send(frames[at : at + PEER_FRAME_BYTES])
+        begin, end = stripe.span(self.rows)
+        for at in range(begin, end, PEER_FRAME_BYTES):
+            await self._upload.send(stripe.slab.view[at : min(at + PEER_FRAME_BYTES, end)])
 
     async def finish(self) -> Sequence[bytes]:
         assert self._upload is not None
@@ -256,7 +257,7 @@ class ShardWriters:
                     sink.arrived.clear()
                     await sink.arrived.wait()
                 began = self._clock.monotonic()
-                await sink.write(sink.queue[0].frames(sink.rows))
+                await sink.write(sink.queue[0])
                 speeds.note(Work.STORE, sink.node, self._clock.monotonic() - began)
                 sink.queue.popleft().done()
                 self._progress.set()

@@ -43,6 +43,19 @@ def receiver_at(world: ClusterWorld) -> tuple[ShardReceiver, bytes]:
     return ShardReceiver(header, node.gate, node.arena, node.engine.cluster.clock), stream
 
 
+def files_at(world: ClusterWorld) -> list[bytes]:
+    return [drive.disk.files[bytes(16)] for drive in world.node(1).drives]
+
+
+def files_of(stream: bytes) -> list[bytes]:
+    """What each of the four drives is to have."""
+    layout, files, at = StripeLayout(SIZE, 8, MIB), [bytes(256)] * 4, 0
+    for size in map(layout.frame_bytes, range(layout.stripes)):
+        for row in range(4):
+            files[row], at = files[row] + stream[at : at + size], at + size
+    return files
+
+
 @pytest.mark.parametrize(("is_short", "verbs_a_drive"), [(False, 3), (True, 9)])
 def test_verbs_are_few_unless_memory_is_short(asked, is_short, verbs_a_drive):
     async def story(world: ClusterWorld) -> None:
@@ -55,6 +68,27 @@ def test_verbs_are_few_unless_memory_is_short(asked, is_short, verbs_a_drive):
         for slab in taken:
             slab.release()
         await no_buffer_is_held(world)
+
+    simulate(story)
+
+
+def test_a_stripe_of_this_node_waits_for_no_further_buffer():
+    """Uploads that hold all there is would wait for each other."""
+
+    async def story(world: ClusterWorld) -> None:
+        (receiver, stream), arena = receiver_at(world), world.node(1).arena
+        layout, own = StripeLayout(SIZE, 8, MIB), arena.try_alloc(len(stream))
+        own.view[:] = stream
+        await receiver.open()
+        at, rest = 0, None
+        for stripe in range(layout.stripes):
+            if stripe == 4:  # the first ones had memory to spare
+                await asyncio.sleep(1)
+                rest = arena.try_alloc(arena.free_bytes)
+            begin, at = at, at + 4 * layout.frame_bytes(stripe)
+            await receiver.send_stripe(own, begin, at)
+        await receiver.finish()
+        assert rest is not None and files_at(world) == files_of(stream)
 
     simulate(story)
 
@@ -80,11 +114,7 @@ def test_each_drive_gets_its_frames_however_the_stream_is_cut(cut):
         for at in range(0, len(stream), cut):
             await receiver.send(stream[at : at + cut])
         await receiver.finish()
-        layout, files, at = StripeLayout(SIZE, 8, MIB), [bytes(256)] * 4, 0
-        for size in map(layout.frame_bytes, range(layout.stripes)):
-            for row in range(4):
-                files[row], at = files[row] + stream[at : at + size], at + size
-        assert [drive.disk.files[bytes(16)] for drive in world.node(1).drives] == files
+        assert files_at(world) == files_of(stream)
 
     simulate(story)
 

@@ -35,9 +35,8 @@ class DirectFile:
 
     def __init__(self, path: str, size: int, head: bytes, block: int) -> None:
         assert len(head) < block
-        self._buffer = memoryview(
-            mmap.mmap(-1, block, mmap.MAP_PRIVATE)
-        )  # aligned, as bytes are not
+        # Aligned, as bytes are not.
+        self._buffer = memoryview(mmap.mmap(-1, block, mmap.MAP_PRIVATE))
         self._descriptor = os.open(path, os.O_RDWR | os.O_DIRECT | os.O_CLOEXEC)
         self._size = size
         self._block = block
