@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Gets what the tests need beyond .venv: the laboratory's tools and promtool. As root on Debian or Ubuntu
-# they are installed; elsewhere the tests that need them skip and give this reason. Starts no service.
+# Installs what the tests need beyond .venv: other clients, real servers and the laboratory's tools. Starts no service.
+# Tests whose program is missing are skipped. With REQUIRE_SERVERS=1, as in CI, a missing server is an error.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -25,11 +25,27 @@ if ! { "$clients/bin/aws" --version && "$clients/bin/s3cmd" --version && "$clien
     echo "test-setup: could not get them; the tests of these clients and servers will skip"
 fi
 
-# Helm is a Go module, and no package of Debian. Once built it is kept.
-if ! [ -x var/tools/bin/helm ] && command -v go >/dev/null; then
-  echo "test-setup: building helm"
-  GOBIN="$PWD/var/tools/bin" CGO_ENABLED=0 timeout 900 go install -ldflags='-s -w' helm.sh/helm/v4/cmd/helm@v4.3.2 \
-    2>/dev/null || echo "test-setup: could not build it; the tests of the chart will skip"
+unavailable() { # REASON
+  if [ -n "${REQUIRE_SERVERS:-}" ]; then
+    echo "test-setup: $1" >&2
+    exit 1
+  fi
+  echo "test-setup: $1; the tests that need them will skip"
+}
+
+servers=var/tools/servers
+packages=tests/servers/conda-packages.txt
+if ! cmp -s "$packages" "$servers/installed-for"; then
+  echo "test-setup: installing MinIO, mc, SeaweedFS, Garage, Vault, Kubernetes and Helm from conda-forge"
+  rm -rf "$servers"
+  if ! command -v micromamba >/dev/null; then
+    unavailable "micromamba is missing, so these servers cannot be installed"
+  elif timeout 1200 micromamba create --yes --quiet --prefix "$PWD/$servers" --override-channels -c conda-forge \
+    --file "$packages"; then
+    cp "$packages" "$servers/installed-for"
+  else
+    unavailable "micromamba could not install these servers"
+  fi
 fi
 
 missing=()
@@ -44,34 +60,43 @@ need unshare util-linux
 need chromium chromium
 need rpmbuild rpm
 
-want_promtool=no
-PATH="$PATH:$PWD/var/tools/bin" command -v promtool >/dev/null || want_promtool=yes
+unpacked=no
+[ -x var/tools/bin/prometheus ] && [ -x var/tools/bin/rsyslogd ] && unpacked=yes
 
-if [ ${#missing[@]} -eq 0 ] && [ "$want_promtool" = no ]; then
+if [ ${#missing[@]} -eq 0 ] && [ "$unpacked" = yes ]; then
   exit 0
 fi
-if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
-  [ "$want_promtool" = yes ] && missing+=(prometheus)
-  echo "test-setup: not root on Debian, so not installed: ${missing[*]}; tests that need them will skip"
-  exit 0
-fi
-
-echo "test-setup: getting ${missing[*]} $([ "$want_promtool" = yes ] && echo promtool)"
 export DEBIAN_FRONTEND=noninteractive
-apt-get update -qq || echo "test-setup: apt-get update failed; trying with the lists at hand"
-if [ ${#missing[@]} -gt 0 ]; then
-  apt-get install -y -qq --no-install-recommends "${missing[@]}" ||
-    echo "test-setup: could not install ${missing[*]}; tests that need them will skip"
+if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
+  apt-get update -qq || echo "test-setup: apt-get update failed; trying with the lists at hand"
+  if [ ${#missing[@]} -gt 0 ]; then
+    echo "test-setup: installing ${missing[*]}"
+    apt-get install -y -qq --no-install-recommends "${missing[@]}" ||
+      echo "test-setup: could not install ${missing[*]}; tests that need them will skip"
+  fi
+elif [ ${#missing[@]} -gt 0 ]; then
+  echo "test-setup: not root on Debian, so not installed: ${missing[*]}; tests that need them will skip"
 fi
-work="$(mktemp -d)"
-trap 'rm -rf "$work"' EXIT
-chmod 755 "$work"
-if [ "$want_promtool" = yes ]; then
-  # Unpacked, not installed: installing Debian's package would start a Prometheus on this machine.
-  if (cd "$work" && apt-get download -qq prometheus && dpkg-deb -x prometheus_*.deb unpacked); then
-    mkdir -p var/tools/bin
-    install -m 755 "$work/unpacked/usr/bin/promtool" "$work/unpacked/usr/bin/prometheus" var/tools/bin/
+
+# These packages are unpacked, because installing them would start their services on this machine.
+if [ "$unpacked" = no ]; then
+  echo "test-setup: unpacking Prometheus and rsyslog from Debian's packages"
+  debian="$PWD/var/tools/debian"
+  work="$(mktemp -d)"
+  trap 'rm -rf "$work"' EXIT
+  chmod 755 "$work"
+  if (cd "$work" && apt-get download -qq prometheus rsyslog libestr0 libfastjson4); then
+    mkdir -p "$debian" var/tools/bin
+    for package in "$work"/*.deb; do dpkg-deb -x "$package" "$debian"; done
+    ln -sf ../debian/usr/bin/promtool ../debian/usr/bin/prometheus var/tools/bin/
+    cat >var/tools/bin/rsyslogd <<'WRAPPER'
+#!/bin/sh
+usr="$(dirname "$0")/../debian/usr"
+modules="$(echo "$usr"/lib/*/rsyslog)"
+LD_LIBRARY_PATH="$(dirname "$modules")" RSYSLOG_MODDIR="$modules/" exec "$usr/sbin/rsyslogd" "$@"
+WRAPPER
+    chmod 755 var/tools/bin/rsyslogd
   else
-    echo "test-setup: could not get promtool; the rule tests will be skipped"
+    unavailable "apt-get could not download Prometheus and rsyslog"
   fi
 fi

@@ -1,0 +1,80 @@
+"""A real Holdfast node with four drives, started and operated through its command line."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from tests.servers.process import Servers, aws_client, free_port, request, stop
+
+USER, PASSWORD = "holdfast-root", "holdfast-root-secret"
+PROGRAM = Path(sys.executable).with_name("holdfast")
+
+
+class Holdfast:
+    """`s3` and `iam` are the root's clients. `target` is the node's URL with the root's credentials."""
+
+    def __init__(self, servers: Servers, **env: Any) -> None:
+        self.servers, self.port = servers, free_port(3)
+        self.name = f"holdfast-{self.port}"
+        self.dir = servers.dir / self.name
+        self.url = f"http://127.0.0.1:{self.port}"
+        self.console = f"http://127.0.0.1:{self.port + 1}"
+        self.target = self.url.replace("://", f"://{USER}:{PASSWORD}@")
+        for number in range(1, 5):
+            (self.dir / f"disk{number}").mkdir(parents=True)
+        peer = f"127.0.0.1:{self.port + 2}"
+        self.env = {
+            "HOLDFAST_VOLUMES": f"{peer}{self.dir}/disk{{1...4}}",
+            "HOLDFAST_NODE": peer,
+            "HOLDFAST_PEER_LISTEN": peer,
+            "HOLDFAST_S3_LISTEN": f"127.0.0.1:{self.port}",
+            "HOLDFAST_CONSOLE_LISTEN": f"127.0.0.1:{self.port + 1}",
+            "HOLDFAST_ROOT_USER": USER,
+            "HOLDFAST_ROOT_PASSWORD": PASSWORD,
+            "HOLDFAST_WORKERS": "1",
+            "HOLDFAST_DRIVE_RESERVE": "100MiB",
+            **env,
+        }
+        self.start()
+        self.s3, self.iam = self.client("s3"), self.client("iam")
+
+    def start(self) -> None:
+        self.process = self.servers.start(self.name, [PROGRAM, "serve"], **self.env)
+        health = f"{self.url}/health/ready/write"
+        self.servers.wait(self.name, self.process, lambda: request("GET", health).status == 200)
+
+    def stop(self) -> None:
+        stop(self.process)
+
+    def restart(self, **env: Any) -> None:
+        """Restarts the node with changed settings. A value of None removes the variable."""
+        self.stop()
+        self.env |= env
+        self.start()
+
+    def client(
+        self, service: str = "s3", keys: Sequence[str] = (USER, PASSWORD), **config: Any
+    ) -> Any:
+        return aws_client(service, self.url, keys, **config)
+
+    def command(self, *words: Any, stdin: str = "", code: int | None = 0) -> str:
+        """Runs `holdfast WORDS` as the root in `servers.dir`, checks its exit code and returns its output."""
+        done = self.servers.run(
+            [PROGRAM, *words],
+            stdin=stdin,
+            code=code,
+            HOLDFAST_ENDPOINT=self.url,
+            HOLDFAST_ROOT_USER=USER,
+            HOLDFAST_ROOT_PASSWORD=PASSWORD,
+            COLUMNS=200,
+        )
+        return done.stdout + done.stderr
+
+    def metrics(self) -> str:
+        return request("GET", f"{self.url}/metrics").body.decode()
+
+    def log(self) -> str:
+        return self.servers.log(self.name)
