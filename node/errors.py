@@ -174,6 +174,14 @@ class EntityTooLarge(ClientError):
     code = "EntityTooLarge"
 
 
+class DataCorrupt(ClientError):
+    """Stored data failed an integrity check, and no intact copy is left. A retry cannot help, so this is not
+    Unavailable: like other states of an object, it fails the requests for that object alone.
+    """
+
+    code = "DataCorrupt"
+
+
 # ---- the machine ------------------------------------------------------------------------------------
 class ConfigError(HoldfastError):
     """A wrong configuration: the message says what to do."""

@@ -69,6 +69,7 @@ _STATUS: dict[str, int] = {
     "PreconditionFailed": 412,
     "InvalidPartNumber": 416,
     "InvalidRange": 416,
+    "DataCorrupt": 422,  # not 5xx, which clients retry
     "NotModified": 304,
     "InternalError": 500,
     "NotImplemented": 501,
