@@ -17,7 +17,8 @@ import yaml
 from referencing import Registry, Resource
 from referencing.jsonschema import DRAFT202012
 
-from tests.compat.installing import TOOLS, from_npm, helm
+from tests.compat.installing import TOOLS, from_npm
+from tests.servers.process import program
 from tests.unit.documents import ROOT
 
 CHART = ROOT / "deploy/helm/holdfast"
@@ -31,7 +32,7 @@ Document = dict[str, Any]
 
 def run_helm(*words: str, values: object = None) -> str:
     done = subprocess.run(
-        [helm(), *words, *(["--values", "-"] if values is not None else [])],
+        [program("helm"), *words, *(["--values", "-"] if values is not None else [])],
         input=json.dumps(values),
         capture_output=True,
         text=True,

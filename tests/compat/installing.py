@@ -90,11 +90,3 @@ def from_debian(name: str, *packages: str) -> Path:
             package.unlink()
         (directory / "complete").touch()
     return directory
-
-
-def helm() -> str:
-    """Helm itself, built from its module: minutes at the first time, so scripts/test-setup.sh does that before."""
-    found = TOOLS / "bin/helm"
-    if not found.exists():
-        pytest.skip("no helm: scripts/test-setup.sh builds it where go is")
-    return str(found)
