@@ -397,6 +397,9 @@ TRANSIT_ANSWER_BYTES = 64 * KIB
 TRANSIT_AT_ONCE = 8
 
 # ---- the audit log ---------------------------------------------------------------------------------
+AUDIT_LINE_BYTES = 7680  # with its syslog header a line fits rsyslog's default maximum of 8096
+AUDIT_PATH_CHARACTERS = 3200  # a bucket name and the longest key, fully percent-encoded
+AUDIT_FIELD_CHARACTERS = 1024  # of every other text in a line
 AUDIT_SYNC_S = 0.2  # lines are synced together after so long
 AUDIT_WAITING_BYTES = 8 * MIB  # in memory, while the disk takes none
 AUDIT_OUTBOX_BYTES = 256 * MIB  # on disk, while syslog or the webhook takes none
@@ -450,8 +453,8 @@ OPENID_DOCUMENT_BYTES = 256 * KIB
 OPENID_ISSUERS = 1000  # whose keys are kept
 OPENID_SKEW_S = 60.0  # by how much an issuer's clock may be ahead
 OPENID_LOGIN_S = 600.0  # from the login page to the answer of the issuer
-OPENID_CLAIM_CHARS = 512
-OPENID_CLAIM_VALUES = 20  # groups, say, that a token may name
+OPENID_CLAIM_CHARS = 512  # of one value of a claim; a token with a longer one is refused
+OPENID_CLAIM_VALUES = 500  # of one claim, such as groups; a token with more is refused
 OPENID_TAGS = 50  # of a session, that a token may give it
 KEY_USE_NOTED_S = 60  # a node notes the use of an access key so often at the most,
 KEY_USE_PAUSE_S = 60.0  # looks so often whether the cluster should know of one,

@@ -56,6 +56,7 @@ class OpenIdLogin:
     client: str
     secret: Secret | None  # public clients have none
     roles: tuple[str, ...]
+    scopes: tuple[str, ...] = ()  # empty: the defaults of node.identity.code_flow
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -241,15 +242,16 @@ def _parse_logins(text: str) -> dict[str, OpenIdLogin]:
     found = {}
     for item in text.split():
         match = re.fullmatch(
-            r"([A-Za-z0-9_-]{1,80})=(https?://)([^\s:@/]+)(?::(\S+))?@([^\s@?#]+)\?role=([\w+=.@,-]+)",
+            r"([A-Za-z0-9_-]{1,80})=(https?://)([^\s:@/]+)(?::(\S+))?@([^\s@?#]+)\?role=([\w+=.@,-]+)"
+            r"(?:&scope=([\w+=.,:/%~-]+))?",
             item,
         )
         if match is None:
             raise ValueError(
                 "a login is written NAME=https://CLIENT:SECRET@issuer/path?role=ROLE, without :SECRET for a public "
-                "client; several roles with commas, several logins with spaces between"
+                "client; several roles with commas, several logins with spaces between; &scope=SCOPE,SCOPE may follow"
             )
-        name, scheme, client, secret, place, roles = match.groups()
+        name, scheme, client, secret, place, roles, scopes = match.groups()
         if name in found:
             raise ValueError(f"the login {name} is there twice")
         found[name] = OpenIdLogin(
@@ -257,6 +259,7 @@ def _parse_logins(text: str) -> dict[str, OpenIdLogin]:
             client=unquote(client),
             secret=Secret(unquote(secret)) if secret else None,
             roles=tuple(filter(None, roles.split(","))),
+            scopes=tuple(unquote(scope) for scope in (scopes or "").split(",") if scope),
         )
     return found
 
