@@ -41,12 +41,14 @@ class Value:
     """An effective value. `origin` is for people: "flag --node", "environment HOLDFAST_NODE", ...
 
     `former`: what earlier versions took for the value, where that differs: a file's byte order mark was part of it.
+    `path`: the file that the option's _FILE variable names.
     """
 
     option: Option
     text: str | None
     origin: str
     former: str | None = None
+    path: str | None = None
 
     @property
     def shown(self) -> str:
@@ -121,7 +123,11 @@ def _from_environment(
         warnings.append(f"{file_variable}: {path} begins or ends with white space, which counts")
     former = f"\ufeff{content}" if data.startswith(text_files.MARK) else None
     return Value(
-        option=option, text=content, origin=f"file {path} ({file_variable})", former=former
+        option=option,
+        text=content,
+        origin=f"file {path} ({file_variable})",
+        former=former,
+        path=path,
     )
 
 
