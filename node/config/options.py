@@ -45,6 +45,7 @@ class Remote:
     region: str
     access_key: str
     secret: Secret
+    session_token: Secret | None = None  # of temporary credentials
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -177,7 +178,7 @@ def _parse_remotes(text: str) -> dict[str, Remote]:
     found = {}
     for item in text.split():
         match = re.fullmatch(
-            r"([A-Za-z0-9_-]{1,80})=(https?://)([^\s:@/]+):(\S+)@([^\s@/?#]+)/?(?:\?region=([a-z0-9-]+))?",
+            r"([A-Za-z0-9_-]{1,80})=(https?://)([^\s:@/]+):(\S+)@([^\s@/?#]+)/?(?:\?([^\s@]+))?",
             item,
         )
         if match is None:
@@ -185,16 +186,34 @@ def _parse_remotes(text: str) -> dict[str, Remote]:
                 "a replication target is written NAME=https://ACCESSKEY:SECRET@host:port, with ?region=REGION "
                 "behind it where that is not us-east-1; several with spaces between"
             )
-        name, scheme, access_key, secret, host, region = match.groups()
+        name, scheme, access_key, secret, host, query = match.groups()
+        region, token = _parse_remote_query(name, query)
         if name in found:
             raise ValueError(f"the replication target {name} is there twice")
         found[name] = Remote(
             endpoint=scheme + host,
-            region=region or "us-east-1",
+            region=region,
             access_key=access_key,
             secret=Secret(secret),
+            session_token=token,
         )
     return found
+
+
+def _parse_remote_query(name: str, query: str | None) -> tuple[str, Secret | None]:
+    """Returns the region and the session token. The error never quotes the query, which may hold the token."""
+    found: dict[str, str] = {}
+    for pair in query.split("&") if query else ():
+        key, _, value = pair.partition("=")
+        pattern = {"region": r"[a-z0-9-]+", "session_token": r"[!-~]+"}.get(key)
+        if pattern is None or key in found or not re.fullmatch(pattern, unquote(value)):
+            raise ValueError(
+                f"the replication target {name} accepts ?region=REGION&session_token=TOKEN after its host, "
+                "each at most once; a region has lower-case letters, digits and hyphens"
+            )
+        found[key] = unquote(value)
+    token = found.get("session_token")
+    return found.get("region", "us-east-1"), Secret(token) if token else None
 
 
 def _parse_vault(text: str) -> str:

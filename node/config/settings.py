@@ -72,6 +72,7 @@ class Settings:
     s3_url: str | None = None
     webhooks: Mapping[str, Secret] = field(default_factory=dict)  # name -> address
     replication_targets: Mapping[str, Remote] = field(default_factory=dict)  # by name
+    replication_targets_file: str | None = None  # read again for renewed credentials
     storage_classes: Mapping[str, str] = field(default_factory=dict)  # TARGET/BUCKET by name
     openid_logins: Mapping[str, OpenIdLogin] = field(default_factory=dict)  # likewise
     lifecycle_day_s: float = 86400.0
@@ -197,6 +198,7 @@ def build(resolved: Resolved) -> Settings:
         s3_url=parsed["s3_url"],
         webhooks=parsed["webhooks"] or {},
         replication_targets=parsed["replication_targets"] or {},
+        replication_targets_file=resolved.values["replication_targets"].path,
         storage_classes=parsed["storage_classes"] or {},
         openid_logins=parsed["openid_logins"] or {},
         lifecycle_day_s=parsed["lifecycle_day_s"],
