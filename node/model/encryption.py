@@ -23,7 +23,9 @@ DEFAULT_ENCRYPTION = "encryption-default"  # the bucket's setting
 
 
 def key_name(key_id: str) -> str:
-    """A master key's name out of a key id, or of an ARN that ends with it."""
+    """Returns the master key that a key id names: `NAME`, AWS's `arn:…:key/NAME` or MinIO's `arn:aws:kms:NAME`."""
+    if ":" not in (name := key_id.removeprefix("arn:aws:kms:")):
+        return name
     return key_id.rpartition(":key/")[2] if key_id.startswith("arn:") else key_id
 
 
