@@ -364,6 +364,7 @@ class Engine:
             endpoints,
             self.pace,
             get_logger("holdfast.migration"),
+            lambda name, deadline: self.identity.changes.create_master_key(name, deadline=deadline),
         )
         self.pause = PauseSwitch(self.documents)
         self.repairs = Repairs(
