@@ -17,17 +17,17 @@ RELEASED = "76d3550"
 LEVEL = "2"  # its feature level
 
 
-def unpack(folder: Path) -> Path:
-    """-> where it lies, for DevWorld.programs."""
+def unpack(folder: Path, commit: str = RELEASED) -> Path:
+    """Extracts a released commit into `folder` and returns the folder, for DevWorld.programs."""
     # A checkout of another user's is read as well: continuous integration has those.
-    command = ("git", "-c", "safe.directory=*", "archive", "--format=tar", RELEASED)
+    command = ("git", "-c", "safe.directory=*", "archive", "--format=tar", commit)
     try:
         packed = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
     except FileNotFoundError:
         pytest.skip("git is missing (Debian: apt-get install git)")
     except subprocess.CalledProcessError as error:
         if (ROOT / ".git").exists():
-            raise AssertionError(f"{RELEASED} is not in this clone: {error.stderr!r}") from None
+            raise AssertionError(f"{commit} is not in this clone: {error.stderr!r}") from None
         pytest.skip("this is no clone of the repository, so it has no earlier release")
     with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
         archive.extractall(folder, filter="data")
