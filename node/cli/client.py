@@ -21,6 +21,11 @@ from node.runtime.system import SystemClock
 from node.runtime.tls import as_file, read_pem
 
 TIMEOUT_S = 10.0
+_NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")  # by the version of OpenSSL
+_WRONG_CREDENTIALS = {
+    "SignatureDoesNotMatch": "the password in HOLDFAST_ROOT_PASSWORD is wrong for HOLDFAST_ROOT_USER",
+    "InvalidAccessKeyId": "HOLDFAST_ROOT_USER is not the root user or an active access key of this cluster",
+}
 
 
 class RequestFailed(Exception):
@@ -29,6 +34,10 @@ class RequestFailed(Exception):
     def __init__(self, message: str, status: int = 0) -> None:
         super().__init__(message)
         self.status = status
+
+
+class NotConnected(RequestFailed):
+    """The port is closed or speaks another protocol, so the address may be a mistake."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -108,10 +117,19 @@ class AdminClient:
             b"" if body is None else body if isinstance(body, bytes) else json.dumps(body).encode()
         )
         kind = "octet-stream" if isinstance(body, bytes) else "json"
-        status, answer = send_signed(
-            self._access, console, method, path, query, data, f"application/{kind}"
-        )
+        try:
+            status, answer = send_signed(
+                self._access, console, method, path, query, data, f"application/{kind}"
+            )
+        except NotConnected:
+            _refuse_console_as_endpoint(self._access)
+            raise
         if status >= 300:
+            if answer.startswith(b"<?xml"):
+                raise RequestFailed(
+                    f"{console} is an S3 endpoint, not the console: pass it as --endpoint, and the console's URL "
+                    "as --console if its port is not the next one"
+                )
             raise RequestFailed(_reason(console, status, answer), status)
         if not answer:
             return None
@@ -119,6 +137,22 @@ class AdminClient:
             return json.loads(answer)
         except ValueError:
             raise RequestFailed(f"{console} did not answer with JSON", status) from None
+
+
+def _refuse_console_as_endpoint(access: Access) -> None:
+    """Raises RequestFailed if the S3 endpoint is a console, which rejects an unsigned request in JSON."""
+    try:
+        status, answer = _send(
+            access.s3, "GET", "/admin/v1/cluster", {}, b"", 2.0, _trusted(access.ca)
+        )
+    except RequestFailed:
+        return
+    if status in (401, 403) and answer.startswith(b"{"):
+        address, _, port = console_of(access.s3).rpartition(":")
+        raise RequestFailed(
+            f"{access.s3} is the console, but --endpoint and HOLDFAST_ENDPOINT take the S3 endpoint: "
+            f"try --endpoint {address}:{int(port) - 2}"
+        )
 
 
 def send_signed(
@@ -172,9 +206,22 @@ def _send(
     try:
         connection.request(method, target, body=body or None, headers=dict(headers))
         response = connection.getresponse()
-        return response.status, response.read(MAX_ADMIN_ANSWER_BYTES)
+        answer = response.read(MAX_ADMIN_ANSWER_BYTES + 1)
+        if len(answer) > MAX_ADMIN_ANSWER_BYTES:
+            raise RequestFailed(
+                f"{endpoint} answered with more than {MAX_ADMIN_ANSWER_BYTES} bytes, which is the limit"
+            )
+        if response.length:  # read(n) does not notice a connection that ends early
+            raise http.client.IncompleteRead(answer, response.length)
+        return response.status, answer
     except (OSError, http.client.HTTPException) as error:
-        raise RequestFailed(
+        if type(error) is http.client.BadStatusLine:
+            raise NotConnected(
+                f"{endpoint} does not speak plain HTTP: it may be a node's peer port, or need https://"
+            ) from error
+        if isinstance(error, ssl.SSLError) and error.reason in _NOT_TLS:
+            raise NotConnected(f"{endpoint} does not speak TLS: try http://") from error
+        raise (NotConnected if isinstance(error, ConnectionError) else RequestFailed)(
             f"no answer from {endpoint} ({error}): is the node up? name another with --endpoint "
             "or HOLDFAST_ENDPOINT"
         ) from error
@@ -193,5 +240,6 @@ def _reason(endpoint: str, status: int, answer: bytes) -> str:
     said = detail if isinstance(detail, dict) else said
     code = said.get("code", "")
     message = said.get("message") or (detail if isinstance(detail, str) else "")
+    message = _WRONG_CREDENTIALS.get(str(code), message)
     text = ": ".join(str(part) for part in (code, message) if part)
     return f"{endpoint} answered {status}" + (f" {text}" if text else "")

@@ -13,7 +13,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.cli.asking import ConsoleOption, Endpoint, ask
+from node.cli.asking import ConsoleOption, Endpoint, ask, ask_all
 from node.cli.client import RequestFailed
 from node.errors import ConfigError
 from node.runtime.system import SystemClock
@@ -23,7 +23,6 @@ _OF_THE_CLUSTER = {
     "cluster.json": "/cluster",
     "repair.json": "/heal",
     "scrub.json": "/heal/scrub",
-    "locks.json": "/locks",
 }
 
 
@@ -58,6 +57,11 @@ def support(
             files[each] = json.dumps(answer, indent=2)
         elif each == "cluster.json":  # and so will the others
             raise RequestFailed(problems[each])
+    try:
+        locks = ask_all("/locks", "locks", "resource", endpoint=endpoint, console=console)
+        files["locks.json"] = json.dumps({"locks": locks}, indent=2)
+    except RequestFailed as error:
+        problems["locks.json"] = str(error)
     for node in json.loads(files["cluster.json"])["nodes"]:
         found = get(node["name"], "/nodes/diagnosis", (("node", node["name"]),))
         folder = node["name"].replace(":", "-").strip("[]")

@@ -272,9 +272,11 @@ def _text(element: Element, name: str) -> str:
 
 def _number(element: Element, name: str, most: int = 2**31 - 1, *, least: int = 1) -> int:
     text = _text(element, name)
-    if not text.isascii() or not text.isdigit() or not least <= int(text[:20]) <= most:
+    digits = text.lstrip("0") or "0"
+    is_number = text.isascii() and text.isdigit() and len(digits) <= 20
+    if not is_number or not least <= int(digits) <= most:
         raise _invalid(f"'{name}' must be a number from {least} to {most}")
-    return int(text)
+    return int(digits)
 
 
 def _malformed(message: str) -> CodedError:
