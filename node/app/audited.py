@@ -22,7 +22,6 @@ from node.s3.errors import refusal
 _CLAIM = re.compile(
     rb"(?:Credential=|X-Amz-Credential=|AWSAccessKeyId=|AWS )([A-Za-z0-9._@+-]{1,128})"
 )
-_AGENT_CHARACTERS = 200
 
 
 def make_log(settings: Settings, post: Any, clock: Clock, metrics: Metrics) -> AuditLog | None:
@@ -92,7 +91,7 @@ class Audited:
             client=sender(scope, self._settings.trusted_proxies)[0],
             method=scope["method"],
             path=scope["raw_path"].decode("latin-1"),
-            agent=headers.get(b"user-agent", b"").decode("latin-1")[:_AGENT_CHARACTERS],
+            agent=headers.get(b"user-agent", b"").decode("latin-1"),
         )
         length = headers.get(b"content-length", b"")
         deed.received_bytes = int(length) if length.isdigit() and len(length) < 19 else 0

@@ -28,6 +28,7 @@ from node.limits import (
     AUDIT_SYNC_S,
     AUDIT_WAITING_BYTES,
 )
+from node.observe.audit import within_limit
 from node.runtime.ports import Clock
 
 _SUFFIX = ".jsonl"
@@ -152,8 +153,8 @@ def to_syslog(address: str) -> Send:
 
     async def send(lines: bytes) -> None:
         messages = []
-        for line in lines.splitlines():
-            text = f"<{_PRIORITY}>1 - {name} holdfast - audit - ".encode() + line
+        for line in filter(None, lines.splitlines()):
+            text = f"<{_PRIORITY}>1 - {name} holdfast - audit - ".encode() + within_limit(line)
             messages.append(b"%d %s" % (len(text), text))
         try:
             _, writer = await asyncio.open_connection(host, port)

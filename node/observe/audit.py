@@ -2,14 +2,21 @@
 
 Where the log is on, node.app.audited gives each request a `Deed`, and the API layers write into it what only they know.
 No query string, header or body gets here as a whole, for signatures and secrets are in them.
+
+A client chooses much of a line, and a syslog server splits a long message into several. So a line is printable ASCII
+and has at most AUDIT_LINE_BYTES; `shortened` names each field that had to be shortened, with its original length.
 """
 
 from __future__ import annotations
 
+import contextlib
 import contextvars
-from typing import TYPE_CHECKING
+import json
+from typing import TYPE_CHECKING, Any
 
 import msgspec
+
+from node.limits import AUDIT_FIELD_CHARACTERS, AUDIT_LINE_BYTES, AUDIT_PATH_CHARACTERS
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -55,7 +62,7 @@ def does(action: str, given: Mapping[str, object] | None = None) -> None:
     if (deed := present.get()) is not None:
         deed.action = action
         if given:
-            deed.on = {name: str(given[name])[:200] for name in _ON_WHOM if given.get(name)}
+            deed.on = {name: str(given[name]) for name in _ON_WHOM if given.get(name)}
 
 
 def ended(request_id: str, status: int, *, error: str = "", sent_bytes: int = 0) -> None:
@@ -71,4 +78,40 @@ def is_one(deed: Deed) -> bool:
 
 def line_of(deed: Deed) -> bytes:
     """JSON, with the end of the line."""
-    return msgspec.json.encode(deed) + b"\n"
+    with contextlib.suppress(UnicodeEncodeError):  # a lone surrogate
+        line = msgspec.json.encode(deed)
+        if len(line) <= AUDIT_FIELD_CHARACTERS and line.isascii() and b"\x7f" not in line:
+            return line + b"\n"  # nearly every line, without the cost of `_bounded`
+    return _bounded(msgspec.to_builtins(deed)) + b"\n"
+
+
+def within_limit(line: bytes) -> bytes:
+    """Bounds a line of an outbox, where an older version may have left one of any length."""
+    if len(line) <= AUDIT_LINE_BYTES and b"\x7f" not in line:
+        return line
+    try:
+        record = msgspec.to_builtins(msgspec.json.decode(line, type=Deed))
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        record = {"unreadable": line.decode("latin-1")}
+    return _bounded(record)
+
+
+def _bounded(record: dict[str, Any]) -> bytes:
+    """Applies the limit of each field, then shortens the longest ones until the line fits."""
+    texts = {name: value for name, value in record.items() if isinstance(value, str)}
+    texts |= {f"on.{name}": value for name, value in record.get("on", {}).items()}
+    kept = dict.fromkeys(texts, AUDIT_FIELD_CHARACTERS) | {"path": AUDIT_PATH_CHARACTERS}
+    while True:
+        for name, text in texts.items():
+            if len(text) > kept[name]:
+                place = record["on"] if name.startswith("on.") else record
+                place[name.removeprefix("on.")] = text[: kept[name]] + "..."
+                record.setdefault("shortened", {})[name] = len(text)
+        line = json.dumps(record, separators=(",", ":")).encode()
+        if len(line) <= AUDIT_LINE_BYTES:
+            return line
+        sizes = {name: len(json.dumps(text[: kept[name]])) for name, text in texts.items()}
+        if sum(sizes.values()) - sizes.get("path", 0) > AUDIT_FIELD_CHARACTERS:
+            sizes.pop("path", None)  # the object's name matters most, so the others give way first
+        longest = max(sizes, key=sizes.__getitem__)
+        kept[longest] = min(kept[longest], len(texts[longest])) * 3 // 4

@@ -11,12 +11,14 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
 
 from node.app.audited import Audited
 from node.config.settings import WrongConfig, load
 from node.errors import Unavailable
 from node.features.audit_log import AuditLog, Outbox, PlainFile, to_syslog
-from node.limits import AUDIT_BATCH_BYTES, AUDIT_WAITING_BYTES
+from node.limits import AUDIT_BATCH_BYTES, AUDIT_LINE_BYTES, AUDIT_WAITING_BYTES
 from node.observe import audit as present
 from node.runtime.system import SystemClock
 from tests.fakes.waiting import until
@@ -143,19 +145,19 @@ async def test_syslog_gets_messages_with_their_length(tmp_path: Path) -> None:
 
 
 def test_a_target_that_may_be_silent_needs_an_outbox() -> None:
-    given = {
+    variables = {
         "HOLDFAST_VOLUMES": "/data/disk1",
         "HOLDFAST_ROOT_USER": "admin",
         "HOLDFAST_ROOT_PASSWORD": "long-enough",
         "HOLDFAST_AUDIT": "https://me:password@example.com/log",
     }
     with pytest.raises(WrongConfig, match="HOLDFAST_AUDIT_OUTBOX is not set"):
-        load({}, given)
-    settings = load({}, {**given, "HOLDFAST_AUDIT_OUTBOX": "/var/lib/holdfast/audit"})
+        load({}, variables)
+    settings = load({}, {**variables, "HOLDFAST_AUDIT_OUTBOX": "/var/lib/holdfast/audit"})
     assert "me:password" not in str(settings)
     for wrong in ("audit.jsonl", "syslog://", "ftp://host/"):
         with pytest.raises(WrongConfig, match="an audit log goes to"):
-            load({}, {**given, "HOLDFAST_AUDIT": wrong})
+            load({}, {**variables, "HOLDFAST_AUDIT": wrong})
 
 
 class Log:
@@ -210,3 +212,25 @@ async def test_a_deed_whose_client_has_gone_has_its_line_and_a_full_log_refuses(
     log.full = True
     assert (await ask("/"))[0]["status"] == 503 and app.answered == 2
     assert not await ask("/health/live") and app.answered == 3
+
+
+@given(
+    st.lists(
+        st.tuples(st.text(st.characters(), max_size=3), st.integers(0, 4000)),
+        min_size=4,
+        max_size=4,
+    )
+)
+@example([("\ud800", 9000), ("\x7f", 9000), ("\U0001f600", 9000), ("\n", 9000)])
+def test_a_line_is_bounded_and_names_what_was_shortened(parts: list[tuple[str, int]]) -> None:
+    path, agent, action, user = (text * count for text, count in parts)
+    deed = present.Deed("t", "n", "c", "GET", path, agent, action=action, on={"UserName": user})
+    line = present.line_of(deed).removesuffix(b"\n")
+    assert len(line) <= AUDIT_LINE_BYTES and line.decode("ascii").isprintable()
+    record = json.loads(line)
+    record["on.UserName"] = record["on"]["UserName"]
+    for name, text in {"path": path, "agent": agent, "action": action, "on.UserName": user}.items():
+        if name in record.get("shortened", {}):
+            assert record["shortened"][name] == len(text) and record[name].endswith("...")
+        else:
+            assert json.dumps(record.get(name, "")) == json.dumps(text)
