@@ -15,6 +15,7 @@ from fnmatch import fnmatchcase
 
 from .document import Document, parse
 from .errors import MalformedPolicy
+from .minio.actions import S3_ACTIONS, is_administrative
 from .model import Directory, Holder
 
 _ACTIONS = {
@@ -125,7 +126,14 @@ _ALIKE = 0.75  # of difflib: "GetObjekt" is 0.9 like "GetObject"
 def doubts(document: Document) -> tuple[str, ...]:
     """What to tell of actions that no request asks for, one sentence each."""
     named = {action for statement in document.statements for action in statement.actions}
+    if document.minio:
+        named = {each for each in named if not _is_of_minio(each)}
     return tuple(filter(None, map(_doubt, sorted(named))))
+
+
+def _is_of_minio(action: str) -> bool:
+    pattern = action.lower()
+    return is_administrative(action) or any(fnmatchcase(each, pattern) for each in S3_ACTIONS)
 
 
 def doubts_of(text: str) -> tuple[str, ...]:

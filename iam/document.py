@@ -5,6 +5,8 @@ condition key that the evaluator does not know is refused, since ignoring it wou
 something else than its author meant. The text is kept, so that what is read back is what was
 written.
 
+A document with the element ``"Dialect": "MinIO"`` has MinIO's grammar and meaning (``iam.minio``).
+
 Source: "Grammar of the IAM JSON policy language" in the IAM user guide.
 """
 
@@ -24,12 +26,15 @@ from .patterns import Pattern, Wild, glob, parse_tokens
 
 MAX_DOCUMENT_BYTES = 20 * 1024
 VERSIONS = ("2012-10-17", "2008-10-17")
+DIALECT, MINIO = "Dialect", "MinIO"
 
 _ACTION = re.compile(r"\*|[A-Za-z0-9\-]+:[A-Za-z0-9*?]+")
 _RESOURCE = re.compile(r"\*|arn:[^:]*:[^:]*:[^:]*:[^:]*:.+", re.DOTALL)
 _ACCOUNT = re.compile(r"[0-9]{12}")
 _PRINCIPAL_KINDS = ("AWS", "CanonicalUser", "Federated", "Service")
 _S3_ARN = "arn:aws:s3:::"
+# Condition keys of MinIO that no request has here, just as no request of its built-in users has them.
+_MINIO_KEY = re.compile(r"(jwt|ldap):\w+|aws:groups|(sts|svc):DurationSeconds")
 
 
 class PolicyKind(StrEnum):
@@ -71,7 +76,9 @@ class Statement:
     principals: Principals | None
     actions: tuple[str, ...]
     not_action: bool  # the actions come from NotAction
-    resources: tuple[str, ...]  # empty in trust policies only
+    resources: tuple[
+        str, ...
+    ]  # empty in trust policies, and in MinIO's statements about administration
     not_resource: bool
     conditions: tuple[Condition, ...]
 
@@ -85,6 +92,7 @@ class Document:
     version: str
     id: str
     statements: tuple[Statement, ...]
+    minio: bool = False  # written in MinIO's dialect
 
     @property
     def variables(self) -> bool:
@@ -104,21 +112,24 @@ def parse(
     """
     text = _decode(source)
     top = _object(_load(text), "")
-    _only(top, ("Version", "Id", "Statement"), "")
+    minio = DIALECT in top
+    if minio and (top[DIALECT] != MINIO or kind is PolicyKind.TRUST):
+        raise MalformedPolicy(f"must be {MINIO}, and a trust policy has none", DIALECT)
+    _only(top, ("Version", "Id", "Statement", *((DIALECT, "ID") if minio else ())), "")
     version = top.get("Version", VERSIONS[1])
     if version not in VERSIONS:
         raise MalformedPolicy(f"must be {VERSIONS[0]} or {VERSIONS[1]}", "Version")
-    variables = version == VERSIONS[0]
+    variables = version == VERSIONS[0] and not minio  # MinIO reads an unknown variable as text
     listed = top.get("Statement")
     raw_statements = listed if isinstance(listed, list) else [listed]
     if listed is None or not raw_statements:
         raise MalformedPolicy("there is no statement", "Statement")
     statements = tuple(
-        _statement(_object(raw, f"Statement[{n}]"), kind, variables, f"Statement[{n}]")
+        _statement(_object(raw, f"Statement[{n}]"), kind, variables, minio, f"Statement[{n}]")
         for n, raw in enumerate(raw_statements)
     )
     sids = [statement.sid for statement in statements if statement.sid]
-    if len(set(sids)) != len(sids):
+    if len(set(sids)) != len(sids) and not minio:
         raise MalformedPolicy("Statement IDs (SID) in a single policy must be unique", "Statement")
     if bucket:
         _check_bucket(statements, bucket)
@@ -126,7 +137,12 @@ def parse(
     if not _is_text(identifier):
         raise MalformedPolicy("must be a string", "Id")
     return Document(
-        text=text, kind=kind, version=str(version), id=identifier, statements=statements
+        text=text,
+        kind=kind,
+        version=str(version),
+        id=identifier,
+        statements=statements,
+        minio=minio,
     )
 
 
@@ -219,7 +235,9 @@ _ELEMENTS = (
 )
 
 
-def _statement(raw: dict[str, object], kind: PolicyKind, variables: bool, where: str) -> Statement:
+def _statement(
+    raw: dict[str, object], kind: PolicyKind, variables: bool, minio: bool, where: str
+) -> Statement:
     _only(raw, _ELEMENTS, where)
     sid = raw.get("Sid", "")
     if not _is_text(sid):
@@ -230,6 +248,12 @@ def _statement(raw: dict[str, object], kind: PolicyKind, variables: bool, where:
     principals = _principals(raw, kind, where)
     if principals and principals.negated and effect == "Allow":
         raise MalformedPolicy("is for Deny only", f"{where}.NotPrincipal")
+    if minio and principals and (principals.negated or not principals.everyone):
+        raise MalformedPolicy(
+            f'a bucket policy with the element "{DIALECT}" applies to anonymous requests only, so its '
+            'principal must be "*"',
+            where,
+        )
     actions, not_action = _either(raw, "Action", "NotAction", where)
     for action in actions:
         _check_action(action, kind, f"{where}.{'NotAction' if not_action else 'Action'}")
@@ -238,7 +262,7 @@ def _statement(raw: dict[str, object], kind: PolicyKind, variables: bool, where:
     if kind is PolicyKind.TRUST:
         if "Resource" in raw or "NotResource" in raw:
             raise MalformedPolicy("a trust policy has no resources", where)
-    else:
+    elif not minio or {"Resource", "NotResource"} & raw.keys() or _concerns_s3(actions, not_action):
         resources, not_resource = _either(raw, "Resource", "NotResource", where)
     for resource in resources:
         element = f"{where}.{'NotResource' if not_resource else 'Resource'}"
@@ -251,8 +275,12 @@ def _statement(raw: dict[str, object], kind: PolicyKind, variables: bool, where:
         not_action=not_action,
         resources=resources,
         not_resource=not_resource,
-        conditions=_conditions(raw.get("Condition", {}), variables, f"{where}.Condition"),
+        conditions=_conditions(raw.get("Condition", {}), variables, minio, f"{where}.Condition"),
     )
+
+
+def _concerns_s3(actions: Iterable[str], not_action: bool) -> bool:
+    return not_action or any(each == "*" or each.lower().startswith("s3:") for each in actions)
 
 
 def _either(
@@ -343,13 +371,15 @@ def _check_principal(kind: str, text: str, where: str) -> None:
         raise MalformedPolicy(f"Invalid principal in policy: {text!r}", where)
 
 
-def _conditions(raw: object, variables: bool, where: str) -> tuple[Condition, ...]:
+def _conditions(raw: object, variables: bool, minio: bool, where: str) -> tuple[Condition, ...]:
     found = []
     for name, pairs in _object(raw, where).items():
         inside = f"{where}.{name}"
         seen: set[str] = set()
         for key, listed in _object(pairs, inside).items():
             values = _condition_values(listed, f"{inside}.{key}")
+            if not is_known_key(key) and not (minio and _MINIO_KEY.fullmatch(key)):
+                raise MalformedPolicy(f"there is no condition key {key!r}", f"{inside}.{key}")
             _check_condition(name, key, values, variables, f"{inside}.{key}")
             if key.lower() in seen and "/" not in key:
                 raise MalformedPolicy(f"{key!r} is there twice", inside)
@@ -378,8 +408,6 @@ def _condition_values(raw: object, where: str) -> tuple[str, ...]:
 def _check_condition(
     name: str, key: str, values: tuple[str, ...], variables: bool, where: str
 ) -> None:
-    if not is_known_key(key):
-        raise MalformedPolicy(f"there is no condition key {key!r}", where)
     try:
         compile_condition(name, key, values, variables=variables)
     except MalformedPolicy as error:

@@ -1,0 +1,194 @@
+"""How MinIO sees a request: the permissions that it requires, and the values of its condition keys."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple, Protocol
+from urllib.parse import parse_qs
+
+from ..patterns import OBJECT_TAGS, Context, ContextValue
+from .actions import CALLS, S3_ACTIONS
+
+# Facts that an API adds to the context of a request. They are not condition keys, so no policy can name them.
+OPERATION = "holdfast:operation"  # the name of the S3 operation, or the path of an `mc admin` call
+MAIN_ACTION = "holdfast:main-action"  # the action that AWS requires for that S3 operation
+COPY_SOURCE = "holdfast:copy-source"  # the header as the client wrote it
+STORED_TAG_KEYS = "holdfast:stored-tag-keys"
+SERVICE_ACCOUNT = (
+    "holdfast:service-account"  # present for every key but the one with its user's name
+)
+
+S3_ARN = "arn:aws:s3:::"
+NEVER = ""  # in place of an action: no statement allows it
+
+
+class Request(Protocol):
+    """The part of `iam.evaluate.Request` that is read here."""
+
+    @property
+    def action(self) -> str: ...
+    @property
+    def resource(self) -> str: ...
+    @property
+    def principal(self) -> str: ...
+    @property
+    def context(self) -> Mapping[str, ContextValue]: ...
+
+
+class Permission(NamedTuple):
+    """An action of MinIO on a resource. A Deny of the action `veto` refuses it too."""
+
+    action: str
+    resource: str
+    veto: str = ""
+
+
+# The caller needs all permissions of any one of the alternatives.
+Alternatives = tuple[tuple[Permission, ...], ...]
+
+_GET, _PUT, _LIST = "s3:GetObject", "s3:PutObject", "s3:ListBucket"
+_GET_POLICY, _PUT_POLICY = "s3:GetBucketPolicy", "s3:PutBucketPolicy"
+_COPIES = ("CopyObject", "UploadPartCopy")
+_RENAMED = {
+    "s3:GetObjectVersion": _GET,
+    "s3:GetObjectVersionTagging": "s3:GetObjectTagging",
+    "s3:PutObjectVersionTagging": "s3:PutObjectTagging",
+    "s3:DeleteObjectVersionTagging": "s3:DeleteObjectTagging",
+    "s3:TagResource": "s3:PutBucketTagging",
+}
+# MinIO authorizes these by the permission to read or write the bucket's policy.
+_AS_BUCKET_POLICY = {
+    **dict.fromkeys(("s3:PutBucketAcl", "s3:PutObjectAcl", "s3:PutObjectVersionAcl"), _PUT_POLICY),
+    **dict.fromkeys(("s3:GetBucketAcl", "s3:GetObjectAcl", "s3:GetObjectVersionAcl"), _GET_POLICY),
+    **dict.fromkeys(("s3:GetBucketWebsite", "s3:GetBucketLogging"), _GET_POLICY),
+    **dict.fromkeys(("s3:GetAccelerateConfiguration", "s3:GetBucketRequestPayment"), _GET_POLICY),
+}
+# By main action: what AWS requires in addition for tags and legal holds, and MinIO does not.
+_INCLUDED = {
+    (_GET, "s3:GetObjectTagging"): _GET,
+    (_PUT, "s3:GetObjectTagging"): _GET,
+    (_PUT, "s3:PutObjectTagging"): _PUT,
+    (_PUT, "s3:PutObjectLegalHold"): _PUT,
+}
+
+
+def required(request: Request) -> Alternatives:
+    """Returns what MinIO requires where AWS requires the request's action."""
+    if request.action.startswith("s3:"):
+        return _for_s3(request)
+    call = _fact(request, OPERATION)
+    if (call, request.action) == ("list-access-keys-bulk", "iam:ListUsers"):
+        call = "list-users"
+    elif (call, request.action) == ("add-user", "iam:AttachUserPolicy"):
+        call = "set-user-or-group-policy"
+    actions = CALLS.get(call, (NEVER,))
+    return tuple((Permission(action, f"{S3_ARN}/"),) for action in actions)
+
+
+def _for_s3(request: Request) -> Alternatives:
+    operation, main = _fact(request, OPERATION), _fact(request, MAIN_ACTION)
+    action, resource = request.action, request.resource
+    # For users a bucket is "b/", so that "b/*" covers it. In a bucket policy it is "b".
+    name, slash, _ = resource.partition("/")
+    bucket = f"{name}/" if request.principal else name
+    if _reveals_missing_key(request):
+        action = _GET if operation in _COPIES else main
+        resource = f"{name}/{_fact(request, 's3:prefix')}"
+    elif action == "s3:ListAllMyBuckets":
+        resource = f"{S3_ARN}/"
+    elif not slash:
+        resource = bucket
+
+    if main == "s3:GetObjectAttributes":
+        read = "s3:GetObjectVersion" if _fact(request, "s3:VersionId") else _GET
+        return ((Permission(read, resource), Permission(f"{read}Attributes", resource)),)
+    if action == "s3:ListBucketVersions":
+        return (Permission(action, resource),), (Permission(_LIST, resource),)
+    if action == "s3:DeleteObjectVersion":
+        return ((Permission("s3:DeleteObject", resource, veto=action),),)
+    if action in _AS_BUCKET_POLICY:
+        return ((Permission(_AS_BUCKET_POLICY[action], bucket),),)
+    if operation == "DeleteBucketCors":
+        action = "s3:DeleteBucketCors"
+    if operation == "PutObjectRetention" and not request.principal:
+        return ((Permission(NEVER, resource),),)
+    action = _RENAMED.get(action, action)
+    action = _INCLUDED.get((main, action), action)
+    if known := S3_ACTIONS.get(action.lower()):
+        return ((Permission(known, resource),),)
+    # MinIO lacks this setting. It can publish a bucket or its contents, as a bucket policy can.
+    guard = _GET_POLICY if action.startswith("s3:Get") else _PUT_POLICY
+    return ((Permission(action, resource), Permission(guard, bucket)),)
+
+
+def _reveals_missing_key(request: Request) -> bool:
+    """AWS reports a missing key only to a caller who may list it; MinIO to every caller who may make the request."""
+    main = _fact(request, MAIN_ACTION)
+    return request.action == _LIST and main not in ("", _LIST, "s3:ListAllMyBuckets")
+
+
+def _fact(request: Request, name: str) -> str:
+    value = request.context.get(name, "")
+    return value if isinstance(value, str) else ""
+
+
+# ---- condition keys -----------------------------------------------------------------------------
+
+_USER_NAME = ("aws:userid", "aws:username", "ldap:username")
+_EMPTY_WHEN_MISSING = ("aws:referer", "aws:useragent", "s3:signatureversion")
+_REQUEST_TAGS, _TAG_KEYS = "s3:requestobjecttag/", "s3:requestobjecttagkeys"
+_READS_STORED_TAGS = (_GET, "s3:GetObjectTagging", "s3:DeleteObjectTagging")
+_WRITES_TAGS = (_PUT, "s3:PutObjectTagging")
+
+
+class MinioContext(Context):
+    """A request's condition keys with the values that MinIO gives them."""
+
+    __slots__ = ("_inner", "_request")
+
+    def __init__(self, request: Request, inner: Context) -> None:
+        super().__init__({})
+        self._request, self._inner = request, inner
+
+    def get(self, key: str) -> tuple[str, ...]:
+        request, inner = self._request, self._inner
+        if key in _USER_NAME:
+            return inner.get("aws:username") or ("",)
+        if key in _EMPTY_WHEN_MISSING:
+            return inner.get(key) or ("",)
+        if key == "aws:principaltype" and inner.get(SERVICE_ACCOUNT):
+            return ("AssumedRole",)
+        if key == "s3:authtype" and not request.principal:
+            return ("Anonymous",)
+        if key == "s3:versionid":
+            source = parse_qs(_fact(request, COPY_SOURCE).partition("?")[2])
+            return inner.get(key) or tuple(source.get("versionId", ("",)))
+        if key == "s3:x-amz-copy-source":
+            return inner.get(COPY_SOURCE) or inner.get(key)
+        if self._is_withheld(key):
+            return ()
+        if key == _TAG_KEYS or key.startswith((OBJECT_TAGS, _REQUEST_TAGS)):
+            return self._tags(key)
+        return inner.get(key)
+
+    def _is_withheld(self, key: str) -> bool:
+        """Returns whether AWS has a value for the key in this operation, and MinIO has none."""
+        operation = _fact(self._request, OPERATION)
+        if key == "s3:prefix":
+            return _reveals_missing_key(self._request)
+        if key == "s3:object-lock-remaining-retention-days":
+            return _fact(self._request, MAIN_ACTION) == _PUT
+        if operation == "PostObject":  # the fields of a form are not headers
+            return key.startswith(("s3:x-amz-", "s3:object-lock-", "s3:requestobj", OBJECT_TAGS))
+        return (operation, key) == ("PutObjectLegalHold", "s3:object-lock-legal-hold")
+
+    def _tags(self, key: str) -> tuple[str, ...]:
+        """MinIO has one set of tags under both names: the stored tags in a read, the new tags in a write."""
+        main, inner = _fact(self._request, MAIN_ACTION), self._inner
+        name = key.partition("/")[2]
+        if main in _READS_STORED_TAGS:
+            stored = inner.get(OBJECT_TAGS + (name or "*"))  # raises until the tags have been read
+            return inner.get(STORED_TAG_KEYS) if key == _TAG_KEYS else stored
+        if main in _WRITES_TAGS:
+            return inner.get(key if key == _TAG_KEYS else _REQUEST_TAGS + name)
+        return () if main else inner.get(key)

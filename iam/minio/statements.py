@@ -1,0 +1,220 @@
+"""Matches the statements of a MinIO policy against a request."""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Iterable
+from functools import lru_cache
+
+from ..aliases import actions_behind
+from ..conditions import compile_condition
+from ..document import Condition, Effect, PolicyKind, Statement
+from ..patterns import (
+    RESOLVED_KEPT,
+    UNVERIFIED,
+    Context,
+    Matcher,
+    Wild,
+    glob,
+    normal_key,
+    parse_tokens,
+)
+from .actions import S3_ACTIONS, counterparts, is_administrative, service_of
+from .requests import NEVER, MinioContext, Permission, Request
+
+_KMS_ARN = "arn:minio:kms:::"
+VARIABLE = re.compile(r"\$\{([^}]*)\}")
+_VARIABLES = re.compile(
+    r"aws:(username|userid|principaltype|groups|Referer|SourceIp|UserAgent|SecureTransport|CurrentTime|EpochTime)"
+    r"|s3:(signatureversion|signatureAge|authType|versionid|x-amz-content-sha256|LocationConstraint)"
+    r"|(jwt|ldap):\w+"
+)
+
+
+def is_variable(name: str) -> bool:
+    """Returns whether MinIO replaces `${name}`. It matches every other name as text."""
+    return _VARIABLES.fullmatch(name) is not None
+
+
+def limits_kms_keys(statement: Statement) -> bool:
+    """Returns whether the statement allows KMS actions on some keys only, which Holdfast cannot tell apart."""
+    keys = {each for each in statement.resources if each.startswith(_KMS_ARN)}
+    return statement.effect is Effect.ALLOW and bool(keys) and f"{_KMS_ARN}*" not in keys
+
+
+class MinioStatement:
+    """A compiled statement. Actions that only Holdfast or AWS has keep their usual meaning in it."""
+
+    def __init__(self, statement: Statement, kind: PolicyKind) -> None:
+        self._allow = statement.effect is Effect.ALLOW
+        self._anonymous_only = kind is PolicyKind.RESOURCE
+        self._not_action, self._not_resource = statement.not_action, statement.not_resource
+        actions = statement.actions
+        named = [S3_ACTIONS.get(each.lower(), each) for each in actions]
+        if "s3:GetObjectVersion" in named:
+            named.append("s3:GetObject")
+        self._s3 = _any_of(named)
+        administrative = [each.lower() for each in actions if is_administrative(each)]
+        if limits_kms_keys(statement):
+            administrative = [each for each in administrative if service_of(each) != "kms"]
+        self._calls = _any_of(administrative)
+        self._counterparts = _native(c for each in administrative for c in counterparts(each))
+        self._native = _native(each for each in actions if _is_native(each))
+        # MinIO ignores the resources of a statement with the action "*". An Allow stays within them here.
+        self._denies_all = (
+            not (self._allow or self._not_action or self._anonymous_only) and "*" in actions
+        )
+        self._resources = tuple(map(_Text, statement.resources))
+        self._conditions = tuple(map(_Condition, statement.conditions))
+        texts = (*self._resources, *(v for each in self._conditions for v in each.values))
+        self._keys = frozenset(each.key for each in self._conditions).union(
+            *(t.keys for t in texts)
+        )
+
+    def matches(self, permission: Permission, request: Request, context: Context) -> bool:
+        if self._anonymous_only and request.principal:
+            return False
+        resource = self._resource_to_match(permission, request)
+        if resource is None:
+            return False
+        if not self._keys.isdisjoint(context.get(UNVERIFIED)):
+            return not self._allow
+        values = MinioContext(request, context)
+        if resource and not self._covers(resource, values):
+            return False
+        return all(condition.holds(values) for condition in self._conditions)
+
+    def _resource_to_match(self, permission: Permission, request: Request) -> str | None:
+        """Returns None if the statement is about other actions, and "" if its resources do not matter."""
+        action = request.action.lower()
+        if self._denies_all:
+            return ""
+        if not action.startswith("s3:"):
+            return self._resource_outside_s3(permission, request)
+        if self._native(action):
+            return None if self._not_action else request.resource
+        if self._allow and permission.action == NEVER:
+            return None
+        vetoed = not self._allow and bool(permission.veto) and self._names(permission.veto)
+        return permission.resource if vetoed or self._names(permission.action) else None
+
+    def _resource_outside_s3(self, permission: Permission, request: Request) -> str | None:
+        action = request.action.lower()
+        if permission.action == NEVER:
+            named = self._counterparts(action)
+        else:  # a call of `mc admin`
+            named = self._calls(permission.action.lower())
+        if self._not_action:
+            # NotAction covers administration at MinIO. Only a Deny does so here.
+            excepted = named or self._native(action)
+            return None if self._allow or excepted else permission.resource
+        if named:
+            return ""
+        return request.resource if self._native(action) else None
+
+    def _names(self, action: str) -> bool:
+        return self._s3(action) is not self._not_action
+
+    def _covers(self, resource: str, values: Context) -> bool:
+        if not self._resources:
+            return True
+        folder = resource.removesuffix("/")
+        found = any(
+            each.matches(resource, values) or each.resolved(values) == folder
+            for each in self._resources
+        )
+        return found is not self._not_resource
+
+
+def _is_native(action: str) -> bool:
+    if service_of(action) == "s3":
+        return action.lower() not in S3_ACTIONS and not set("*?") & set(action)
+    return action != "*" and not is_administrative(action)
+
+
+def _native(actions: Iterable[str]) -> Matcher:
+    """Returns a matcher for Holdfast's actions in lower case, with their other names."""
+    named = [each.lower() for each in actions]
+    return _any_of((*named, *actions_behind(_any_of(named))))
+
+
+def _any_of(patterns: Iterable[str]) -> Matcher:
+    matchers = [glob(_wildcards(each)) for each in patterns]
+    return lambda value: any(matches(value) for matches in matchers)
+
+
+def _wildcards(text: str) -> list[str | Wild]:
+    tokens = parse_tokens(text, wildcards=True, variables=False)
+    return [token for token in tokens if isinstance(token, str | Wild)]
+
+
+def _bytewise(text: str) -> str:
+    """Returns one character per byte of the text: MinIO's "?" matches a byte."""
+    return text.encode(errors="surrogatepass").decode("latin-1")
+
+
+@lru_cache(maxsize=RESOLVED_KEPT)
+def _matcher(pieces: tuple[tuple[str, bool], ...]) -> Matcher:
+    tokens: list[str | Wild] = []
+    for text, is_value in pieces:
+        tokens += [_bytewise(text)] if is_value else _wildcards(_bytewise(text))
+    return glob(tokens)
+
+
+class _Text:
+    """A resource or a condition value. A variable without a value stays as it is written."""
+
+    def __init__(self, text: str) -> None:
+        self._parts = VARIABLE.split(text)  # text and names of variables in turn
+        self.keys = [normal_key(name) for name in self._parts[1::2] if is_variable(name)]
+
+    def _pieces(self, values: Context) -> tuple[tuple[str, bool], ...]:
+        """Returns each piece of text, and whether it is the value of a variable."""
+        pieces = [(self._parts[0], False)]
+        for name, after in zip(self._parts[1::2], self._parts[2::2], strict=True):
+            found = values.get(normal_key(name)) if is_variable(name) else ()
+            known = len(found) == 1 and bool(found[0])
+            pieces += [(found[0] if known else f"${{{name}}}", known), (after, False)]
+        return tuple(pieces)
+
+    def resolved(self, values: Context) -> str:
+        return "".join(text for text, _ in self._pieces(values))
+
+    def matches(self, value: str, values: Context) -> bool:
+        return _matcher(self._pieces(values))(_bytewise(value))
+
+
+class _Condition:
+    """Unlike AWS, MinIO negates a string condition as a whole, and a missing number or date satisfies nothing."""
+
+    def __init__(self, condition: Condition) -> None:
+        self.key = normal_key(condition.key)
+        quantifier, _, operator = condition.operator.rpartition(":")
+        self._for_all = quantifier == "ForAllValues"
+        self._if_exists = operator.endswith("IfExists")
+        self._operator = operator.removesuffix("IfExists")
+        texts = condition.values
+        if self._operator == "BinaryEquals":
+            texts = tuple(base64.b64decode(each).decode(errors="replace") for each in texts)
+        is_text = operator.startswith(("String", "Binary"))
+        self.values = tuple(map(_Text, texts)) if is_text else ()
+        self._compiled = compile_condition(
+            condition.operator, condition.key, condition.values, variables=False
+        )
+
+    def holds(self, values: Context) -> bool:
+        given = values.get(self.key)
+        if not given and (self._if_exists or self._operator.startswith(("Numeric", "Date"))):
+            return self._if_exists
+        if not self.values:
+            return self._compiled.holds(values, True)
+        found = [any(self._fits(text, each, values) for text in self.values) for each in given]
+        return (all(found) if self._for_all else any(found)) is not ("Not" in self._operator)
+
+    def _fits(self, text: _Text, given: str, values: Context) -> bool:
+        if self._operator.endswith("Like"):
+            return text.matches(given, values)
+        if self._operator.endswith("IgnoreCase"):
+            return text.resolved(values).lower() == given.lower()
+        return text.resolved(values) == given
