@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import ssl
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from functools import cache
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from node.errors import Unavailable
@@ -17,15 +19,15 @@ _CONNECT_S, _WRITE_S, _ANSWER_S = 10.0, 30.0, 300.0  # to complete a large uploa
 _CONNECTIONS = 32
 
 
-async def fetch(url: str, *, max_bytes: int) -> bytes:
+async def fetch(url: str, *, max_bytes: int, headers: Mapping[str, str] | None = None) -> bytes:
     """The body of a 200. Unavailable for everything else; redirects are not followed."""
     import httpx  # by those alone who federate: it takes a tenth of a second
 
     body = bytearray()
     try:
         async with (
-            httpx.AsyncClient(follow_redirects=False) as client,
-            client.stream("GET", url) as answer,
+            httpx.AsyncClient(follow_redirects=False, verify=trust_store()) as client,
+            client.stream("GET", url, headers=headers) as answer,
         ):
             if answer.status_code != 200:
                 raise Unavailable(f"{url} answered {answer.status_code}")
@@ -34,7 +36,7 @@ async def fetch(url: str, *, max_bytes: int) -> bytes:
                 if len(body) > max_bytes:
                     raise Unavailable(f"{url} answered with more than {max_bytes} bytes")
     except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
-        raise Unavailable(f"{url} cannot be read: {type(error).__name__} {error}") from error
+        raise Unavailable(f"{url} cannot be read ({_cause(error)})") from None
     return bytes(body)
 
 
@@ -47,14 +49,14 @@ async def post(url: str, data: bytes) -> int:
 
     try:
         async with (
-            httpx.AsyncClient(follow_redirects=False, verify=_trusted()) as client,
+            httpx.AsyncClient(follow_redirects=False, verify=trust_store()) as client,
             client.stream(
                 "POST", url, content=data, headers={"Content-Type": "application/json"}
             ) as answer,
         ):
             return answer.status_code
     except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
-        raise Unavailable(f"cannot be reached ({type(error).__name__})") from None
+        raise Unavailable(f"cannot be reached ({_cause(error)})") from None
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +92,7 @@ class Requests:
         if self._client is None:
             self._client = httpx.AsyncClient(
                 follow_redirects=False,
-                verify=_trusted(),
+                verify=trust_store(),
                 timeout=httpx.Timeout(
                     connect=_CONNECT_S, write=_WRITE_S, read=_ANSWER_S, pool=None
                 ),
@@ -107,10 +109,30 @@ class Requests:
                         raise Unavailable(f"answered with more than {max_bytes} bytes")
                 return Answer(answer.status_code, dict(answer.headers), bytes(found))
         except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
-            raise Unavailable(f"cannot be reached ({type(error).__name__})") from None
+            raise Unavailable(f"cannot be reached ({_cause(error)})") from None
 
 
 @cache
-def _trusted() -> ssl.SSLContext:
-    """Made once: that takes longer than a request."""
-    return ssl.create_default_context()
+def trust_store() -> ssl.SSLContext:
+    """Returns the context of all outgoing TLS: the system's authorities, plus SSL_CERT_FILE and SSL_CERT_DIR.
+
+    It is cached, because loading the certificates takes longer than a request.
+    """
+    context = ssl.create_default_context()
+    # OpenSSL reads these variables instead of the system's locations, so the system's are added again.
+    system = ssl.get_default_verify_paths()
+    if "SSL_CERT_FILE" in os.environ and Path(system.openssl_cafile).is_file():
+        context.load_verify_locations(cafile=system.openssl_cafile)
+    if "SSL_CERT_DIR" in os.environ and Path(system.openssl_capath).is_dir():
+        context.load_verify_locations(capath=system.openssl_capath)
+    return context
+
+
+def _cause(error: BaseException) -> str:
+    """Describes a failure without the error's own text, which may quote a header or an address with a secret."""
+    cause: BaseException | None = error
+    while cause is not None:
+        if isinstance(cause, ssl.SSLCertVerificationError):
+            return f"its certificate is not trusted: {cause.verify_message}; see SSL_CERT_FILE"
+        cause = cause.__cause__ or cause.__context__
+    return type(error).__name__
