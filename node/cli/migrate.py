@@ -24,6 +24,14 @@ Buckets = Annotated[
     list[str] | None, typer.Argument(help="Buckets there; all of them where none is named.")
 ]
 Into = Annotated[str, typer.Option(help="Another name for the bucket here; for one bucket.")]
+AcceptLoss = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--accept-loss",
+        metavar="NAME",
+        help="Accept that this setting is not carried over, as `plan` names it. May be repeated.",
+    ),
+]
 _NAMED_SHOWN = 20
 
 
@@ -67,8 +75,12 @@ def start(
     source: Source,
     buckets: Buckets = None,
     into: Into = "",
+    accept_loss: AcceptLoss = None,
     accept: Annotated[
-        bool, typer.Option("--accept", help="Also where some settings cannot be carried over.")
+        bool,
+        typer.Option(
+            "--accept", help="Accept every loss except versioning, object lock and encryption."
+        ),
     ] = False,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
@@ -84,12 +96,31 @@ def start(
         raise typer.BadParameter("--into is for one bucket")
     plans = [_planned(source, name, into, where) for name in names]
     _show_plans(plans)
-    if any(one["lost"] for one in plans) and not accept:
-        raise RequestFailed("nothing was begun: --accept begins without what is lost")
+    accepted = _loss_names(accept_loss)
+    refused = {
+        loss["name"]: None
+        for one in plans
+        for loss in _losses(one)
+        if loss["name"] not in accepted and (loss["critical"] or not accept)
+    }
+    if refused:
+        options = " ".join(f"--accept-loss {name}" if name else "--accept" for name in refused)
+        raise RequestFailed(f"nothing was started. To start without these settings, add: {options}")
     for name in names:
-        body = {"target": source, "bucket": name, "into": into, "accept": accept}
-        begun = ask("POST", "/migrations", body, **where)
+        body = {"target": source, "bucket": name, "into": into}
+        consent = {"accept": accept, "accept_losses": accepted}
+        begun = ask("POST", "/migrations", body | consent, **where)
         typer.echo(f"{begun['bucket']}: is copied from {begun['source']}")
+
+
+def _loss_names(options: list[str] | None) -> list[str]:
+    return [name.strip() for option in options or () for name in option.split(",")]
+
+
+def _losses(plan: dict[str, Any]) -> list[dict[str, Any]]:
+    """A node of an earlier version reports losses without names."""
+    unnamed = [{"name": "", "text": text, "critical": False} for text in plan["lost"]]
+    return plan.get("losses") or unnamed
 
 
 def _names(source: str, buckets: list[str] | None, where: dict[str, Any]) -> list[str]:
@@ -114,8 +145,9 @@ def _show_plans(plans: list[dict[str, Any]]) -> None:
         what = "all versions" if one["versioned"] else "objects"
         settings = f"; settings: {', '.join(one['carried'])}" if one["carried"] else ""
         terminal.print(f"{one['source']} -> {one['bucket']}: {what}{settings}", markup=False)
-        for lost in one["lost"]:
-            terminal.print(f"  not carried over: {lost}", markup=False)
+        for loss in _losses(one):
+            option = f" (--accept-loss {loss['name']})" if loss["name"] else ""
+            terminal.print(f"  not carried over: {loss['text']}{option}", markup=False)
 
 
 # ---- while it is under way -----------------------------------------------------------------------------

@@ -89,6 +89,10 @@ class JobStore:
         names = await self._names(f"{_DELETED}{bucket}/{key}\0", "", "", deadline)
         return {name.rpartition("\0")[2] for name in names}
 
+    async def forget_note(self, bucket: str, key: str, mark: str, *, deadline: float) -> None:
+        name = f"{_DELETED}{bucket}/{key}\0{mark}"
+        await self._documents.delete(name, expected=None, deadline=deadline)
+
     async def forget_deleted(self, bucket: str, *, deadline: float) -> None:
         for name in await self._names(f"{_DELETED}{bucket}/", "", "", deadline):
             await self._documents.delete(name, expected=None, deadline=deadline)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from node.migration.importer import Origin, origin_of
+from node.migration.importer import RETURNED, Origin, origin_of
 from node.migration.source_versions import SourceVersion, mark_of
 from node.model.listings import ListedVersion
 from node.model.versions import NULL
@@ -33,7 +33,7 @@ class KeyDiff:
 
     def states(self) -> Iterator[tuple[SourceVersion, VersionState, Record | None]]:
         """Of each version at the source, with the one here that it is held against."""
-        by_mark = {mark: one.record for one in self.local for mark in _marks(one.record)}
+        by_mark = {mark: one.record for one in self.local[::-1] for mark in marks_of(one.record)}
         null = next((one.record for one in self.local if one.version_id == NULL), None)
         for one in self.source:
             record = by_mark.get(one.mark) or (null if one.is_null else None)
@@ -71,7 +71,7 @@ class KeyDiff:
         )
 
 
-def _marks(record: Record) -> tuple[str, ...]:
-    """The marks that a version here answers to: its own, and that of its copy at the source."""
-    origin, own = origin_of(record), mark_of(record)
-    return (own,) if origin is None or origin.mark == own else (own, origin.mark)
+def marks_of(record: Record) -> tuple[str, ...]:
+    """Returns the marks of a version here: its own and, if it was copied back, that of its copy at the source."""
+    own, there = mark_of(record), record.system.get(RETURNED, "").partition(" ")[0]
+    return (own,) if there in ("", own) else (own, there)

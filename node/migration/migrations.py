@@ -12,6 +12,7 @@ from iam.errors import NodesTooOld
 from node.buckets.documents import DocumentConflict
 from node.config.levels import MIGRATIONS
 from node.console import models
+from node.console.models.migrations import MigrationLoss
 from node.errors import BucketAlreadyExists, ClientError, CodedError, HoldfastError, NoSuchBucket
 from node.features.remote import refusal
 from node.http.asgi import Scope
@@ -19,12 +20,14 @@ from node.identity.callers import Caller
 from node.migration import job as jobs
 from node.migration.job import MIGRATION, Job, Report, Task
 from node.migration.job_store import JobStore
-from node.migration.settings import Drafted, drafted, is_versioned
+from node.migration.settings import Drafted, drafted, is_minio, is_versioned
 from node.migration.source import Source, Sources
 from node.migration.source_listing import document
 from node.model.names import check_bucket_name
+from node.model.versions import VERSIONING
 from node.objects.service import Objects
 from node.runtime.ports import Clock
+from node.s3.foreign_settings import CRITICAL, LOSS_NAMES
 from node.s3.shapes import Services
 
 
@@ -72,7 +75,11 @@ class Migrations:
             source=plan.source.name,
             versioned=plan.source.versioned,
             carried=plan.drafted.carried,
-            lost=plan.drafted.lost,
+            lost=tuple(map(str, plan.drafted.losses)),
+            losses=tuple(
+                MigrationLoss(name=loss.name, text=str(loss), critical=loss.name in CRITICAL)
+                for loss in plan.drafted.losses
+            ),
         )
 
     async def _plan(
@@ -88,7 +95,15 @@ class Migrations:
         versioned = await is_versioned(self._sources.named(wanted.target, wanted.bucket))
         source = self._sources.named(wanted.target, wanted.bucket, versioned=versioned)
         await _check_rights(source)
-        found = await drafted(source, self._services, scope, caller, into, deadline)
+        found = await drafted(
+            source,
+            self._services,
+            scope,
+            caller,
+            (wanted.bucket, into),
+            of_minio=await is_minio(source),
+            deadline=deadline,
+        )
         return _Plan(source, found)
 
     async def _check_free(self, into: str, place: str, caller: Caller, deadline: float) -> None:
@@ -106,16 +121,12 @@ class Migrations:
         """All that can be wrong is found before anything is made."""
         into = wanted.into or wanted.bucket
         plan = await self._plan(scope, caller, wanted, deadline)
-        if plan.drafted.lost and not wanted.accept:
-            raise CodedError(
-                "NotAllCarried",
-                f"{plan.source.name} has what cannot be carried over: {'; '.join(plan.drafted.lost)}",
-            )
+        _accepted(plan, wanted)
         job = Job(
             bucket=into,
             target=wanted.target,
             source=wanted.bucket,
-            versioned=plan.source.versioned,
+            versioned=plan.source.versioned and VERSIONING in plan.drafted.settings,
             begun_s=self._clock.now(),
         )
         # The job first: whoever finds the bucket knows by it that what is not here may be there.
@@ -192,6 +203,33 @@ class Migrations:
         if job is None:
             raise _none(bucket)
         return _shown(job)
+
+
+def _accepted(plan: _Plan, wanted: models.NewMigration) -> tuple[str, ...]:
+    """Returns the names of the plan's losses. Raises CodedError unless the operator has accepted each."""
+    _check_loss_names(wanted.accept_losses)
+    refused = [
+        loss
+        for loss in plan.drafted.losses
+        if loss.name not in wanted.accept_losses and (loss.name in CRITICAL or not wanted.accept)
+    ]
+    if refused:
+        names = ", ".join(dict.fromkeys(loss.name for loss in refused))
+        raise CodedError(
+            "NotAllCarried",
+            f"{plan.source.name} has settings that cannot be carried over: {'; '.join(map(str, refused))}. "
+            f"To start anyway, accept these losses by name: {names}.",
+        )
+    return tuple(dict.fromkeys(loss.name for loss in plan.drafted.losses))
+
+
+def _check_loss_names(names: tuple[str, ...]) -> None:
+    for name in names:
+        if name not in LOSS_NAMES:
+            raise CodedError(
+                "InvalidArgument",
+                f"There is no loss named {name[:100]!r}. The names are: {', '.join(LOSS_NAMES)}.",
+            )
 
 
 async def _check_rights(source: Source) -> None:

@@ -1,166 +1,217 @@
-"""What is set of a bucket at the source becomes the settings of the bucket here, by S3's own operations.
+"""Reads the settings of a bucket at the source and turns them into the settings of the bucket here.
 
-They are judged as those of the caller, and work on a draft, so nothing exists before all is known; what they refuse is
-named, with what they say of it.
+The settings are applied to a draft, with the caller's permissions, so every loss is known before a bucket exists.
 """
 
 from __future__ import annotations
 
 import asyncio
-import re
-from collections.abc import Awaitable
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import cast
+from xml.etree.ElementTree import Element
 
 import msgspec
 
-from iam.errors import MalformedPolicy
-from node.buckets.quota import set_quota
-from node.errors import ClientError, CodedError, HoldfastError, TargetFailed
+from node.buckets.quota import QUOTA, set_quota
+from node.errors import ClientError, CodedError, TargetFailed
 from node.features.remote import refusal
 from node.http.asgi import Scope
 from node.identity.callers import Caller
+from node.limits import MIB
 from node.migration.source import Source
+from node.model.encryption import DEFAULT_ENCRYPTION
+from node.model.protection import OBJECT_LOCK
 from node.objects.api import ObjectStore
 from node.runtime.http import Answer
+from node.s3 import foreign_settings as foreign
 from node.s3.authorization.access import Access
 from node.s3.bucket_imports import Draft, quota_in
+from node.s3.foreign_settings import SETTINGS, Loss, Setting
 from node.s3.inside import Inside
 from node.s3.shapes import Services
 
-
-@dataclass(frozen=True, slots=True)
-class Setting:
-    """`query` asks for it at the source, `operation` sets it here; "": it names places that are known there alone.
-
-    `marks`: what stands in a document that asks for something. Some endpoints answer with another one where they do not
-    know the question.
-    """
-
-    name: str
-    query: str
-    operation: str
-    marks: tuple[bytes, ...]
-
-
-# In this order: an object lock needs versions, a public policy must not be blocked.
-SETTINGS = (
-    Setting("versioning", "versioning", "PutBucketVersioning", (b"<Versioning", b"<Status>")),
-    Setting("object lock", "object-lock", "PutObjectLockConfiguration", (b"<ObjectLockEnabled>",)),
-    Setting(
-        "public access block", "publicAccessBlock", "PutPublicAccessBlock", (b"<PublicAccessBlock",)
-    ),
-    Setting(
-        "ownership controls",
-        "ownershipControls",
-        "PutBucketOwnershipControls",
-        (b"<ObjectOwnership>",),
-    ),
-    Setting("policy", "policy", "PutBucketPolicy", (b'"Statement"',)),
-    Setting(
-        "lifecycle", "lifecycle", "PutBucketLifecycleConfiguration", (b"<Lifecycle", b"<Rule>")
-    ),
-    Setting("CORS", "cors", "PutBucketCors", (b"<CORSRule>",)),
-    Setting("tags", "tagging", "PutBucketTagging", (b"<TagSet>", b"<Tag>")),
-    Setting("default encryption", "encryption", "PutBucketEncryption", (b"<SSEAlgorithm>",)),
-    Setting("notifications", "notification", "PutBucketNotificationConfiguration", (b"<Event>",)),
-    Setting("web site", "website", "PutBucketWebsite", (b"<WebsiteConfiguration",)),
-    Setting(
-        "who pays", "requestPayment", "PutBucketRequestPayment", (b"<Payer>Requester</Payer>",)
-    ),
-    Setting("replication", "replication", "", (b"<ReplicationConfiguration",)),
-    Setting("access log", "logging", "", (b"<LoggingEnabled>",)),
-    Setting("inventories", "inventory", "", (b"<InventoryConfiguration>",)),
-    Setting("access control list", "acl", "", (b"/groups/",)),
-)
-_MINIO_ONLY = re.compile(rb"<ExpiryUpdatedAt>[^<]*</ExpiryUpdatedAt>")
+# SeaweedFS answers a subresource that it does not know with a page of the bucket's listing.
+_ANSWER_BYTES = 8 * MIB
+_LISTING = "ListBucketResult"
+# How servers say that a setting is absent, or that they do not have the feature.
+_ABSENT_STATUSES = (204, 404, 405, 501)
+_ABSENT_CODES = ("NotImplemented", "InvalidRequest", "InvalidArgument")
 
 
 @dataclass(frozen=True, slots=True)
 class Drafted:
-    """`settings` of the bucket to be; `carried` and `lost` by their names, the latter with the reason."""
+    """The settings of the future bucket, the titles of those carried over, and what is lost."""
 
     settings: dict[str, str]
     carried: tuple[str, ...]
-    lost: tuple[str, ...]
+    losses: tuple[Loss, ...]
+
+    @property
+    def master_key(self) -> str:
+        """The master key that default encryption names, or ""."""
+        return self.settings.get(DEFAULT_ENCRYPTION, "").partition(" ")[2]
 
 
 async def drafted(
-    source: Source, services: Services, scope: Scope, caller: Caller, bucket: str, deadline: float
+    source: Source,
+    services: Services,
+    scope: Scope,
+    caller: Caller,
+    names: tuple[str, str],
+    *,
+    of_minio: bool,
+    deadline: float,
 ) -> Drafted:
-    """TargetFailed where the source cannot be asked, AuthError where the caller may not do this here."""
-    quota = await _quota(source)
-    found = await asyncio.gather(*(_document(source, setting) for setting in SETTINGS))
+    """`names` are those of the bucket at the source and here.
+
+    Raises TargetFailed if the source is unreachable, and AuthError if the caller may not apply a setting here.
+    """
+    name_there, bucket = names
+    answers = await asyncio.gather(*(_ask(source, setting) for setting in SETTINGS))
     draft = Draft(services.store)
     store = cast(ObjectStore, draft)
     doors = Inside(replace(services, store=store, access=Access(store, services.identity)))
     await doors.create_bucket(scope, caller, bucket, deadline=deadline)
-    carried, lost = list[str](), list[str]()
 
-    async def take(name: str, work: Awaitable[object]) -> None:
+    async def put(operation: str, document: bytes) -> None:
+        await doors.configure(scope, caller, operation, bucket, document, deadline=deadline)
+
+    async def apply(setting: Setting, answer: Answer) -> list[Loss]:
         try:
-            await work
-            carried.append(name)
-        except (ClientError, MalformedPolicy) as error:
-            lost.append(f"{name}: {error}")
+            if setting is foreign.POLICY:
+                text = _policy(answer)
+                if text:
+                    return await foreign.apply_policy(
+                        text, put, name_there, bucket, of_minio=of_minio
+                    )
+            elif (root := _document(setting, answer)) is not None:
+                return await foreign.apply(setting, root, put)
+        except ClientError as error:
+            return [foreign.loss(setting, f"cannot be read there ({error})")]
+        return []
 
-    for setting, data in zip(SETTINGS, found, strict=True):
-        if isinstance(data, HoldfastError):
-            lost.append(f"{setting.name}: cannot be read there ({data})")
-        elif data and not setting.operation:
-            lost.append(f"{setting.name}: has to be set up here anew")
-        elif data:
-            document = _MINIO_ONLY.sub(b"", data)
-            setting_up = doors.configure(
-                scope, caller, setting.operation, bucket, document, deadline=deadline
-            )
-            await take(setting.name, setting_up)
-    if isinstance(quota, HoldfastError):
-        lost.append(f"quota: cannot be read there ({quota})")
-    elif quota:
-        await take("quota", _limit(draft, bucket, quota, deadline))
-    return Drafted(draft.buckets[bucket].settings, tuple(carried), tuple(lost))
-
-
-async def _document(source: Source, setting: Setting) -> bytes | HoldfastError:
-    """b"" where nothing is set, or the endpoint does not know of such a thing."""
-    answer = await source.bucket.ask("GET", "", ((setting.query, ""),))
-    if answer.status == 200:
-        return answer.body if all(mark in answer.body for mark in setting.marks) else b""
-    return refusal(answer) if answer.status in (401, 403) else b""
-
-
-async def _quota(source: Source) -> str | HoldfastError:
-    """As MinIO, RustFS and Holdfast tell it, who alone have such a thing; S3 does not know of it."""
+    carried, losses = list[str](), list[Loss]()
+    for setting, answer in zip(SETTINGS, answers, strict=True):
+        before = draft.buckets[bucket].settings
+        losses += await apply(setting, answer)
+        if draft.buckets[bucket].settings != before:
+            carried.append(setting.title)
+    settings = dict(draft.buckets[bucket].settings)
     try:
-        answer = await source.bucket.ask_admin("get-bucket-quota")
-    except TargetFailed:
-        return ""
-    said = _json(answer)
-    if answer.status == 200:
-        return answer.body.decode() if said.get("quota") or said.get("size") else ""
-    if answer.status in (401, 403) and "Code" in said:
-        return CodedError("AccessDenied", f"answered {answer.status} {said['Code']}")
-    return ""
-
-
-def _json(answer: Answer) -> dict[str, object]:
-    try:
-        return msgspec.json.decode(answer.body, type=dict[str, object])
-    except msgspec.DecodeError:
-        return {}
-
-
-async def _limit(draft: Draft, bucket: str, said: str, deadline: float) -> None:
-    quota = quota_in({"quota.json": said})
-    await draft.configure_bucket(
-        bucket, lambda settings: set_quota(settings, quota), deadline=deadline
-    )
+        if said := await _quota(source):
+            set_quota(settings, quota_in({"quota.json": said}))
+            carried.append("quota")
+    except ClientError as error:
+        losses.append(Loss(foreign.QUOTA, "quota", str(error)))
+    return Drafted(settings, tuple(carried), tuple(losses))
 
 
 async def is_versioned(source: Source) -> bool:
-    """Whether versions are, or were, on there. CodedError says what is wrong with the keys or the bucket."""
-    answer = await source.bucket.ask("GET", "", (("versioning", ""),))
+    """Returns whether versioning is or was enabled. Raises CodedError if the keys or the bucket are wrong."""
+    answer = await _ask(source, foreign.VERSIONING)
     if answer.status in (401, 403, 404):
         raise CodedError("SourceRefuses", f"{source.name} {refusal(answer)}")
-    return answer.status == 200 and all(mark in answer.body for mark in SETTINGS[0].marks)
+    try:
+        return _document(foreign.VERSIONING, answer) is not None
+    except ClientError as error:
+        raise CodedError("SourceRefuses", f"the versioning of {source.name}: {error}") from None
+
+
+async def is_minio(source: Source) -> bool:
+    """A proxy replaces the Server header, but passes on the headers in which MinIO explains a failed HEAD."""
+    answer = await source.bucket.ask("HEAD", "holdfast-probe", (("versionId", "invalid"),))
+    return answer.headers.get("server") == "MinIO" or "x-minio-error-code" in answer.headers
+
+
+async def _ask(source: Source, setting: Setting) -> Answer:
+    return await source.bucket.ask("GET", "", ((setting.query, ""),), max_bytes=_ANSWER_BYTES)
+
+
+def _body(answer: Answer) -> bytes:
+    """Returns b"" if the setting is absent. Raises CodedError if the answer leaves that open."""
+    if answer.status == 200:
+        return answer.body.strip()
+    error = refusal(answer)
+    code = error.code if isinstance(error, CodedError) else ""
+    if answer.status in _ABSENT_STATUSES or (answer.status == 400 and code in _ABSENT_CODES):
+        return b""
+    raise CodedError("SourceRefuses", str(error))
+
+
+def _document(setting: Setting, answer: Answer) -> Element | None:
+    """Returns None if nothing is set. Raises CodedError for an answer that cannot be understood."""
+    body = _body(answer)
+    if not body:
+        return None
+    root = foreign.parse(body)
+    if foreign.configures(setting, root) and root.tag != _LISTING:
+        return root
+    if root.tag in ("html", "Error"):
+        raise CodedError("SourceRefuses", f"answered with an <{root.tag}> document")
+    return None
+
+
+def _policy(answer: Answer) -> bytes:
+    body = _body(answer)
+    return b"" if body.startswith(b"<") and foreign.parse(body).tag == _LISTING else body
+
+
+async def _quota(source: Source) -> str:
+    """Returns the quota as MinIO, RustFS and Holdfast report it, or "". S3 has no quotas."""
+    try:
+        answer = await source.bucket.ask_admin("get-bucket-quota")
+        said = msgspec.json.decode(answer.body, type=dict[str, object])
+    except (TargetFailed, msgspec.DecodeError):
+        return ""
+    if answer.status in (401, 403) and "Code" in said:
+        raise CodedError(
+            "AccessDenied", f"cannot be read there (answered {answer.status} {said['Code']})"
+        )
+    is_set = any(said.get(limit) for limit in ("quota", "size", "rate", "requests"))
+    return answer.body.decode() if answer.status == 200 and is_set else ""
+
+
+# ---- comparing -----------------------------------------------------------------------------------------
+def differences(wanted: Drafted, here: Mapping[str, str]) -> list[Loss]:
+    """Returns the settings in which the bucket here differs from the source, including those that are lost."""
+    found = list(wanted.losses)
+    lost = {loss.name for loss in found}
+    compared = [(s.name, s.title, _stored_as(s)) for s in SETTINGS if s.operation]
+    for name, title, key in (*compared, (foreign.QUOTA, "quota", QUOTA)):
+        if name in lost or _meaning(wanted.settings.get(key)) == _meaning(here.get(key)):
+            continue
+        if key not in here:
+            reason = "is set at the source and not here"
+        elif key not in wanted.settings:
+            reason = "is set here and not at the source"
+        else:
+            reason = "differs from the source"
+        found.append(Loss(name, title, reason))
+    return found
+
+
+def _stored_as(setting: Setting) -> str:
+    return OBJECT_LOCK if setting is foreign.OBJECT_LOCK else setting.query
+
+
+def _meaning(stored: str | None) -> object:
+    """Returns a stored setting without the order of its lists: MinIO shuffles actions and tags in each answer."""
+    if stored and stored.lstrip().startswith("{"):
+        return _unordered(msgspec.json.decode(stored))
+    if stored and stored.startswith("<"):
+        return _tree(foreign.parse(stored.encode()))
+    return stored
+
+
+def _unordered(value: object) -> object:
+    if isinstance(value, dict):
+        return sorted((name, repr(_unordered(each))) for name, each in value.items())
+    return sorted(repr(_unordered(each)) for each in value) if isinstance(value, list) else value
+
+
+def _tree(element: Element) -> str:
+    children = [_tree(child) for child in element]
+    if element.tag not in ("CORSConfiguration", "RoutingRules"):  # their first matching rule wins
+        children.sort()
+    return repr((element.tag, (element.text or "").strip(), children))

@@ -306,7 +306,10 @@ def test_quotas_and_notifications_come_along_as_minio_tells_them(
     quota = json.dumps({"quota": 1 << 30, "size": 1 << 30, "rate": 0, "requests": 0})
     world: Any = operator.node.cluster
     try:
-        lists = "<AccessControlPolicy><URI>http://acs.amazonaws.com/groups/global/AllUsers</URI></AccessControlPolicy>"
+        lists = (
+            "<AccessControlPolicy><AccessControlList><Grant><Grantee><URI>http://acs.amazonaws.com/groups/global/"
+            "AllUsers</URI></Grantee></Grant></AccessControlList></AccessControlPolicy>"
+        )
         world.fault = answers(notification=queue("OTHER:kafka"), acl=lists)
         lost = operator.plan(bucket).lost
         assert [each.partition(":")[0] for each in lost] == ["notifications", "access control list"]

@@ -14,13 +14,23 @@ MigrationState = Literal["working", "resting", "waiting", "paused", "ending"]
 class NewMigration(Facts):
     """`target`: an endpoint of HOLDFAST_REPLICATION_TARGETS. `into` "": a bucket of the same name.
 
-    `accept`: also where some of its settings cannot be carried over.
+    `accept_losses` names the settings that may be lost. `accept` covers every loss except versioning, object lock
+    and encryption.
     """
 
     target: str
     bucket: str
     into: str = ""
     accept: bool = False
+    accept_losses: tuple[str, ...] = ()
+
+
+class MigrationLoss(Facts):
+    """A setting that is not carried over. `name` accepts it; `critical`: nothing but its name does."""
+
+    name: str
+    text: str
+    critical: bool = False
 
 
 class MigrationPlan(Facts):
@@ -31,6 +41,7 @@ class MigrationPlan(Facts):
     versioned: bool
     carried: tuple[str, ...] = ()
     lost: tuple[str, ...] = ()
+    losses: tuple[MigrationLoss, ...] = ()
 
 
 class MigrationReport(Facts):

@@ -1,0 +1,265 @@
+"""Applies bucket configuration documents that another S3 server wrote, and names what has no counterpart here.
+
+`holdfast migrate` reads the documents from the server and `holdfast bucket import` from an archive. Both apply them
+through the S3 operations, so the same code authorizes and validates them as for any client.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from xml.etree.ElementTree import Element, ParseError
+
+from defusedxml.ElementTree import fromstring
+
+from iam import master_keys
+from iam.errors import InvalidName, MalformedPolicy, NodesTooOld
+from iam.model import Directory
+from node.errors import ClientError
+from node.model.encryption import key_name
+from node.s3.messages import documents, grammar
+
+# Performs an S3 operation, such as PutBucketCors, with a document on the bucket being configured.
+Put = Callable[[str, bytes], Awaitable[object]]
+
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """One kind of bucket configuration.
+
+    `name` is what an operator passes to accept its loss. `query` is its S3 subresource, `root` the root element of its
+    document, and `sign` the path of an element that only a document with content has. `operation` applies it here; it
+    is empty if the setting refers to resources that exist only at the other server.
+    """
+
+    name: str
+    title: str
+    query: str
+    operation: str
+    root: str
+    sign: str
+
+
+VERSIONING = Setting(
+    "versioning",
+    "versioning",
+    "versioning",
+    "PutBucketVersioning",
+    "VersioningConfiguration",
+    "Status",
+)
+OBJECT_LOCK = Setting(
+    "object-lock",
+    "object lock",
+    "object-lock",
+    "PutObjectLockConfiguration",
+    "ObjectLockConfiguration",
+    "ObjectLockEnabled",
+)
+PUBLIC_ACCESS_BLOCK = Setting(
+    "public-access-block",
+    "public access block",
+    "publicAccessBlock",
+    "PutPublicAccessBlock",
+    "PublicAccessBlockConfiguration",
+    "*",
+)
+OWNERSHIP = Setting(
+    "ownership-controls",
+    "ownership controls",
+    "ownershipControls",
+    "PutBucketOwnershipControls",
+    "OwnershipControls",
+    "Rule/ObjectOwnership",
+)
+LIFECYCLE = Setting(
+    "lifecycle",
+    "lifecycle",
+    "lifecycle",
+    "PutBucketLifecycleConfiguration",
+    "LifecycleConfiguration",
+    "Rule",
+)
+CORS = Setting("cors", "CORS", "cors", "PutBucketCors", "CORSConfiguration", "CORSRule")
+TAGS = Setting("tags", "tags", "tagging", "PutBucketTagging", "Tagging", "TagSet/Tag")
+ENCRYPTION = Setting(
+    "encryption",
+    "default encryption",
+    "encryption",
+    "PutBucketEncryption",
+    "ServerSideEncryptionConfiguration",
+    "Rule/*/SSEAlgorithm",
+)
+NOTIFICATIONS = Setting(
+    "notifications",
+    "notifications",
+    "notification",
+    "PutBucketNotificationConfiguration",
+    "NotificationConfiguration",
+    "*",
+)
+WEBSITE = Setting("website", "web site", "website", "PutBucketWebsite", "WebsiteConfiguration", "*")
+PAYMENT = Setting(
+    "requester-pays",
+    "who pays",
+    "requestPayment",
+    "PutBucketRequestPayment",
+    "RequestPaymentConfiguration",
+    "Payer[.='Requester']",
+)
+POLICY = Setting("policy", "policy", "policy", "PutBucketPolicy", "", "")
+REPLICATION = Setting(
+    "replication", "replication", "replication", "", "ReplicationConfiguration", "Rule"
+)
+ACCESS_LOG = Setting(
+    "access-log", "access log", "logging", "", "BucketLoggingStatus", "LoggingEnabled"
+)
+INVENTORY = Setting(
+    "inventory",
+    "inventories",
+    "inventory",
+    "",
+    "ListInventoryConfigurationsResult",
+    "InventoryConfiguration",
+)
+ACL = Setting(
+    "acl", "access control list", "acl", "", "AccessControlPolicy", "AccessControlList/Grant"
+)
+
+# The order matters: object lock needs versioning, and a policy may deny the operations that would follow it.
+SETTINGS = (
+    *(VERSIONING, OBJECT_LOCK, PUBLIC_ACCESS_BLOCK, OWNERSHIP, LIFECYCLE, CORS, TAGS, ENCRYPTION),
+    *(NOTIFICATIONS, WEBSITE, PAYMENT, POLICY, REPLICATION, ACCESS_LOG, INVENTORY, ACL),
+)
+QUOTA, EXCLUSIONS, MFA_DELETE = "quota", "versioning-exclusions", "mfa-delete"
+LOSS_NAMES = (*(setting.name for setting in SETTINGS), QUOTA, EXCLUSIONS, MFA_DELETE)
+# Without these, data is destroyed or exposed, so accepting all losses at once does not cover them.
+CRITICAL = frozenset({VERSIONING.name, OBJECT_LOCK.name, ENCRYPTION.name})
+
+
+@dataclass(frozen=True, slots=True)
+class Loss:
+    """A setting, or a part of one, that is not carried over. `name` is one of LOSS_NAMES."""
+
+    name: str
+    title: str
+    reason: str
+
+    def __str__(self) -> str:
+        return f"{self.title}: {self.reason}"
+
+
+def loss(setting: Setting, reason: object) -> Loss:
+    return Loss(setting.name, setting.title, str(reason))
+
+
+def parse(data: bytes) -> Element:
+    """Returns the root of an XML document, without namespaces and comments. Raises MalformedXML."""
+    try:
+        root: Element = fromstring(data)
+    except (ParseError, ValueError):  # ValueError: entities, or an unknown encoding
+        raise documents.malformed("the document is not well-formed XML") from None
+    for element in root.iter():
+        element.tag = documents.local(element.tag)
+    return root
+
+
+def configures(setting: Setting, root: Element) -> bool:
+    """Returns whether the document sets anything. Servers also answer with empty documents."""
+    if setting is ACL:
+        owner = root.findtext("Owner/ID", "")
+        grantees = root.iterfind(f"{ACL.sign}/Grantee")
+        return any(
+            one.findtext("URI")
+            or one.findtext("EmailAddress")
+            or one.findtext("ID", owner) != owner
+            for one in grantees
+        )
+    return any(
+        len(one) or (one.text or "").strip() or setting is NOTIFICATIONS
+        for one in root.iterfind(setting.sign)
+    )
+
+
+async def apply(setting: Setting, root: Element, put: Put) -> list[Loss]:
+    """Applies as much of an XML document as possible and returns the rest. Raises AuthError."""
+    if not setting.operation:
+        return [loss(setting, "has to be set up here anew")]
+    try:
+        if setting is VERSIONING:
+            return await _apply_versioning(root, put)
+        if setting in (LIFECYCLE, NOTIFICATIONS):
+            return await _apply_rules(setting, root, put)
+        if setting is ENCRYPTION:
+            _map_key(root)
+        await put(setting.operation, _text(setting, list(root)))
+    except (ClientError, InvalidName) as error:
+        return [loss(setting, error)]
+    return []
+
+
+async def apply_policy(
+    text: bytes, put: Put, bucket: str, into: str, *, of_minio: bool
+) -> list[Loss]:
+    """Applies the policy of `bucket` to the bucket `into` and returns what is lost. Raises AuthError."""
+    lost: tuple[str, ...] = ()
+    try:
+        if text:
+            await put(POLICY.operation, text)
+    except (ClientError, MalformedPolicy, NodesTooOld) as error:
+        return [loss(POLICY, error)]
+    return [loss(POLICY, line) for line in lost]
+
+
+async def _apply_versioning(root: Element, put: Put) -> list[Loss]:
+    """Applies the status by itself, so that an extension of the document never costs the versions."""
+    await put(VERSIONING.operation, _text(VERSIONING, root.findall("Status")))
+    losses = []
+    excluded = [one.text or "" for one in root.iterfind("ExcludedPrefixes/Prefix")]
+    if root.findtext("ExcludeFolders") == "true":
+        excluded.append("folder objects")
+    if excluded:
+        reason = f"versioning here also applies to {', '.join(excluded)}"
+        losses.append(Loss(EXCLUSIONS, "versioning exclusions", reason))
+    if "Enabled" in (root.findtext("MfaDelete"), root.findtext("MFADelete")):
+        losses.append(Loss(MFA_DELETE, "MFA delete", "deleting a version here needs no MFA code"))
+    return losses
+
+
+async def _apply_rules(setting: Setting, root: Element, put: Put) -> list[Loss]:
+    """Applies the rules that are valid here, so that one unsupported rule does not cost the others."""
+    rules = [rule for rule in root if rule.tag != "ExpiryUpdatedAt"]  # MinIO's bookkeeping
+    try:
+        await put(setting.operation, _text(setting, rules))
+    except ClientError:
+        pass
+    else:
+        return []
+    kept, losses = [], []
+    for number, rule in enumerate(rules, start=1):
+        try:
+            await put(setting.operation, _text(setting, [rule]))
+            kept.append(rule)
+        except ClientError as error:
+            name = rule.findtext("ID") or rule.findtext("Id") or number
+            losses.append(loss(setting, f"rule {name}: {error}"))
+    if kept:
+        try:
+            await put(setting.operation, _text(setting, kept))
+        except ClientError as error:
+            losses.append(loss(setting, f"only the last valid rule is kept: {error}"))
+    return losses
+
+
+def _map_key(root: Element) -> None:
+    """Replaces the id of a KMS key by the name of its master key here. Raises InvalidName."""
+    for key in root.iterfind("Rule/*/KMSMasterKeyID"):
+        if key.text and key.text.strip():
+            key.text = key_name(key.text.strip())
+            master_keys.create(Directory(), key.text, b"")  # validates the name
+
+
+def _text(setting: Setting, children: list[Element]) -> bytes:
+    root = Element(setting.root)
+    root.extend(children)
+    return grammar.text_of(root).encode()
