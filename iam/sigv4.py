@@ -18,6 +18,7 @@ import msgspec
 
 from . import sigv2
 from .canonical import (
+    UNSIGNED_PAYLOAD,
     canonical_path,
     canonical_query,
     canonical_request,
@@ -58,6 +59,7 @@ __all__ = [
 
 SKEW_S = 900
 
+_CONTENT_SHA256 = "x-amz-content-sha256"
 _UNSIGNED_MESSAGE = "There were headers present in the request which were not signed"
 
 
@@ -98,7 +100,9 @@ def verify(
     _check_time(auth, now_s, skew_s, presigned)
     headers = _joined_headers(parts.headers)
     _check_signed_headers(auth, headers)
-    if auth.payload is PayloadKind.SIGNED:
+    if presigned and not _signs_payload(auth, parts):
+        payload = UNSIGNED_PAYLOAD  # the body is still checked against a hash in the header
+    elif auth.payload is PayloadKind.SIGNED:
         payload = auth.payload_sha256
     elif auth.payload is PayloadKind.UNSTATED:
         payload = payload_sha256
@@ -118,6 +122,14 @@ def verify(
     if not hmac.compare_digest(expected.encode(), auth.signature.encode("utf-8", "replace")):
         raise _mismatch(auth, text, canonical)
     return Verified(key, expected)
+
+
+def _signs_payload(auth: Authentication, parts: RequestParts) -> bool:
+    """Returns whether the signer of a presigned URL stated the payload's hash or form."""
+    return _CONTENT_SHA256 in auth.signed_headers or any(
+        pair.startswith((b"X-Amz-Content-Sha256=", b"X-Amz-Content-SHA256="))
+        for pair in parts.raw_query.split(b"&")
+    )
 
 
 def _mismatch(auth: Authentication, text: str, canonical: bytes) -> AuthError:
@@ -198,15 +210,19 @@ def _joined_headers(headers: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes
 
 
 def _check_signed_headers(auth: Authentication, headers: dict[bytes, bytes]) -> None:
-    """Refuse when an x-amz-* header or the host is there but not under the signature."""
+    """Refuse when an x-amz-* header or the host is there but not under the signature.
+
+    x-amz-content-sha256 need not be listed, because its value is signed as the payload's hash.
+    """
     signed = auth.signed_headers
     if "host" not in signed:
         raise AuthError("AccessDenied", _UNSIGNED_MESSAGE, {"HeadersNotSigned": "host"})
     for name in headers:
-        if name[:6] == b"x-amz-" and name.decode("latin-1") not in signed:
-            raise AuthError(
-                "AccessDenied", _UNSIGNED_MESSAGE, {"HeadersNotSigned": name.decode("latin-1")}
-            )
+        if name[:6] != b"x-amz-":
+            continue
+        text = name.decode("latin-1")
+        if text not in signed and text != _CONTENT_SHA256:
+            raise AuthError("AccessDenied", _UNSIGNED_MESSAGE, {"HeadersNotSigned": text})
     # A proxy that answers 100-continue itself takes the header away after it was signed.
     if "expect" in signed and b"expect" not in headers:
         headers[b"expect"] = b"100-continue"

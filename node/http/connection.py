@@ -34,7 +34,7 @@ from node.errors import CodedError, HoldfastError, Shed
 from node.http.asgi import ABORT, BEGAN, HOPELESS, RECEIVE_INTO, TLS, Headers, Refusal, Scope
 from node.http.exchange import Exchange
 from node.http.flow import Flow
-from node.http.head import STATUS_LINES, framing, split_target, too_large
+from node.http.head import STATUS_LINES, framing, split_target, too_large, without_upgrade
 from node.http.inlet import Inlet
 
 _KEEPALIVE = (
@@ -81,6 +81,7 @@ class HttpConnection(asyncio.Protocol):
         self._header_bytes = 0
         self._target = b""
         self._headers: Headers = []
+        self._plain_head = b""  # of a request that offers an upgrade, until it is parsed again
         self._latest: Exchange | None = None
         self._unanswered: deque[tuple[Exchange, Scope]] = deque()
 
@@ -178,19 +179,19 @@ class HttpConnection(asyncio.Protocol):
         all_header = began_before or (
             not self._unanswered and (latest is None or not latest.more_body)
         )
-        try:
-            self._parser.feed_data(data)
-        except httptools.HttpParserUpgrade:
-            if self._latest is not None:
-                self._latest.keep_alive = (
-                    False  # nothing is upgraded here; this request is the last
-                )
-        except httptools.HttpParserError as error:
-            cause = error.__context__
-            if not isinstance(cause, CodedError):
-                cause = CodedError("InvalidRequest", "The request is not well-formed HTTP/1.1.")
-            self._refuse(cause)
-            return
+        unparsed = data
+        while unparsed:
+            try:
+                self._parser.feed_data(unparsed)
+                break
+            except httptools.HttpParserUpgrade as upgrade:
+                unparsed = self._decline_upgrade(unparsed[upgrade.args[0] :])
+            except httptools.HttpParserError as error:
+                cause = error.__context__
+                if not isinstance(cause, CodedError):
+                    cause = CodedError("InvalidRequest", "The request is not well-formed HTTP/1.1.")
+                self._refuse(cause)
+                return
         if not self._in_header:
             return
         self._header_bytes += len(data) if all_header else 0
@@ -198,6 +199,19 @@ class HttpConnection(asyncio.Protocol):
             self._refuse(too_large())
         elif not began_before and self._latest is not None and not self._unanswered:
             self._end_after(limits.HEADER_TIMEOUT_S)
+
+    def _decline_upgrade(self, rest: bytes) -> bytes:
+        """Returns the bytes to parse next. The connection stays with HTTP/1.1 (RFC 9110, 7.8).
+
+        The parser skips the body of a request that offers an upgrade, so a new one reads it without the offer.
+        """
+        head, self._plain_head = self._plain_head, b""
+        if not head:  # CONNECT: what follows is not HTTP, so this request is the last
+            assert self._latest is not None
+            self._latest.keep_alive = False
+            return b""
+        self._parser = self._new_parser()
+        return head + rest
 
     def eof_received(self) -> bool:
         """The client sends no more; it may still wait for its answer (True keeps our direction open)."""
@@ -264,6 +278,11 @@ class HttpConnection(asyncio.Protocol):
         parser = self._parser
         method = parser.get_method().decode("ascii")
         version = parser.get_http_version()
+        if parser.should_upgrade() and method != "CONNECT":
+            self._plain_head = without_upgrade(
+                method.encode(), self._target, version, self._headers
+            )
+            return
         keep_alive = version != "1.0" and parser.should_keep_alive()
         exchange = self._latest = Exchange(self, method, version, body, keep_alive)
         extensions: dict[str, Any] = {ABORT: exchange.abort, BEGAN: self._head_at}
@@ -294,6 +313,8 @@ class HttpConnection(asyncio.Protocol):
         self._latest.take(body)
 
     def on_message_complete(self) -> None:
+        if self._plain_head:
+            return
         assert self._latest is not None, "a head came before"
         self._latest.end_body()
 

@@ -49,6 +49,12 @@ def framing(target: bytes, headers: Headers) -> Framing:
     return Framing(length, waits)
 
 
+def without_upgrade(method: bytes, target: bytes, version: str, headers: Headers) -> bytes:
+    """Returns the head of a request as the client would have sent it without its offer to switch protocols."""
+    lines = [b"%b: %b\r\n" % header for header in headers if header[0] != b"upgrade"]
+    return b"%b %b HTTP/%b\r\n%b\r\n" % (method, target, version.encode(), b"".join(lines))
+
+
 def too_large() -> CodedError:
     return CodedError(
         "RequestHeaderSectionTooLarge",

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import lru_cache
-from urllib.parse import quote_plus
+from urllib.parse import quote_plus, unquote_plus
 from xml.etree.ElementTree import Element
 
 import msgspec
@@ -19,6 +19,7 @@ from defusedxml.ElementTree import fromstring
 
 from iam.model import canonical_id
 from node.errors import CodedError
+from node.limits import MAX_KEY_BYTES
 from node.model.buckets import BucketInfo
 from node.model.versions import public_id
 from node.protocol.record import Kind, Record
@@ -51,7 +52,36 @@ class Rule:
         """`event`: as in ObjectCreated:Put."""
         group = event.partition(":")[0]
         asked = f"s3:{event}" in self.events or f"s3:{group}:*" in self.events
-        return asked and key.startswith(self.prefix) and key.endswith(self.suffix)
+        return (
+            asked
+            and any(_matches(f"{form}*", key) for form in _forms(self.prefix))
+            and any(_matches(f"*{form}", key) for form in _forms(self.suffix))
+        )
+
+    def check_filter(self) -> None:
+        """Raises InvalidArgument for a filter that no key can match."""
+        for value in (self.prefix, self.suffix):
+            if all(len(form.replace("*", "").encode()) > MAX_KEY_BYTES for form in _forms(value)):
+                raise _invalid(f"A filter value cannot be longer than a key: {MAX_KEY_BYTES} bytes")
+
+
+def _forms(value: str) -> set[str]:
+    """Returns the readings of a filter value: literal, as MinIO takes it, and URL-encoded, as AWS does."""
+    return {value, unquote_plus(value)}
+
+
+def _matches(pattern: str, key: str) -> bool:
+    """Returns whether the key matches a pattern with at least one `*`, which stands for any characters."""
+    first, *middle, last = pattern.split("*")
+    if not key.startswith(first):
+        return False
+    position = len(first)
+    for piece in middle:
+        position = key.find(piece, position)
+        if position < 0:
+            return False
+        position += len(piece)
+    return key.endswith(last, position)
 
 
 @dataclass(frozen=True, slots=True)

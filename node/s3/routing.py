@@ -1,8 +1,8 @@
 """From the raw request line and headers to bucket, key and the row of the operation table.
 
 Routing takes the row with the most required query keys and headers that match. A sub-resource that no
-row of this method has is refused by name, and so is a query key that might be one: `?unknown` never
-falls through to GetObject, and `DELETE /bucket/key?unknown` never deletes.
+row of this method has is refused by name: `DELETE /bucket/key?policy` never deletes the object. A query
+parameter that S3 does not define is ignored, as on AWS; applications add such parameters to defeat caches.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from node.model.checksums import new_digest
 from node.model.names import check_bucket_name, check_key
 from node.s3.messages import codec, members
 from node.s3.messages.headers import CHECKSUM_HEADERS
+from node.s3.operations.unsupported import FOREIGN_SUBRESOURCES
 from node.s3.shapes import Level, Operation, Request
 
 _CHECKSUMS_OF_NOTHING = {
@@ -57,37 +58,36 @@ def virtual_bucket(host: str, domain: str) -> str:
     return name[: -len(domain) - 1] if name.endswith("." + domain) else ""
 
 
-def parse_query(raw: bytes) -> tuple[dict[str, str], frozenset[str]]:
-    """Decoded query, and the names that came bare (no value). A name may come once."""
+def parse_query(raw: bytes) -> tuple[dict[str, str], dict[str, CodedError]]:
+    """Returns the decoded query, and the error of each parameter that is repeated or not valid UTF-8.
+
+    Such an error matters only if S3 defines the parameter.
+    """
     query: dict[str, str] = {}
-    bare: set[str] = set()
-    for pair in _text(raw).split("&"):
+    invalid: dict[str, CodedError] = {}
+    for pair in raw.split(b"&"):
         if not pair:
             continue
-        name, equals, value = pair.partition("=")
-        if "%" in pair or "+" in pair:
-            name, value = _decoded(name), _decoded(value)
+        raw_name, _, raw_value = pair.partition(b"=")
+        if b"%" in pair or b"+" in pair:
+            raw_name, raw_value = _unquoted(raw_name), _unquoted(raw_value)
+        name = raw_name.decode("utf-8", "replace")
         if name in query:
-            raise CodedError(
+            invalid[name] = CodedError(
                 "InvalidArgument",
                 f"The query parameter {name} must appear only once",
                 ArgumentName=name,
             )
-        query[name] = value
-        if not equals or not value:
-            bare.add(name)
-    return query, frozenset(bare)
+        try:
+            query[name] = raw_value.decode("utf-8")
+        except UnicodeDecodeError:
+            query[name] = ""
+            invalid[name] = CodedError("InvalidURI", "The query is not valid UTF-8.")
+    return query, invalid
 
 
-def _decoded(text: str) -> str:
-    return _text(unquote_to_bytes(text.replace("+", " ")))
-
-
-def _text(raw: bytes) -> str:
-    try:
-        return raw.decode("utf-8")
-    except UnicodeDecodeError:
-        raise CodedError("InvalidURI", "The query is not valid UTF-8.") from None
+def _unquoted(raw: bytes) -> bytes:
+    return unquote_to_bytes(raw.replace(b"+", b" "))
 
 
 def header_map(header_list: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
@@ -120,9 +120,16 @@ class Router:
         self._website_domain = website_domain.lower()
         self._slots: dict[tuple[Level, str], _Slot] = {}
         self._subresources: dict[Level, frozenset[str]] = {}
+        # `id` means something only beside a subresource, and applications use that name, too.
+        required = frozenset().union(*(row.required_keys for row in rows)) - {"id"}
+        self._defined = required.union(sigv2.FIELDS, *(row.optional for row in rows)) - {"id"}
+        # In lower case, so that a misspelt `?versionid=` does not delete the current version.
+        self._selectors = frozenset(map(str.lower, {*required, *FOREIGN_SUBRESOURCES, "versionId"}))
         for level in Level:
             here = [row for row in rows if row.level is level]
-            self._subresources[level] = frozenset().union(*(row.required_keys for row in here))
+            self._subresources[level] = required & frozenset().union(
+                *(row.required_keys for row in here)
+            )
             for method in {row.method for row in here}:
                 mine = tuple(row for row in here if row.method == method)
                 plain = tuple(row for row in mine if not row.query)
@@ -137,9 +144,9 @@ class Router:
         if "x-amz-account-id" in request.headers and is_control(request):
             return self._control(request)
         self._split_path(request)
-        bare: frozenset[str] = frozenset()
+        invalid: Mapping[str, CodedError] = {}
         if request.raw_query:
-            request.query, bare = parse_query(request.raw_query)
+            request.query, invalid = parse_query(request.raw_query)
             if "X-Amz-Signature" in request.query:
                 if not _SIGNATURE.issuperset(request.query):
                     _hoist(request.query, request.headers)
@@ -151,7 +158,11 @@ class Router:
             level = Level.OBJECT
         else:
             level = Level.BUCKET if request.bucket else Level.SERVICE
-        request.operation = self._pick(level, request, bare)
+        request.operation = row = self._pick(level, request)
+        for name, error in invalid.items():
+            used = name in row.optional or name in row.required_keys
+            if used or name in self._defined or name.lower().startswith("x-amz-"):
+                raise error
         if not members.are_routine(request.headers):
             members.check(request.headers)
         if request.bucket:
@@ -166,7 +177,7 @@ class Router:
             raise _method_not_allowed(request)
         request.bucket = path.removeprefix(_TAGS)
         check_bucket_name(request.bucket)
-        request.operation = self._pick(Level.CONTROL, request, frozenset())
+        request.operation = self._pick(Level.CONTROL, request)
         return request.operation
 
     def _page(self, bucket: str, request: Request) -> Operation:
@@ -182,7 +193,7 @@ class Router:
         request.headers = header_map(request.header_list)
         check_bucket_name(bucket)
         check_key(request.key)
-        request.operation = self._pick(Level.PAGE, request, frozenset())
+        request.operation = self._pick(Level.PAGE, request)
         return request.operation
 
     def _split_path(self, request: Request) -> None:
@@ -199,7 +210,7 @@ class Router:
                 raise CodedError("InvalidBucketName", "The specified bucket is not valid.")
         request.key = codec.percent_decode(raw_key)
 
-    def _pick(self, level: Level, request: Request, bare: frozenset[str]) -> Operation:
+    def _pick(self, level: Level, request: Request) -> Operation:
         slot = self._slots.get((level, request.method))
         if slot is None:
             raise _method_not_allowed(request)
@@ -210,7 +221,7 @@ class Router:
         subresources = self._subresources[level]
         named = query.keys() & subresources
         row = self._match(slot.rows if named else slot.plain, request)
-        self._check_rest(row, request, named, bare)
+        self._check_rest(row, request, named)
         return row
 
     def _match(self, rows: tuple[Operation, ...], request: Request) -> Operation:
@@ -223,11 +234,7 @@ class Router:
         raise _method_not_allowed(request)
 
     def _check_rest(
-        self,
-        row: Operation,
-        request: Request,
-        named: frozenset[str] | set[str],
-        bare: frozenset[str],
+        self, row: Operation, request: Request, named: frozenset[str] | set[str]
     ) -> None:
         """Whatever the row does not know must be harmless."""
         required = row.required_keys
@@ -247,11 +254,14 @@ class Router:
             if name[:2].lower() == "x-":  # x-id, clients' own marks, and headers of S3
                 members.check({name.lower(): request.query[name]})
                 continue
-            if name in bare or request.method not in ("GET", "HEAD"):
+            if name in FOREIGN_SUBRESOURCES or (
+                name.lower() in self._selectors
+                and (request.method not in ("GET", "HEAD") or not request.query[name])
+            ):
                 raise CodedError(
                     "NotImplemented",
-                    f"The query parameter {name[:100]} implies functionality that is not implemented",
-                    ArgumentName=name[:100],
+                    f"The query parameter {name} implies functionality that is not implemented",
+                    ArgumentName=name,
                 )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 from functools import lru_cache
+from urllib.parse import quote
 from xml.etree.ElementTree import Element
 
 from node.errors import CodedError
@@ -39,13 +40,15 @@ class Redirect:
     def location(self, key: str, matched: str, own_host: str) -> str:
         """The Location for a visitor of `key`, whose prefix `matched` the rule asked for."""
         if self.key is not None:
-            key = self.key
+            target = _target(self.key, "")
         elif self.prefix is not None:
-            key = self.prefix + key[len(matched) :]
+            target = _target(self.prefix, key[len(matched) :])
+        else:
+            target = path_of(key)
         if not self.host and not self.protocol:
-            return path_of(key)
+            return target
         scheme = f"{self.protocol}:" if self.protocol else ""
-        return f"{scheme}//{self.host or own_host}{path_of(key)}"
+        return f"{scheme}//{self.host or own_host}{target}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,6 +79,18 @@ def path_of(key: str) -> str:
     """A key as the path of a URL. One that begins with a slash must not look like another host."""
     path = codec.percent_encode(key)
     return f"/%2F{path[1:]}" if path.startswith("/") else f"/{path}"
+
+
+def _target(replacement: str, rest: str) -> str:
+    """Returns the URL path for a rule's replacement, followed by the rest of the visitor's key.
+
+    A `?` or `#` in the replacement starts a query or a fragment, as on AWS. The visitor's key is always escaped.
+    """
+    start = re.search("[?#]", replacement)
+    if start is None:
+        return path_of(replacement + rest)
+    path, tail = replacement[: start.start()], replacement[start.start() :]
+    return path_of(path) + quote(tail, safe="!#$%&'()*+,/:;=?@") + codec.percent_encode(rest)
 
 
 @lru_cache(maxsize=256)

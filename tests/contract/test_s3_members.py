@@ -141,9 +141,9 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> set[str]:
     def headers_of(given: Any) -> dict[str, str]:
         return Recorded(header_map(given), found)
 
-    def query_of(raw: bytes) -> tuple[dict[str, str], frozenset[str]]:
-        query, bare = parse_query(raw)
-        return Recorded(query, found), bare
+    def query_of(raw: bytes) -> tuple[dict[str, str], Any]:
+        query, invalid = parse_query(raw)
+        return Recorded(query, found), invalid
 
     monkeypatch.setattr(routing, "header_map", headers_of)
     monkeypatch.setattr(routing, "parse_query", query_of)

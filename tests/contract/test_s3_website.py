@@ -171,3 +171,21 @@ def test_configurations_read_back_and_wrong_ones_are_refused(world: World) -> No
     s3.delete_bucket_website(**SITE)
     assert refused(s3.get_bucket_website, **SITE) == ("NoSuchWebsiteConfiguration", 404)
     assert "NoSuchWebsiteConfiguration" in visit(world, "/")[2]
+
+
+@pytest.mark.parametrize(
+    ("redirect", "location"),
+    [
+        ({"ReplaceKeyPrefixWith": "#/"}, "/#/users/7%23"),
+        ({"ReplaceKeyPrefixWith": "my app/#!/"}, "/my%20app/#!/users/7%23"),
+        ({"ReplaceKeyPrefixWith": "?a=1&page=/"}, "/?a=1&page=/users/7%23"),
+        ({"ReplaceKeyWith": "index.html?from=old%20site#top"}, "/index.html?from=old%20site#top"),
+        ({"ReplaceKeyPrefixWith": "new/"}, "/new/users/7%23"),
+    ],
+)
+def test_a_rule_may_redirect_to_a_query_or_fragment_and_a_visitor_may_not(
+    world, redirect, location
+):
+    rule = {"Condition": {"HttpErrorCodeReturnedEquals": "404"}, "Redirect": redirect}
+    configure(world, **INDEX, RoutingRules=[rule])
+    assert visit(world, "/users/7%23")[:2] == (301, location)

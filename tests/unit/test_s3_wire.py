@@ -368,8 +368,8 @@ def test_a_document_that_is_too_large_is_not_read(wire: Wire) -> None:
         ("/bucket?prefix=a&prefix=b", 400, "InvalidArgument"),
         ("/bucket?uploads&versions", 400, "InvalidArgument"),
         ("/bucket?list-type=3", 400, "InvalidArgument"),
-        ("/bucket?frobnicate", 501, "NotImplemented"),
-        ("/bucket/key?frobnicate", 501, "NotImplemented"),
+        ("/bucket?torrent", 501, "NotImplemented"),
+        ("/bucket/key?versioning", 501, "NotImplemented"),
         ("/bucket/key?torrent", 501, "NotImplemented"),
         ("/bucket/key?versionId=x", 400, "InvalidArgument"),
         (f"/bucket/key?versionId={'7' * 48}", 404, "NoSuchVersion"),
@@ -384,9 +384,9 @@ def test_targets_that_are_refused(wire: Wire, target: str, status: int, code: st
     assert f"<RequestId>{answer.headers['x-amz-request-id']}</RequestId>" in answer.body.decode()
 
 
-def test_a_delete_with_an_unknown_query_deletes_nothing(wire: Wire) -> None:
+def test_a_delete_with_a_misplaced_subresource_deletes_nothing(wire: Wire) -> None:
     wire.ask("PUT", "/bucket/kept", b"x")
-    for query in ("?frobnicate", "?frobnicate=1", "?acl", "?uploads", "?partNumber=1"):
+    for query in ("?policy", "?versionid=1", "?acl", "?uploads", "?partNumber=1"):
         assert wire.ask("DELETE", f"/bucket/kept{query}").status in (400, 405, 501)
     assert wire.ask("PUT", "/bucket/kept?partNumber=1", b"y").code == "InvalidArgument"
     assert wire.ask("GET", "/bucket/kept?frobnicate=1&x-id=GetObject").body == b"x"

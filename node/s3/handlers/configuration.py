@@ -383,6 +383,7 @@ async def put_notification(request: Request) -> Reply:
     """Its queues must be webhooks that this server has."""
     document = grammar.read(request.document, NOTIFICATION.root, NOTIFICATION.grammar)
     for rule in notifications.checked(document):
+        rule.check_filter()
         if rule.target not in request.services.webhooks:
             raise CodedError(
                 "InvalidArgument",

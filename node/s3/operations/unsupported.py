@@ -47,6 +47,18 @@ SelectObjectContent POST select
 UpdateObjectEncryption PUT encryption
 """
 
+# Subresources of other servers. A request for one is refused, because an object or a listing would be the wrong
+# response. Nodes recognize another Holdfast behind a proxy by its refusal of `holdfast` (node.features.remote).
+FOREIGN_SUBRESOURCES = frozenset(
+    {
+        "holdfast",
+        "replication-check",
+        "replication-metrics",
+        "replication-reset",
+        "replication-reset-status",
+    }
+)
+
 # Query keys that belong to the rows above without telling them apart.
 OPTIONAL_KEYS = frozenset(
     {
