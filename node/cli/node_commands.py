@@ -17,8 +17,8 @@ from node.cli.client import get_status
 from node.cli.declare import declaring
 from node.cli.screen import screen, table
 from node.config.options import parse_listen
-from node.config.settings import WrongConfig, build, load
-from node.config.sizes import parse_size
+from node.config.settings import WrongConfig, build, check_pool, load
+from node.config.sizes import parse_drive_size
 from node.config.sources import environment, resolve
 from node.config.volumes import join_address, node_names, parse_volumes, site_names
 from node.errors import ConfigError
@@ -121,7 +121,9 @@ def plan(
     nodes: Annotated[int, typer.Option(min=1, help="Nodes of the cluster.")] = 4,
     drives: Annotated[int, typer.Option(min=1, help="Drives of each node.")] = 4,
     parity: Annotated[int | None, typer.Option(min=0, help="Show this parity only.")] = None,
-    drive_size: Annotated[str, typer.Option(help="Size of a drive.")] = "1TiB",
+    drive_size: Annotated[
+        str, typer.Option(help="Size of a drive: 4TB is decimal, 4TiB is binary.")
+    ] = "1TiB",
     sites: Annotated[int, typer.Option(min=1, help="Sites that the nodes are spread over.")] = 1,
     volumes: Annotated[
         str | None, typer.Option(help="Take nodes, drives and sites from these.")
@@ -132,7 +134,7 @@ def plan(
         places = even_sites(nodes, sites)
         if volumes is not None:
             nodes, drives, places = _shape_of(volumes)
-        size = parse_size(drive_size)
+        size = parse_drive_size(drive_size)
         default = tolerance(nodes, drives, pool_parity(nodes, drives, places))
         chosen = [parity] if parity is not None else _parities(default)
         rows = [tolerance(nodes, drives, m) for m in chosen]
@@ -140,8 +142,11 @@ def plan(
         raise ConfigError(str(error)) from error
     raw = nodes * drives * size
     n = default.geometry.n
+    drive = _size(size)
+    if drive.replace(" ", "") != drive_size.replace(" ", ""):
+        drive = f"{drive_size} ({drive})"
     typer.echo(
-        f"{_many(nodes, 'node')} with {_many(drives, 'drive')} of {_size(size)}: "
+        f"{_many(nodes, 'node')} with {_many(drives, 'drive')} of {drive}: "
         f"{_many(default.sets, 'erasure set')} of {_many(n, 'drive')}, {_size(raw)} raw"
     )
     heads = ["stripe", "usable", "reads survive", "writes survive", ""]
@@ -248,8 +253,10 @@ def _shape_of(volumes: str) -> tuple[int, int, tuple[str, ...]]:
     if listed[-1].pool:
         raise ConfigError("plan one pool at a time: leave the others and the + out")
     names = node_names(listed)
-    if len(listed) % len(names):
-        raise ConfigError("give every node the same number of drives")
+    problems: list[str] = []
+    check_pool(listed, None, problems)
+    if problems:
+        raise ConfigError(problems[0].removeprefix("HOLDFAST_VOLUMES: "))
     return len(names), len(listed) // len(names), tuple(site_names(listed).values())
 
 

@@ -285,10 +285,11 @@ def listed_pools(volumes: tuple[Volume, ...]) -> tuple[ListedPool, ...]:
 def _check_geometry(volumes: tuple[Volume, ...], parity: int | None, problems: list[str]) -> None:
     """Each pool has a shape; `parity` is that of the first one."""
     for pool, members in groupby(volumes, key=lambda volume: volume.pool):
-        _check_pool(tuple(members), None if pool else parity, problems)
+        check_pool(tuple(members), None if pool else parity, problems)
 
 
-def _check_pool(volumes: tuple[Volume, ...], parity: int | None, problems: list[str]) -> None:
+def check_pool(volumes: tuple[Volume, ...], parity: int | None, problems: list[str]) -> None:
+    """Appends to `problems` why these drives cannot form one pool."""
     names = node_names(volumes)
     counts = [sum(volume.node == name for volume in volumes) for name in names]
     if len(set(counts)) > 1:

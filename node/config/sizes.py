@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from decimal import Decimal
 
 from node.limits import GIB, KIB, MIB
 
@@ -15,3 +16,12 @@ def parse_size(text: str) -> int:
     if match is None:
         raise ValueError(f"{text!r} is no size; write bytes or a unit, as in 4GiB")
     return int(match[1]) * _UNITS[match[2].upper()]
+
+
+def parse_drive_size(text: str) -> int:
+    """Returns the bytes of a size as drives are sold: '4TB' and '1.92TB' are decimal, '4TiB' and '4T' are binary."""
+    match = re.fullmatch(r"(\d{1,15}(?:\.\d{1,6})?)\s*([KMGT]?)(i?B)?", text, re.IGNORECASE)
+    if match is None:
+        raise ValueError(f"{text!r} is not a size; write bytes or a unit, as in 4TB or 512GiB")
+    base = 1000 if (match[3] or "").upper() == "B" else 1024
+    return int(Decimal(match[1]) * base ** list(_UNITS).index(match[2].upper()))

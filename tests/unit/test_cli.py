@@ -254,6 +254,20 @@ def test_plan_takes_volumes() -> None:
     assert isinstance(run("plan", "--drive-size", "big").exception, ConfigError)
 
 
+@pytest.mark.parametrize("counts", [(2, 3, 1), (4, 2), (1, 2)])
+def test_plan_refuses_nodes_with_different_numbers_of_drives(counts):
+    volumes = " ".join(f"n{n}:1/d{d}" for n, count in enumerate(counts) for d in range(count))
+    assert "the same number of drives (n0:1: " in str(run("plan", "--volumes", volumes).exception)
+
+
+@pytest.mark.parametrize(
+    ("size", "shown"),
+    [("4TB", "4TB (3.638 TiB)"), ("1.92tb", "1.92tb (1.746 TiB)"), ("4TiB", "of 4 TiB:")],
+)
+def test_plan_reads_drive_sizes_as_drives_are_sold(size, shown):
+    assert shown in run("plan", "--drive-size", size).stdout
+
+
 def test_plan_says_what_the_loss_of_a_site_leaves() -> None:
     two = run("plan", "--sites", "2").stdout
     assert "without site1 or site2 (8 drives of a set): reads go on, writes wait" in two

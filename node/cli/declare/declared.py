@@ -7,6 +7,7 @@ gives as empty.
 from __future__ import annotations
 
 import difflib
+import re
 import tomllib
 from collections.abc import Iterable
 from pathlib import Path
@@ -21,6 +22,14 @@ from node.errors import ConfigError
 
 Table = dict[str, Any]
 T = TypeVar("T")
+_TOML_TYPES = {
+    "int": "a whole number",
+    "float": "a fraction",
+    "str": "a string",
+    "bool": "true or false",
+    "array": "an array",
+    "object": "a table",
+}
 
 
 class Key(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -92,7 +101,10 @@ def declared(tables: Table) -> Declared:
 def _bucket(where: str, table: Table) -> Bucket:
     _refuse_unknown(where, table, (*Limits.__struct_fields__, *SETTINGS))
     limits = _as(where, table, Limits)
-    _ = limits.size_bytes  # or it is no size
+    try:
+        _ = limits.size_bytes
+    except ValueError as error:
+        raise ValueError(f"{where}.quota: {error}") from None
     settings = {name: table[name] for name in SETTINGS if name in table}
     return Bucket(limits, _tables(where, settings))
 
@@ -101,7 +113,21 @@ def _as(where: str, table: Table, kind: type[T]) -> T:
     try:
         return msgspec.convert(table, kind)
     except msgspec.ValidationError as error:
-        raise ValueError(f"{where}: {error}") from None
+        raise ValueError(_in_toml_terms(where, str(error))) from None
+
+
+def _in_toml_terms(where: str, message: str) -> str:
+    """Rewrites a message of msgspec, which names Python's types, for the author of a TOML file."""
+    message, _, path = message.partition(" - at `$")
+    key = where + path.rstrip("`")
+    if match := re.fullmatch(r"Expected `(.+)`, got `(.+)`", message):
+        wanted = [_TOML_TYPES.get(name, name) for name in match[1].split(" | ") if name != "null"]
+        return f"{key} must be {' or '.join(wanted)}, not {_TOML_TYPES.get(match[2], match[2])}"
+    if match := re.fullmatch(r"Object missing required field `(.+)`", message):
+        return f"{key} needs the key {match[1]!r}"
+    if match := re.fullmatch(r"Object contains unknown field `(.+)`", message):
+        return f"{key} has the unknown key {match[1]!r}"
+    return f"{key}: {message}"
 
 
 def _tables(where: str, value: Any) -> dict[str, Table]:
