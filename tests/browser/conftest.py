@@ -19,7 +19,6 @@ from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from tests.cluster.dev_world import DevWorld
-from tests.fakes.issuer import Issuer
 
 PATIENCE_MS = 30_000  # two cores run the cluster, the browser and other tests
 RULES = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa"]
@@ -36,19 +35,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 @pytest.fixture(scope="package")
-def issuer() -> Iterator[Issuer]:
-    """An identity provider; the console knows it as "work", and lets its people in as `visitors`."""
-    with Issuer() as found:
-        yield found
-
-
-@pytest.fixture(scope="package")
-def world(issuer: Issuer) -> Iterator[DevWorld]:
+def world() -> Iterator[DevWorld]:
     """Four nodes with a drive each; people ask the first one."""
-    logins = f"work={issuer.setting}?role=visitors"
-    found = DevWorld(
-        nodes=4, drives=1, HOLDFAST_OPENID_LOGINS=logins, HOLDFAST_WEBSITE_DOMAIN="sites.test"
-    )
+    found = DevWorld(nodes=4, drives=1, HOLDFAST_WEBSITE_DOMAIN="sites.test")
     try:
         found.up()
         found.until(lambda: answers(found.members[0].console), "the console")

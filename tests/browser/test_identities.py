@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import uuid
 from typing import Any
+from urllib.parse import urlencode, urlsplit
 
 import boto3
 import pytest
@@ -11,7 +13,9 @@ from playwright.sync_api import Browser, Page, expect
 
 from tests.browser.conftest import Visit, check_access
 from tests.cluster.dev_world import DevWorld
-from tests.fakes.issuer import Issuer
+from tests.servers.holdfast import Holdfast
+from tests.servers.process import Servers, request, until
+from tests.servers.vault import Vault
 
 ALLOW = {"Effect": "Allow", "Action": "s3:*", "Resource": ["arn:aws:s3:::hers", "arn:aws:s3:::hers/*"]}  # fmt: skip
 
@@ -112,38 +116,59 @@ def test_who_may_use_one_bucket_sees_that_one(visit: Visit, iam: Any, s3: Any) -
         s3.delete_bucket(Bucket=bucket)
 
 
-def test_a_person_logs_in_with_an_identity_provider(
-    world: DevWorld, browser: Browser, iam: Any, issuer: Issuer
-) -> None:
-    name = issuer.url.partition("://")[2]
-    provider = iam.create_open_id_connect_provider(Url=issuer.url, ClientIDList=[issuer.client])
-    arn = provider["OpenIDConnectProviderArn"]
-    trust = {
-        "Effect": "Allow",
-        "Principal": {"Federated": arn},
-        "Action": "sts:AssumeRoleWithWebIdentity",
-        "Condition": {"StringEquals": {f"{name}:aud": issuer.client}},
-    }
-    document = json.dumps({"Version": "2012-10-17", "Statement": [trust]})
-    iam.create_role(RoleName="visitors", AssumeRolePolicyDocument=document)
-    readonly = "arn:aws:iam::aws:policy/readonly"
-    iam.attach_role_policy(RoleName="visitors", PolicyArn=readonly)
-    context = browser.new_context(base_url=world.members[1].console)
-    page = context.new_page()
-    page.goto("/buckets?seen=1")
-    page.get_by_role("link", name="Log in with work").click()
-    page.get_by_label("Name").fill("grace")
-    page.get_by_role("button", name="Log in here").click()
-    page.wait_for_url("**/buckets?seen=1")
-    expect(page.get_by_text("visitors/grace@example.com")).to_be_visible()
-    assert (
-        page.evaluate("document.cookie + JSON.stringify([localStorage, sessionStorage])")
-        == "[{},{}]"
-    )
-    context.close()
-    iam.detach_role_policy(RoleName="visitors", PolicyArn=readonly)
-    iam.delete_role(RoleName="visitors")
-    iam.delete_open_id_connect_provider(OpenIDConnectProviderArn=arn)
+def test_a_member_of_200_groups_logs_in_and_downloads(browser: Browser) -> None:
+    with Servers() as servers:
+        vault, node = Vault(servers), Holdfast(servers)
+        back = f"{node.console}/login/openid/work/back"
+        issuer, client, secret = vault.provider(back)
+        name, groups = issuer.removeprefix("https://"), [str(uuid.uuid4()) for _ in range(200)]
+        person = vault.person("grace", groups)
+        login = f"work=https://{client}:{secret}@{name}?role=visitors"
+        node.restart(HOLDFAST_OPENID_LOGINS=login, SSL_CERT_FILE=vault.ca)
+        provider = node.iam.create_open_id_connect_provider(Url=issuer, ClientIDList=[client])
+        trust = {
+            "Effect": "Allow",
+            "Principal": {"Federated": provider["OpenIDConnectProviderArn"]},
+            "Action": "sts:AssumeRoleWithWebIdentity",
+            "Condition": {"ForAnyValue:StringEquals": {f"{name}:groups": groups[-1]}},
+        }
+        document = json.dumps({"Version": "2012-10-17", "Statement": [trust]})
+        node.iam.create_role(RoleName="visitors", AssumeRolePolicyDocument=document)
+        readonly = "arn:aws:iam::aws:policy/readonly"
+        node.iam.attach_role_policy(RoleName="visitors", PolicyArn=readonly)
+        node.s3.create_bucket(Bucket="data")
+        node.s3.put_object(Bucket="data", Key="a", Body=b"shared text", ContentType="text/plain")
+        until("the console", lambda: request("GET", f"{node.console}/login").status == 200)
+
+        context = servers.enter_context(
+            browser.new_context(base_url=node.console, ignore_https_errors=True)
+        )
+        page = context.new_page()
+        page.goto("/buckets?seen=1")
+        # This build of Vault has no web pages, so its API answers the authorization request.
+        with page.expect_request(f"{vault.url}/**/authorize?*") as asked:
+            page.get_by_role("link", name="Log in with work").click()
+        page.wait_for_url(f"{vault.url}/**")
+        given = vault.authorize(urlsplit(asked.value.url).query, person)
+        page.goto(f"{back}?{urlencode(given)}")
+        page.wait_for_url("**/buckets?seen=1")
+        expect(page.get_by_text("visitors/grace@example.com")).to_be_visible()
+        visible = "document.cookie + JSON.stringify([localStorage, sessionStorage])"
+        assert page.evaluate(visible) == "[{},{}]"
+
+        # Cookies ignore ports, so this request to S3 carries them as well as the token in its URL.
+        link = page.evaluate(
+            """async () => (await fetch("/api/buckets/data/links", {
+              method: "POST",
+              headers: {
+                "Content-Type": "application/json",
+                "X-CSRF-Token": document.querySelector("meta[name=csrf]").content,
+              },
+              body: JSON.stringify({key: "a"}),
+            })).json()"""
+        )
+        page.goto(link["url"])
+        expect(page.get_by_text("shared text")).to_be_visible()
 
 
 def test_every_page_is_for_everybody(visit: Visit) -> None:
