@@ -53,6 +53,10 @@ class Undecided(Unavailable):
     """The newest write of the key is in doubt and could not be resolved now."""
 
 
+class VaultUnavailable(Unavailable):
+    """Vault is sealed or unreachable, or it refuses the node's token. Clients see the message."""
+
+
 # ---- what clients asked for -------------------------------------------------------------------------
 class ClientError(HoldfastError):
     """A request that is wrong or that meets a state of its own: mapped to an S3 error code by name."""

@@ -391,13 +391,20 @@ ACCESS_LOG_WRITE_S = 10.0
 ACCESS_LOG_LAST_S = 2.0  # for what waits when the node stops
 
 # ---- master keys in a Vault ------------------------------------------------------------------------
-TRANSIT_KEY_S = 300.0  # for which a node wraps keys by one data key,
-TRANSIT_KEY_MOST_S = 86_400.0  # and up to which it does while the Vault is silent
+TRANSIT_KEY_S = 300.0  # a process wraps object keys with one data key for this long
 TRANSIT_KEYS = 10_000  # data keys that a node remembers: a month of five minutes
 TRANSIT_ANSWER_S = 3.0
-TRANSIT_REST_S = 5.0  # after a failure, before it is asked again
+TRANSIT_REST_S = 5.0  # after a timeout, before Vault is asked again
 TRANSIT_ANSWER_BYTES = 64 * KIB
 TRANSIT_AT_ONCE = 8
+TRANSIT_REDIRECTS = 3
+VAULT_TOKEN_READ_S = 1.0  # between two reads of the token file, which find a replaced token
+VAULT_TOKEN_CHECK_S = 10.0  # at most, between two lookups of the token
+VAULT_TOKEN_WARN_LEAST_S = 600.0  # bounds on how long before its expiry a token is reported
+VAULT_TOKEN_WARN_MOST_S = 7 * 86_400.0
+REWRAP_STEP_S = 1.0  # one request of a rewrap takes no new work after this
+REWRAP_AT_ONCE = 16
+REWRAP_FAILURES = 100  # a step ends early after this many, which bounds its response
 
 # ---- the audit log ---------------------------------------------------------------------------------
 AUDIT_LINE_BYTES = 7680  # with its syslog header a line fits rsyslog's default maximum of 8096

@@ -47,11 +47,13 @@ from node.features.replicator import Replicator
 from node.features.resync import Resync
 from node.features.webhooks import Webhooks
 from node.identity.copies import DriveCopies
+from node.identity.kms.client import TransitClient
+from node.identity.kms.keys import VaultKeys
+from node.identity.kms.token import TokenKeeper
 from node.identity.master_keys import MasterKeys
 from node.identity.ports import Spread
 from node.identity.replica import VERSION_NAME
 from node.identity.service import Identity, create_identity
-from node.identity.transit import KeysElsewhere, Transit
 from node.limits import (
     ACCESS_LOG_LAST_S,
     IDENTITY_CATCH_UP_S,
@@ -154,6 +156,8 @@ class Engine:
 
     identity: Identity
     started = False
+    vault_keys: VaultKeys | None = None
+    vault_token: TokenKeeper | None = None
 
     def __init__(self, node: Host, topology: Topology) -> None:
         self._node = node
@@ -616,9 +620,13 @@ class Engine:
         inside, settings = MasterKeys(lambda: self.identity, node.clock, node.rng), node.settings
         if settings.vault is None or settings.vault_token_file is None:
             return inside
-        request = node.machine.request
-        transit = Transit(settings.vault, settings.vault_token_file, request, node.cpu)
-        return KeysElsewhere(inside, transit, node.clock, node.rng)
+        request, clock, metrics = node.machine.request, node.clock, node.metrics
+        client = TransitClient(
+            settings.vault, settings.vault_token_file, request, node.cpu, clock, metrics
+        )
+        self.vault_token = TokenKeeper(client, clock, metrics, get_logger("holdfast.vault"))
+        self.vault_keys = VaultKeys(inside, client, self.cluster.supports, clock, node.rng)
+        return self.vault_keys
 
     def _avoided(self) -> int:
         """A mask of this node's drives that reads prefer others to."""

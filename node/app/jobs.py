@@ -32,6 +32,7 @@ from node.limits import (
     SMART_INTERVAL_S,
     UPLOAD_SWEEP_S,
     USAGE_REFRESH_S,
+    VAULT_TOKEN_READ_S,
 )
 from node.s3.authorization.principals import Conversion
 from node.store.drive_gate import DriveState
@@ -41,7 +42,7 @@ Turn = Callable[[], Awaitable[object]]
 
 def jobs(node: Host, engine: Engine, conversion: Conversion) -> tuple[Job, ...]:
     """Of a node whose `engine` has its identities."""
-    pause, now = engine.pause, node.clock.monotonic
+    pause, now, token = engine.pause, node.clock.monotonic, engine.vault_token
 
     async def heal() -> None:
         if not pause.known:
@@ -83,6 +84,7 @@ def jobs(node: Host, engine: Engine, conversion: Conversion) -> tuple[Job, ...]:
         job("drive_review", FORMING_REPORT_S, node.forming.review),
         job("pools", POOLS_STEP_S, engine.pools.turn, engine.pools.is_due),
         job("smart", SMART_INTERVAL_S, smart),
+        *([job("vault_token", VAULT_TOKEN_READ_S, token.turn)] if token else []),
         # repair
         Job("pause", PAUSE_REFRESH_S, lambda deadline: pause.refresh(deadline=deadline)),
         job("heal", REPAIR_INTERVAL_S, heal),

@@ -21,6 +21,8 @@ from node.console.models import (
     ConfigValue,
     Diagnosis,
     History,
+    KeyPass,
+    KeyStep,
     Lock,
     Log,
     LogLevel,
@@ -33,6 +35,7 @@ from node.console.models import (
     Scrub,
     Standing,
     Trace,
+    VaultKeys,
 )
 from node.http.asgi import Receive, Scope
 from node.identity.callers import Authenticated, Caller, Credential
@@ -262,6 +265,12 @@ class ClusterView(Protocol):
 
     async def replication(self, bucket: str, *, deadline: float) -> Replication:
         """ClientError where the bucket is not replicated."""
+        ...
+
+    async def vault_keys(self) -> VaultKeys: ...
+
+    async def key_step(self, wanted: KeyPass, *, rewrap: bool, deadline: float) -> KeyStep:
+        """Counts, or rewraps, the next objects under a Vault key."""
         ...
 
     def locks(self, after: str | None = None) -> tuple[Lock, ...]:

@@ -204,6 +204,7 @@ JOBS: dict[str, Policy] = {
     "key_uses": _row(         10.0, 10.0, 0, (),          1, 0, True),
     "access_log": _row(       60.0, 60.0, 0, (),          1, 0, True),
     "usage": _row(            60.0, 60.0, 0, (),          1, 0, True),
+    "vault_token": _row(      30.0, 30.0, 0, (),          1, 0, True),
     "smart": _row(            60.0, 60.0, 0, (),          1, 0, True),
     "drive_review": _row(     10.0, 10.0, 0, (),          1, 0, True),
     "pools": _row(             5.0,  5.0, 0, (),          1, 0, True),

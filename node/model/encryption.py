@@ -20,6 +20,7 @@ METHOD, WRAPPED, KEY_ID, CONTEXT, KEY_MD5, SEALS = (
 )
 
 DEFAULT_ENCRYPTION = "encryption-default"  # the bucket's setting
+VAULT_PREFIX = "vault/"  # begins the ids of master keys that are in Vault
 
 
 def key_name(key_id: str) -> str:

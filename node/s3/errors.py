@@ -27,6 +27,7 @@ _BAD_REQUEST = (
     "MaxPostPreDataLengthExceededError "
     "InvalidRequest InvalidRetentionPeriod InvalidStorageClass InvalidTag InvalidToken InvalidURI "
     "InvalidTargetBucketForLogging "
+    "KMS.DisabledException KMS.InvalidKeyUsageException "
     "KMS.NotFoundException KeyTooLongError MalformedPolicy MalformedXML MaxMessageLengthExceeded MetadataTooLarge "
     "ExpiredToken InvalidEncryptionAlgorithmError MalformedTrailerError "
     "IdMismatch InvalidConfigurationId InvalidS3DestinationBucket MalformedContinuationToken TooManyConfigurations "
@@ -168,6 +169,14 @@ def translate(error: BaseException) -> Fault:
         )
     if isinstance(error, node_errors.Unavailable) and error.drives_full:
         return replace(_FULL, reason=str(error))
+    if isinstance(error, node_errors.VaultUnavailable):
+        return Fault(
+            code="ServiceUnavailable",
+            status=503,
+            message=f"The master key cannot be used now: {error}. Please retry.",
+            retry_after_s=error.retry_after_s,
+            reason=str(error),
+        )
     for kind, code, message in _UNAVAILABLE:
         if isinstance(error, kind):
             return Fault(

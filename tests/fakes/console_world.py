@@ -134,6 +134,15 @@ class FakeView:
     def repair(self) -> models.Repair:
         return self.facts.repair
 
+    async def vault_keys(self) -> models.VaultKeys:
+        return models.VaultKeys()
+
+    async def key_step(
+        self, wanted: models.KeyPass, *, rewrap: bool, deadline: float
+    ) -> models.KeyStep:
+        self.asked.append((wanted.name, rewrap))
+        return models.KeyStep(newest_version=1)
+
     def pools(self) -> models.Pools:
         return self.facts.placement
 

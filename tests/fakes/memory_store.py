@@ -158,6 +158,12 @@ class PlainRing:
         assert wrapped[32:] == context.encode()
         return wrapped[:32][::-1]
 
+    async def renew(self, key_id: str, wrapped: bytes, context: str) -> bytes:
+        return wrapped
+
+    async def verify(self, key_id: str, wrapped: bytes) -> None:
+        """Its one key is never withdrawn."""
+
 
 class MemoryStore:
     def __init__(self, now: Callable[[], float] = lambda: 1_700_000_000.25) -> None:

@@ -47,6 +47,8 @@ BODIES: dict[str, Any] = {
     "/roles": {"name": "guests", "trust": {"Statement": []}},
     "/master-keys": {"name": "k"},
     "/master-keys/rotate": {"name": "k"},
+    "/master-keys/rewrap": {"name": "vault/k"},
+    "/master-keys/usage": {"name": "vault/k"},
     "/accounts": {"name": "others"},
     "/migrations": {"target": "old", "bucket": "photos"},
     "/migrations/plan": {"target": "old", "bucket": "photos"},
