@@ -211,6 +211,18 @@ groups:
           remediation: Watch the drive; replace it when this comes again.
           runbook: docs/ALERTS.md#rottenblocksfound
 
+      # Fault: more shards of one object are altered than its parity can replace, then the object is read.
+      - alert: DataCorrupt
+        expr: sum by (instance) (increase(holdfast_corrupt_reads_total[1h])) > 0
+        labels: {severity: critical, component: data}
+        annotations:
+          summary: "{{ $labels.instance }} read corrupt data"
+          description: >-
+            An object failed an integrity check on {{ $labels.instance }} and could not be reconstructed. The
+            request failed with DataCorrupt.
+          remediation: Find the object in the log event "object data corrupt", and restore it from a replica or backup.
+          runbook: docs/ALERTS.md#datacorrupt
+
       # Fault: the scrub is switched off, and the wall clock of the laboratory is set 40 days ahead.
       - alert: ScrubOverdue
         expr: time() - holdfast_scrub_last_pass_timestamp_seconds > 35 * 86400
@@ -261,6 +273,37 @@ groups:
           description: "It ends in {{ $value | humanizeDuration }}; then clients and peers refuse it (limit 14 days)."
           remediation: Write a renewed certificate and its key into the same files; they come into use within a minute.
           runbook: docs/ALERTS.md#certificateexpiring
+
+      # Fault: Vault is sealed, or the node's token has expired.
+      - alert: VaultUnavailable
+        expr: max by (instance) (holdfast_vault_unavailable) > 0
+        for: 1m
+        labels: {severity: critical, component: vault}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use Vault"
+          description: Vault is sealed or unreachable, or it rejects the node's token. Writes under Vault keys fail, and reads may.
+          remediation: Run holdfast status against this node for the reason; unseal Vault or replace the token.
+          runbook: docs/ALERTS.md#vaultunavailable
+
+      # Fault: the node is given a token that cannot be renewed and expires in five minutes.
+      - alert: VaultTokenExpiring
+        expr: max by (instance) (holdfast_vault_token_expiring) > 0
+        labels: {severity: warning, component: vault}
+        annotations:
+          summary: "The Vault token of {{ $labels.instance }} expires soon"
+          description: The token is not renewable, has reached its maximum TTL, or may not renew itself.
+          remediation: Write a new token to HOLDFAST_VAULT_TOKEN_FILE; the node needs no restart.
+          runbook: docs/ALERTS.md#vaulttokenexpiring
+
+      # Fault: min_decryption_version is raised before the objects are rewrapped.
+      - alert: VaultKeyRefused
+        expr: sum by (instance, reason) (rate(holdfast_vault_failures_total{reason!="unavailable"}[5m])) > 0
+        labels: {severity: warning, component: vault}
+        annotations:
+          summary: "Vault refuses a key to {{ $labels.instance }}: {{ $labels.reason }}"
+          description: Requests fail because the token's policy denies a key, or because a key or its version is withdrawn.
+          remediation: Correct the policy, or lower min_decryption_version again and rewrap the objects.
+          runbook: docs/ALERTS.md#vaultkeyrefused
 
       # Fault: a drive is filled to 90 %.
       - alert: DriveFull

@@ -574,6 +574,40 @@ tests:
         eval_time: 32m
         exp_samples: []
 
+  - name: "DataCorrupt fires: one read fails, and the alert clears an hour later"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_corrupt_reads_total{instance="node1:9000",job="holdfast"}'
+        values: '0x8 1x300'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="DataCorrupt",alertstate="firing"})'
+        eval_time: 1m
+        exp_samples: []
+      - expr: 'count(ALERTS{alertname="DataCorrupt",alertstate="firing"})'
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{}', value: 1}
+      - expr: 'count(ALERTS{alertname="DataCorrupt",alertstate="firing"})'
+        eval_time: 55m
+        exp_samples:
+          - {labels: '{}', value: 1}
+      - expr: 'count(ALERTS{alertname="DataCorrupt",alertstate="firing"})'
+        eval_time: 70m
+        exp_samples: []
+
+  - name: "DataCorrupt stays silent: a read that failed long ago, and a restart of the node"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_corrupt_reads_total{instance="node1:9000",job="holdfast"}'
+        values: '1x120 0x20'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="DataCorrupt",alertstate="firing"})'
+        eval_time: 20m
+        exp_samples: []
+      - expr: 'count(ALERTS{alertname="DataCorrupt",alertstate="firing"})'
+        eval_time: 32m
+        exp_samples: []
+
   - name: "ScrubOverdue fires: 40 days without a pass"
     interval: 15s
     input_series:
@@ -653,6 +687,69 @@ tests:
         exp_samples: []
       - expr: 'count(ALERTS{alertname="DriveOffline",alertstate="firing"})'
         eval_time: 5m
+        exp_samples: []
+
+  - name: "VaultUnavailable fires: Vault is sealed"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_vault_unavailable{instance="node1:9000",job="holdfast"}'
+        values: '0x4 1x20'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="VaultUnavailable",alertstate="firing"})'
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{}', value: 1}
+
+  - name: "VaultUnavailable stays silent: a standby takes over"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_vault_unavailable{instance="node1:9000",job="holdfast"}'
+        values: '0x8 1x1 0x20'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="VaultUnavailable",alertstate="firing"})'
+        eval_time: 150s
+        exp_samples: []
+
+  - name: "VaultTokenExpiring fires: the token has reached its maximum TTL"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_vault_token_expiring{instance="node1:9000",job="holdfast"}'
+        values: '0x4 1x20'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="VaultTokenExpiring",alertstate="firing"})'
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{}', value: 1}
+
+  - name: "VaultTokenExpiring stays silent: the token was replaced"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_vault_token_expiring{instance="node1:9000",job="holdfast"}'
+        values: '1x4 0x20'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="VaultTokenExpiring",alertstate="firing"})'
+        eval_time: 3m
+        exp_samples: []
+
+  - name: "VaultKeyRefused fires: an object is under a withdrawn version"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_vault_failures_total{instance="node1:9000",job="holdfast",reason="withdrawn"}'
+        values: '0x4 1x20'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="VaultKeyRefused",alertstate="firing"})'
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{}', value: 1}
+
+  - name: "VaultKeyRefused stays silent: Vault is sealed, which has its own alert"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_vault_failures_total{instance="node1:9000",job="holdfast",reason="unavailable"}'
+        values: '0+5x24'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="VaultKeyRefused",alertstate="firing"})'
+        eval_time: 3m
         exp_samples: []
 
   - name: "CertificateExpiring fires: ten days are left"

@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from node.errors import PreconditionFailed
+from node.buckets.corruption import log_corrupt
+from node.errors import DataCorrupt, PreconditionFailed, QuorumLost
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Part, Record
@@ -52,7 +53,12 @@ class Documents:
         record = found.record
         if record is None or record.kind != Kind.OBJECT:
             return None
-        data = await inline_bytes(self._lookup, found, deadline=deadline)
+        try:
+            data = await inline_bytes(self._lookup, found, deadline=deadline)
+        except DataCorrupt as error:
+            # Callers keep their cached copy of a document that is unavailable, which is right here, too.
+            log_corrupt(key, record, error)
+            raise QuorumLost(f"the document {name} is corrupt") from error
         return Document(data, ep.number(record.epoch), record.mtime_ns)
 
     async def write(

@@ -14,7 +14,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import hmac
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -23,7 +23,8 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from iam.errors import SealBroken, WrongSecret
 from iam.secrets import KEY_BYTES, NONCE_BYTES, TAG_BYTES, unwrap_key, wrap_key
-from node.errors import CodedError, QuorumLost
+from node.config import levels
+from node.errors import CodedError, DataCorrupt
 from node.model.buckets import BucketInfo
 from node.model.encryption import (
     CONTEXT,
@@ -32,6 +33,7 @@ from node.model.encryption import (
     KEY_MD5,
     METHOD,
     SEALS,
+    VAULT_PREFIX,
     WRAPPED,
     Encryption,
     Method,
@@ -53,6 +55,14 @@ class KeyRing(Protocol):
         ...
 
     async def unwrap(self, key_id: str, wrapped: bytes, context: str) -> bytes: ...
+
+    async def renew(self, key_id: str, wrapped: bytes, context: str) -> bytes:
+        """Returns the same key, wrapped in a way that any node can unwrap now. `wrap` alone may rely on a cache."""
+        ...
+
+    async def verify(self, key_id: str, wrapped: bytes) -> None:
+        """Raises the error that `unwrap` would raise on a node that has cached nothing."""
+        ...
 
 
 class SealingBody:
@@ -102,8 +112,13 @@ class Encrypter:
     def sealing(self, body: Body, key: ObjectKey) -> SealingBody:
         return SealingBody(body, key.key, self._rng.bytes(NONCE_BYTES))
 
-    async def new_key(self, info: BucketInfo, wanted: Encryption | None) -> ObjectKey | None:
-        """As the client wants it, or else the bucket. None: the object is stored as it is."""
+    async def new_key(
+        self, info: BucketInfo, wanted: Encryption | None, *, provisional: bool = False
+    ) -> ObjectKey | None:
+        """Returns the key that the client asks for, or else the bucket. None: the object is not encrypted.
+
+        A caller that stores a body before it commits asks for a `provisional` key, and calls `renewed` afterwards.
+        """
         wanted = wanted or default_of(info)
         if wanted is None:
             return None
@@ -122,7 +137,20 @@ class Encrypter:
         system = {METHOD: wanted.method, WRAPPED: _text(wrapped), KEY_ID: key_id}
         if wanted.context:
             system[CONTEXT] = wanted.context
-        return ObjectKey(key, system)
+        return ObjectKey(key, system if provisional else await self.renewed(system))
+
+    async def renewed(self, system: Mapping[str, str]) -> dict[str, str]:
+        """Returns a record's annotations for an immediate commit: its master key may have changed meanwhile."""
+        if KEY_ID not in system:
+            return dict(system)
+        wrapped = base64.b64decode(system[WRAPPED])
+        wrapped = await self._ring.renew(system[KEY_ID], wrapped, system.get(CONTEXT, ""))
+        return {**system, WRAPPED: _text(wrapped)}
+
+    async def verify(self, upload: Record) -> None:
+        """Raises if the upload's master key was withdrawn, so that the upload could not be completed."""
+        if KEY_ID in upload.system:
+            await self._ring.verify(upload.system[KEY_ID], base64.b64decode(upload.system[WRAPPED]))
 
     async def key_of(self, record: Record, customer_key: bytes) -> ObjectKey | None:
         """The key that an object was written with. InvalidRequest, AccessDenied where the client's does not fit."""
@@ -137,7 +165,7 @@ class Encrypter:
         try:
             return ObjectKey(unwrap_key(customer_key, wrapped), system)
         except (SealBroken, WrongSecret) as error:
-            raise QuorumLost("the key of this object is damaged") from error
+            raise DataCorrupt("The stored encryption key of the object is corrupt.") from error
 
 
 def check_customer_key(record: Record, customer_key: bytes, *, writes: bool = False) -> None:
@@ -168,6 +196,19 @@ def default_of(info: BucketInfo) -> Encryption | None:
     """What a bucket does with objects that say nothing: its setting is a method and perhaps a key id."""
     method, _, key_id = info.settings.get(DEFAULT_ENCRYPTION, "").partition(" ")
     return Encryption(method=method, key_id=key_id) if method else None
+
+
+def defaults_to_vault(settings: Mapping[str, str]) -> bool:
+    return settings.get(DEFAULT_ENCRYPTION, "").partition(" ")[2].startswith(VAULT_PREFIX)
+
+
+def require_vault_level(supports: Callable[[int], bool]) -> None:
+    if not supports(levels.VAULT):
+        raise CodedError(
+            "InvalidRequest",
+            f"Master keys in Vault need feature level {levels.VAULT} on every node: upgrade the nodes, or "
+            "unset HOLDFAST_FEATURE_LEVEL.",
+        )
 
 
 def customer_key_md5(key: bytes) -> str:
@@ -211,7 +252,7 @@ class OpenedReading:
             view = memoryview(chunk)
             while view:
                 if opener is None:
-                    raise QuorumLost("the object is longer than its parts")
+                    raise DataCorrupt("The data of the object is longer than its parts.")
                 piece, view = view[:left], view[left:]
                 left -= len(piece)
                 opened = opener.open(piece, last=not left)
@@ -253,7 +294,9 @@ class _Opener:
             try:
                 self._gcm.finalize_with_tag(self._tag)
             except InvalidTag as error:
-                raise QuorumLost("the data of this object was altered") from error
+                raise DataCorrupt(
+                    "The data of the object was altered after it was encrypted."
+                ) from error
         return opened
 
 

@@ -16,8 +16,7 @@ CHECKSUMS = 3  # MD5, SHA512 and the XXHASH ones, in records of objects and uplo
 MIGRATIONS = 3  # buckets whose objects are partly at another endpoint still
 COLD = 3  # objects whose data lies at another endpoint
 COPIES = 3  # drives copy inline shards from one record to another themselves
-SOURCE_NAMES = (
-    4  # migrated versions that keep the source's version id, or an ETag that is not an MD5
-)
+VAULT = 3  # objects and default encryption with master keys in Vault
+SOURCE_NAMES = 4  # migrated versions that keep the source's version id or an ETag that is no MD5
 DIALECT = 4  # policies in MinIO's dialect: format 4 of the stored directory, and bucket policies
-NEWEST = max(DIALECT, SOURCE_NAMES, POOLS, IDENTITIES, KEYS, CHECKSUMS, MIGRATIONS, COLD, COPIES)
+NEWEST = 4

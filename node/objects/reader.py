@@ -5,9 +5,11 @@ from __future__ import annotations
 from functools import partial
 from typing import Protocol
 
+from node.buckets.corruption import MonitoredReading, log_corrupt
 from node.buckets.encryption import Encrypter, OpenedReading
 from node.buckets.registry import Buckets
 from node.errors import (
+    DataCorrupt,
     Deleted,
     InvalidPartNumber,
     InvalidRange,
@@ -36,6 +38,8 @@ class ReadObserver(Protocol):
     def shard_replaced(self, reason: str) -> None: ...
 
     def rotten_block(self, drive: str) -> None: ...
+
+    def corrupt_read(self) -> None: ...
 
 
 class Reader:
@@ -98,14 +102,35 @@ class Reader:
         """The bytes [start, end) of what was found, as the client wrote them."""
         record = found.record
         assert record is not None
-        object_key = None
-        if customer_key or METHOD in record.system:
-            object_key = await self._encrypter.key_of(record, customer_key)
-        stored = await self.stored(found, start, end, deadline=deadline)
-        return stored if object_key is None else OpenedReading(stored, object_key)
+        try:
+            object_key = None
+            if customer_key or METHOD in record.system:
+                object_key = await self._encrypter.key_of(record, customer_key)
+            reading = await self._stored(found, start, end, deadline)
+        except DataCorrupt as error:
+            self._report_corrupt(found, error)
+            raise
+        if object_key is not None:
+            reading = OpenedReading(reading, object_key)
+        elif record.inline:
+            return reading  # its bytes are in memory and verified
+        return MonitoredReading(reading, partial(self._report_corrupt, found))
 
     async def stored(self, found: Found, start: int, end: int, *, deadline: float) -> Reading:
         """The same as it is stored: what is encrypted stays so."""
+        try:
+            reading = await self._stored(found, start, end, deadline)
+        except DataCorrupt as error:
+            self._report_corrupt(found, error)
+            raise
+        return MonitoredReading(reading, partial(self._report_corrupt, found))
+
+    def _report_corrupt(self, found: Found, error: DataCorrupt) -> None:
+        assert found.record is not None
+        self._observer.corrupt_read()
+        log_corrupt(found.key, found.record, error)
+
+    async def _stored(self, found: Found, start: int, end: int, deadline: float) -> Reading:
         record = found.record
         assert record is not None
 

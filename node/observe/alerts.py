@@ -159,12 +159,20 @@ RULES: tuple[Rule, ...] = (
          lambda w: above(w.last("holdfast_repair_oldest_seconds"), 1800)),
     Rule("RottenBlocksFound", "warning", 0.0, "Rotten blocks on {drive}", ("drive",),
          lambda w: above(w.growth("holdfast_rotten_blocks_total", 15 * _MIN_S, "drive"), 0)),
+    Rule("DataCorrupt", "critical", 0.0, "{instance} read corrupt data", (),
+         lambda w: above(w.growth("holdfast_corrupt_reads_total", _HOUR_S), 0)),
     Rule("ScrubOverdue", "info", _HOUR_S, "{drive} of {instance} was not scrubbed for long", ("drive",), _unscrubbed),
     Rule("UndecidedWritesOld", "warning", 2 * _MIN_S, "{instance} has writes that nobody could settle", (),
          lambda w: above(w.last("holdfast_undecided_oldest_seconds"), 300)),
     Rule("DriveOffline", "warning", _MIN_S, "{drive} of {instance} is not in use", ("drive",),
          lambda w: above(w.last("holdfast_drive_state", "drive"), 0)),
     Rule("CertificateExpiring", "warning", 10 * _MIN_S, "The certificate of {instance} ends soon", (), _ends_soon),
+    Rule("VaultUnavailable", "critical", _MIN_S, "{instance} cannot use Vault", (),
+         lambda w: above(w.last("holdfast_vault_unavailable"), 0)),
+    Rule("VaultTokenExpiring", "warning", 0.0, "The Vault token of {instance} expires soon", (),
+         lambda w: above(w.last("holdfast_vault_token_expiring"), 0)),
+    Rule("VaultKeyRefused", "warning", 0.0, "Vault refuses a key to {instance}: {reason}", ("reason",),
+         lambda w: above(w.rate("holdfast_vault_failures_total", "reason", reason=lambda r: r != "unavailable"), 0)),
     Rule("DriveFull", "warning", 5 * _MIN_S, "{drive} of {instance} is filling up", ("drive",),
          lambda w: above(_filled(w), 0.85)),
     Rule("DriveFull", "critical", _MIN_S, "{drive} of {instance} is almost full", ("drive",), _almost_full),
@@ -185,7 +193,7 @@ RULES: tuple[Rule, ...] = (
     Rule("ReplicationBehind", "warning", 5 * _MIN_S, "Replication to another endpoint is behind", (),
          lambda w: above(w.last("holdfast_replication_oldest_seconds"), 900)),
 )  # fmt: skip
-LONG = ("holdfast_rotten_blocks_total", "holdfast_cascades_total")
+LONG = ("holdfast_rotten_blocks_total", "holdfast_corrupt_reads_total", "holdfast_cascades_total")
 READ = (
     *LONG,
     "rustfs_config_lock_timeouts_total", "rustfs_config_read_timeouts_total",
@@ -196,6 +204,7 @@ READ = (
     "holdfast_stripe_margin_count", "holdfast_repair_oldest_seconds",
     "holdfast_scrub_last_pass_timestamp_seconds", "holdfast_undecided_oldest_seconds", "holdfast_drive_state",
     "holdfast_certificate_not_after_timestamp_seconds", "holdfast_drive_free_bytes", "holdfast_drive_total_bytes",
+    "holdfast_vault_unavailable", "holdfast_vault_token_expiring", "holdfast_vault_failures_total",
     "holdfast_drive_reserve_bytes", "holdfast_peer_up", "holdfast_cascade_active", "holdfast_condition_step",
     "holdfast_condition_failing", "holdfast_admission_refused_total", "holdfast_memory_bytes",
     "holdfast_memory_limit_bytes", "holdfast_clock_timestamp_seconds", "holdfast_replication_oldest_seconds",

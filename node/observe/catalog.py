@@ -24,6 +24,7 @@ RESOLVE_DIRECTIONS = ("forward", "back", "superseded")
 SCRUB_REASONS = ("row", "inline", "rotten", "missing")
 EXPIRED = ("current", "noncurrent", "marker", "upload")
 S3_CLASSES = ("read", "write", "list", "upload", "download")
+VAULT_FAILURES = ("unavailable", "denied", "withdrawn")
 LOCK_CLASSES = ("iam", "config", "object", "bucket")
 
 
@@ -39,6 +40,7 @@ class Catalog:
         self._locks()
         self._data()
         self._whole()
+        self._vault()
 
     def _specified(self) -> None:
         r = self.registry
@@ -352,6 +354,12 @@ class Catalog:
             "Blocks whose checksum was wrong, by the drive or node that holds them.",
             ["drive"],
         )
+        self.corrupt_reads = Counters(
+            r,
+            "holdfast_corrupt_reads",
+            "Reads that failed because the object's data or key is corrupt and cannot be reconstructed.",
+        )
+        self.corrupt_reads.cell()
         self.scrub_bytes = Counters(
             r, "holdfast_scrubbed_bytes", "Bytes that the scrub verified.", ["drive"]
         )
@@ -411,6 +419,32 @@ class Catalog:
             "When the last full scrub of the drive ended (or the drive was taken in).",
             ["drive"],
         )
+
+    def _vault(self) -> None:
+        r = self.registry
+        self.vault_unavailable = Gauges(
+            r,
+            "holdfast_vault_unavailable",
+            "1 while Vault is sealed or unreachable, or rejects this node's token.",
+        )
+        self.vault_token_expiring = Gauges(
+            r,
+            "holdfast_vault_token_expiring",
+            "1 while this node's Vault token expires soon and cannot be renewed.",
+        )
+        self.vault_token_expiry = Gauges(
+            r,
+            "holdfast_vault_token_expiry_timestamp_seconds",
+            "When this node's Vault token expires unless it is renewed; 0 if never or unknown.",
+        )
+        self.vault_failures = Counters(
+            r,
+            "holdfast_vault_failures",
+            "Failed key requests: Vault was unavailable, it denied the key, or the key version is withdrawn.",
+            ["reason"],
+        )
+        for reason in VAULT_FAILURES:
+            self.vault_failures.cell(reason)
 
     def _whole(self) -> None:
         r = self.registry

@@ -410,6 +410,9 @@ class Metrics(Catalog):
     def shard_replaced(self, reason: str) -> None:
         self.replaced_shards.cell(reason).value += 1.0
 
+    def corrupt_read(self) -> None:
+        self.corrupt_reads.cell().value += 1.0
+
     def rotten_block(self, drive: str) -> None:
         """`drive`: a local drive's path, or the peer whose drive it is."""
         self.rotten_blocks.cell(drive).value += 1.0
@@ -444,6 +447,15 @@ class Metrics(Catalog):
 
     def certificate(self, ends_s: float) -> None:
         self.certificate_ends.cell().value = ends_s
+
+    def vault_state(self, *, unavailable: bool, expiring: bool, expiry_s: float) -> None:
+        self.vault_unavailable.cell().value = float(unavailable)
+        self.vault_token_expiring.cell().value = float(expiring)
+        self.vault_token_expiry.cell().value = expiry_s
+
+    def vault_failed(self, reason: str) -> None:
+        """`reason`: one of VAULT_FAILURES."""
+        self.vault_failures.cell(reason).value += 1.0
 
     def workers_serving(self, n: int) -> None:
         self.workers.cell().value = float(n)

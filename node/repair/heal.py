@@ -14,7 +14,7 @@ from erasure.frame import verified
 from erasure.stripe import StripeLayout
 from node.buckets.pace import Pace
 from node.buckets.pause import PauseSwitch
-from node.errors import HoldfastError, QuorumLost
+from node.errors import DataCorrupt, HoldfastError, QuorumLost
 from node.limits import (
     BUFFER_WAIT_S,
     HEAL_TOGETHER,
@@ -124,7 +124,7 @@ class Healer:
             if _has_files(found.record):
                 staged = await self._bring(found, plan.keys(), set(found.holders) - plan.keys())
                 plan = {slot: plan[slot] for slot in staged}
-        except QuorumLost:
+        except (QuorumLost, DataCorrupt):
             if not bare or not self._sound(view) - set(missed) <= found.answers.keys():
                 raise
             plan = self._plan(found, missed, adopted, bare=True)

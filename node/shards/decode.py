@@ -16,7 +16,7 @@ from erasure.errors import NotEnoughShards
 from erasure.frame import verified
 from erasure.plan import ReadPlan, ShardSource, plan_read, replace
 from erasure.stripe import StripeLayout
-from node.errors import HoldfastError, QuorumLost
+from node.errors import DataCorrupt, HoldfastError, QuorumLost
 from node.limits import SHARD_READER_LAG_S, SHARD_READER_PATIENCE_S
 from node.protocol.record import Part, Record
 from node.quorum.sets import SetView
@@ -27,6 +27,14 @@ from node.shards.streams import Frames, ShardSources, ShardStream
 _TIMES_AGAIN = 2
 _QUIET_COST = 100.0  # so much dearer than the others that it is asked when nothing else is left
 ReadRepair = Callable[[int, str], None]  # (slot, reason: "rotten", "missing", "late", "failed")
+
+
+def check_recoverable(record: Record, corrupt: int) -> None:
+    """Raises DataCorrupt if more shards of one stripe failed their checksum than parity can replace."""
+    if corrupt > record.n - record.k:
+        raise DataCorrupt(
+            f"The data of the object is corrupt: {corrupt} of its {record.n} shards failed their checksum."
+        )
 
 
 class StripeReader:
@@ -62,6 +70,9 @@ class StripeReader:
         self._silent: set[int] = (
             set()
         )  # those of them that may come yet: a late frame looks like a missing one
+        self._corrupt: set[int] = (
+            set()
+        )  # those whose block of the current stripe failed its checksum
         self._lag_s = SHARD_READER_LAG_S
         self._times_again = 0
         self._streams: list[ShardStream] = []
@@ -111,6 +122,7 @@ class StripeReader:
         """The next stripe's payloads of the `wanted` shards; release the frames when done with them."""
         stripe, k = self._stripe, self._record.k
         self._times_again = _TIMES_AGAIN
+        self._corrupt.clear()
         held: list[Frames] = []
         good: dict[int, memoryview] = {}
         try:
@@ -171,6 +183,7 @@ class StripeReader:
             self._fail(missing, "missing")
             self._silent.update(missing)
         if rotten:
+            self._corrupt.update(rotten)
             self._fail(rotten, "rotten")
 
     def _fail(self, shards: Iterable[int], reason: str) -> None:
@@ -181,6 +194,7 @@ class StripeReader:
 
     def _replace(self, lost: set[int], stripe: int) -> None:
         k = self._record.k
+        check_recoverable(self._record, len(self._corrupt))
         kept = tuple(s for s in self._plan.chosen if s.shard not in lost)
         others = replace(self._plan, lost | self._bad, self._available)
         if len(kept) + len(others) < k and self._silent and self._times_again:

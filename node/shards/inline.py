@@ -6,7 +6,7 @@ from erasure import frame
 from node.errors import QuorumLost
 from node.quorum.lookup import Found, Lookup
 from node.shards import stripes
-from node.shards.decode import ReadRepair
+from node.shards.decode import ReadRepair, check_recoverable
 
 
 async def inline_bytes(
@@ -18,7 +18,7 @@ async def inline_bytes(
 ) -> bytes:
     """The data of an inline version that was looked up with its shards.
 
-    Where some of those are lost or rotten, the other drives are asked as well. QuorumLost.
+    Where some of those are lost or rotten, the other drives are asked as well. Raises QuorumLost or DataCorrupt.
     """
     try:
         return _joined(found, read_repair)
@@ -47,4 +47,5 @@ def _joined(found: Found, read_repair: ReadRepair) -> bytes:
         for slot in found.holders:
             if shard_at[slot] not in good:
                 read_repair(slot, "rotten" if shard_at[slot] in shards else "missing")
+        check_recoverable(record, len(shards) - len(good))
     return stripes.joined(good, record.size, record.k, record.n)

@@ -82,6 +82,7 @@ class Notes:
     def __init__(self) -> None:
         self.replaced: list[str] = []
         self.rotten: list[str] = []
+        self.corrupt_reads = 0
         self.steps: dict[
             str, Step
         ] = {}  # how well a peer or drive does; preferred if nothing is said
@@ -92,6 +93,9 @@ class Notes:
 
     def rotten_block(self, drive: str) -> None:
         self.rotten.append(drive)
+
+    def corrupt_read(self) -> None:
+        self.corrupt_reads += 1
 
     def drive_step(self, drive: str) -> Step:
         return self.steps.get(drive, Step.PREFERRED)

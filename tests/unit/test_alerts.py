@@ -38,6 +38,9 @@ NINE = {
 }
 BEYOND = {
     "CertificateExpiring": {"warning"},
+    "VaultUnavailable": {"critical"},
+    "VaultTokenExpiring": {"warning"},
+    "VaultKeyRefused": {"warning"},
     "ConditionDegraded": {"warning"},
     "FailurePredicted": {"warning"},
     "WriteQuorumLost": {"critical"},
@@ -47,6 +50,7 @@ BEYOND = {
     "DriveFull": {"warning", "critical"},
     "RepairBacklogOld": {"warning"},
     "RottenBlocksFound": {"warning"},
+    "DataCorrupt": {"critical"},
     "ScrubOverdue": {"info"},
     "UndecidedWritesOld": {"warning"},
     "LockHealthDegraded": {"warning"},

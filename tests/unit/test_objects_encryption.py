@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 
 from node.buckets.encryption import Encrypter, ObjectKey, OpenedReading
-from node.errors import QuorumLost
+from node.errors import DataCorrupt
 from node.limits import MIB
 from node.model.encryption import SEALS, Encryption, Method
 from node.model.listings import CompletedPart
@@ -109,6 +109,6 @@ async def test_an_altered_byte_breaks_the_reading() -> None:
     for start, end in ((0, 1), (15, 17), (33_333, 50_000)):
         assert await read(start, end) == data[start:end]
     sealed[777] ^= 1
-    with pytest.raises(QuorumLost, match="altered"):
+    with pytest.raises(DataCorrupt, match="altered"):
         await read(0, len(data))
     assert dataclasses.is_dataclass(key) and "00010203" not in repr(key)

@@ -7,8 +7,15 @@ import contextlib
 from collections.abc import Sequence
 
 import pytest
+from structlog.testing import capture_logs
 
-from node.errors import DeadlineExceeded, HoldfastError, NoSuchKey, QuorumLost, Unavailable
+from node.errors import (
+    DataCorrupt,
+    DeadlineExceeded,
+    HoldfastError,
+    NoSuchKey,
+    Unavailable,
+)
 from node.limits import LATE_DRIVE_S, MIB, QUIET_AFTER_S
 from node.model.listings import CompletedPart
 from node.model.objects import NewObject
@@ -264,8 +271,10 @@ def test_one_shard_too_few_is_an_honest_error_and_never_wrong_bytes() -> None:
             rot_file(world.disk(slot))
             rot_inline(world, world.disk(slot), "small")
         for key in ("large", "small"):
-            with pytest.raises(QuorumLost):
+            with capture_logs() as logs, pytest.raises(DataCorrupt, match="9 of its 16 shards"):
                 await world.get(key, at=2)
+            (logged,) = [line for line in logs if line["event"] == "object data corrupt"]
+            assert (logged["bucket"], logged["key"]) == ("bucket", key)
         # One hopeless object never stops the repair of the others.
         world.disk(3).refuse = lambda verb: (
             DriveFault.IO if isinstance(verb, verbs.Commit) else None

@@ -1,0 +1,53 @@
+"""Reports corrupt objects to the operator, whichever client or background job reads them."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+
+from node.errors import DataCorrupt
+from node.model.objects import MemoryCredit, Reading
+from node.model.versions import VERSION_PREFIX, public_id
+from node.observe.log import get_logger
+from node.protocol.record import Record, split_catalog_key
+from node.quorum.sets import SYSTEM_BUCKET
+
+
+def log_corrupt(name: bytes, record: Record, error: DataCorrupt) -> None:
+    """Logs which version has to be restored. `name` is its catalog key."""
+    bucket, key = split_catalog_key(name)
+    if bucket == SYSTEM_BUCKET and key.startswith(VERSION_PREFIX):  # a noncurrent version
+        bucket, _, key = key.removeprefix(VERSION_PREFIX).rpartition("\0")[0].partition("/")
+    get_logger("objects").error(
+        "object data corrupt",
+        bucket=bucket,
+        key=key,
+        version_id=public_id(record),
+        reason=str(error),
+    )
+
+
+class MonitoredReading:
+    """A node.model.objects.Reading that calls `report` when its data turns out to be corrupt."""
+
+    def __init__(self, reading: Reading, report: Callable[[DataCorrupt], None]) -> None:
+        self.record = reading.record
+        self.start = reading.start
+        self.end = reading.end
+        self._reading = reading
+        self._report = report
+
+    @property
+    def least_bytes(self) -> int:
+        return self._reading.least_bytes
+
+    async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
+        try:
+            async for chunk in self._reading.chunks(credit):
+                yield chunk
+                del chunk  # the next chunk needs its memory
+        except DataCorrupt as error:
+            self._report(error)
+            raise
+
+    async def close(self) -> None:
+        await self._reading.close()
