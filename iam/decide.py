@@ -25,8 +25,9 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from .document import Document
-from .evaluate import CompiledPolicy, Decision, Request, evaluate, load
+from .evaluate import CompiledPolicy, Decision, Request, by_permissions, evaluate, load
 from .ids import load_trust
+from .minio.requests import SERVICE_ACCOUNT
 from .model import (
     ANONYMOUS,
     BUILT_IN_POLICIES,
@@ -105,13 +106,40 @@ def authorize(
     if principal.kind is PrincipalKind.OWNER and request.action in POLICY_ACTIONS and at_home:
         return Decision.ALLOW
     asked = _asked(principal, request, found.keys, account)
+    resource = [] if resource_policy is None else [resource_policy]
+
+    def decide(asked: Request) -> Decision:
+        return _by_policies(directory, principal, found, asked, resource, at_home)
+
+    # The user's policies and the key's have to agree on one and the same permission of MinIO.
+    return by_permissions(asked, decide) if _has_minio_policy(principal, found) else decide(asked)
+
+
+def has_minio_policy(directory: Directory, principal: Principal) -> bool:
+    """Returns whether a policy of the principal or of its access key is in MinIO's dialect."""
+    found = _own(directory, principal)
+    return found is not None and _has_minio_policy(principal, found)
+
+
+def _has_minio_policy(principal: Principal, own: Own) -> bool:
+    of_key = bool(principal.key_policy) and load(principal.key_policy).minio
+    return of_key or any(policy.minio for policy in own.policies)
+
+
+def _by_policies(
+    directory: Directory,
+    principal: Principal,
+    own: Own,
+    asked: Request,
+    resource: Sequence[AnyPolicy],
+    at_home: bool,
+) -> Decision:
     if not _key_allows(principal, asked):
         return Decision.EXPLICIT_DENY  # neither an ACL nor a bucket's policy makes up for it
-    policies, limits = found.policies, _limits(directory, principal, found)
+    policies, limits = own.policies, _limits(directory, principal, own)
     limited = [evaluate(limit, asked) for limit in limits]
     if Decision.EXPLICIT_DENY in limited:
         return Decision.EXPLICIT_DENY
-    resource = [] if resource_policy is None else [resource_policy]
     decision = evaluate([*policies, *resource], asked)
     if decision is not Decision.ALLOW or principal.kind is PrincipalKind.ANONYMOUS:
         return decision
@@ -119,9 +147,7 @@ def authorize(
         for side in (policies, resource):
             if evaluate(side, asked) is not Decision.ALLOW:
                 return Decision.IMPLICIT_DENY
-    if principal.account != directory.account and request.action.lower().startswith(
-        CLUSTER_ACTIONS
-    ):
+    if principal.account != directory.account and asked.action.lower().startswith(CLUSTER_ACTIONS):
         return Decision.IMPLICIT_DENY
     if Decision.IMPLICIT_DENY in limited and not (at_home and _names_itself(resource, asked)):
         return Decision.IMPLICIT_DENY
@@ -198,6 +224,8 @@ def _asked(
         context["aws:MultiFactorAuthPresent"] = "true" if principal.mfa_s else "false"
     if principal.mfa_s and isinstance(now_s := request.context.get("aws:EpochTime"), str):
         context["aws:MultiFactorAuthAge"] = str(max(0, int(now_s) - int(principal.mfa_s)))
+    if principal.service_account or principal.session is not None:
+        context[SERVICE_ACCOUNT] = "true"
     identifier = str(own.get("aws:userid", ""))
     of_role = principal.kind is PrincipalKind.ROLE
     return Request(

@@ -24,6 +24,8 @@ def parse_new(
 ) -> Document:
     """As ``iam.document.parse``, for a policy that somebody hands in now."""
     document = parse(source, kind, bucket=bucket)
+    if document.minio:  # a Deny that never applies here never applied at MinIO either
+        return document
     for number, statement in enumerate(document.statements):
         if statement.effect is Effect.DENY and _concerns_us(statement):
             for condition in statement.conditions:

@@ -1,188 +1,221 @@
-"""Policies as MinIO and RustFS have them, said in the names that actions have here.
+"""Takes in policies that were written for MinIO or RustFS, and says where Holdfast grants less than they do.
 
-Their language is AWS's, with actions of their own for the cluster and for identities, which AWS and Holdfast name
-otherwise. These have no resources there; here they concern "*". What a policy gives never grows by the translation: an
-action without a counterpart is left out and told.
+A policy is stored as it was written, with the element that selects MinIO's dialect (``iam.minio``).
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
-from fnmatch import fnmatchcase
+from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from .actions import KNOWN
+from .document import DIALECT, MINIO, VERSIONS, Document, Effect, PolicyKind, parse
 from .effects import parse_new
 from .errors import MalformedPolicy
+from .minio.actions import is_administrative, is_served
+from .minio.requests import S3_ARN
+from .minio.statements import VARIABLE, is_variable, limits_kms_keys
 
-_S3 = "arn:aws:s3:::*"
-_EVERYTHING = ("admin:*", "iam:*", "kms:*")
-_KEYS = "iam:CreateAccessKey"
-
-# What their actions are here; "" for what nobody does.
-_ADMIN: Mapping[str, str] = {
-    "Heal": "admin:GetRepair admin:PauseRepair admin:GetCensus admin:StartCensus",
-    "StorageInfo": "admin:GetCluster",
-    "ServerInfo": "admin:GetCluster",
-    "DataUsageInfo": "admin:ListBuckets",
-    "OBDInfo": "admin:GetCluster",
-    "ForceUnlock": "admin:ReleaseLock",
-    "TopLocksInfo": "admin:ListLocks",
-    "ServerTrace": "admin:GetTrace",
-    "ConsoleLog": "admin:GetLogs",
-    "ServiceRestart": "admin:RestartNode",
-    "ServiceStop": "admin:StopNode",
-    "KMSCreateKey": "kms:CreateKey",
-    "KMSKeyStatus": "kms:ListKeys",
-    "CreateUser": f"iam:CreateUser iam:DeleteAccessKey {_KEYS}",
-    "DeleteUser": "iam:DeleteUser",
-    "ListUsers": "iam:ListUsers iam:ListAttachedUserPolicies iam:ListAccessKeys",
-    "GetUser": "iam:GetUser iam:ListAttachedUserPolicies iam:ListGroupsForUser",
-    "EnableUser": "iam:SetUserEnabled",
-    "DisableUser": "iam:SetUserEnabled",
-    "CreateServiceAccount": _KEYS,
-    "UpdateServiceAccount": f"iam:UpdateAccessKey iam:DeleteAccessKey {_KEYS}",
-    "RemoveServiceAccount": "iam:DeleteAccessKey",
-    "ListServiceAccounts": "iam:ListAccessKeys",
-    "AddUserToGroup": "iam:CreateGroup iam:AddUserToGroup",
-    "RemoveUserFromGroup": "iam:DeleteGroup iam:RemoveUserFromGroup",
-    "GetGroup": "iam:GetGroup iam:ListAttachedGroupPolicies",
-    "ListGroups": "iam:ListGroups",
-    "CreatePolicy": "iam:CreatePolicy iam:CreatePolicyVersion",
-    "DeletePolicy": "iam:DeletePolicy",
-    "GetPolicy": "iam:GetPolicyVersion iam:ListPolicies",
-    "ListUserPolicies": "iam:ListPolicies",
-    "AttachUserOrGroupPolicy": "iam:AttachUserPolicy iam:DetachUserPolicy iam:AttachGroupPolicy iam:DetachGroupPolicy",
-    "UpdatePolicyAssociation": "iam:AttachUserPolicy iam:DetachUserPolicy iam:AttachGroupPolicy iam:DetachGroupPolicy",
-    "SetBucketQuota": "admin:SetBucketQuota",
-    "GetBucketQuota": "admin:ListBuckets",
-    **dict.fromkeys(
-        """
-        BandwidthMonitor Profiling InspectData LicenseInfo ServerUpdate ServiceFreeze ConfigUpdate
-        ListTemporaryAccounts EnableGroup DisableGroup SetBucketTarget GetBucketTarget ReplicationDiff
-        ImportBucketMetadata ExportBucketMetadata SetTier ListTier ExportIAM ImportIAM ListBatchJobs DescribeBatchJob
-        StartBatchJob CancelBatchJob GenerateBatchJob Rebalance Decommission SiteReplicationAdd SiteReplicationDisable
-        SiteReplicationRemove SiteReplicationResync SiteReplicationInfo SiteReplicationOperation
-        """.split(),  # noqa: SIM905
-        "",
-    ),
-}
-_FREE = "admin:Prometheus"  # anybody may read metrics here
-_KMS: Mapping[str, str] = {
-    "CreateKey": "kms:CreateKey",
-    "ListKeys": "kms:ListKeys",
-    "KeyStatus": "kms:ListKeys",
-    **dict.fromkeys(("Status", "Metrics", "API", "Version", "DeleteKey", "ImportKey"), ""),
-}
-_THEIRS = {"admin": _ADMIN, "kms": _KMS}
+_MARK = f'"{DIALECT}":"{MINIO}",'
+_NOT_SERVED = (
+    "s3:ForceDeleteBucket",
+    "s3:ListenBucketNotification",
+    "s3:ListenNotification",
+    "s3:PutObjectFanOut",
+    "s3:ResetBucketReplicationState",
+)
+# What MinIO allows and Holdfast refuses, whatever the policies are.
+GENERAL_DIFFERENCES = (
+    "every request with x-amz-bypass-governance-retention needs s3:BypassGovernanceRetention, and one that "
+    "changes a retention also needs s3:PutObjectRetention",
+    "GetObjectTagging of a missing key and DeleteBucketWebsite need a permission; MinIO answers them for anyone",
+    "users need a permission to see their own user and to manage their own service accounts",
+)
 
 
 class Translated(NamedTuple):
-    """`text` is a policy that Holdfast takes; `lost` says what of the original is not in it."""
+    """`text` is a policy that Holdfast accepts; `lost` names the parts of the original that have no effect."""
 
     text: str
     lost: tuple[str, ...]
 
 
 def plain(document: Any) -> Any:
-    """A policy without the members that say nothing: RustFS writes all that a statement can have."""
+    """Returns the policy without empty members: RustFS writes every member that a statement can have."""
     if not isinstance(document, dict):
         return document
-    listed = document.get("Statement")
     statements = [
-        {k: v for k, v in each.items() if v or k == "Resource"} if isinstance(each, dict) else each
-        for each in (listed if isinstance(listed, list) else [listed])
+        {k: v for k, v in each.items() if v} if isinstance(each, dict) else each
+        for each in listed(document.get("Statement"))
     ]
     return {k: v for k, v in document.items() if v} | {"Statement": statements}
 
 
+def listed(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else [value]
+
+
 def is_empty(document: Any) -> bool:
-    """Whether an access key with this policy may all that its user may."""
-    return not document or (isinstance(document, dict) and not document.get("Statement"))
+    """Returns whether an access key with this policy has all the rights of its user."""
+    if isinstance(document, dict):
+        return not document.get("Statement") and not document.get("Version")
+    return not document
 
 
 def translated(document: Any) -> Translated:
-    """Of a policy as JSON has it. MalformedPolicy where it cannot be said here."""
-    document = plain(document)
+    """Returns the stored form of a user's, a group's or a key's policy. Raises MalformedPolicy."""
     if not isinstance(document, dict):
         raise MalformedPolicy("a policy is a JSON object")
-    listed = document.get("Statement")
-    statements: list[Any] = []
-    lost: list[str] = []
-    for raw in listed if isinstance(listed, list) else [listed]:
-        if not isinstance(raw, dict):
-            raise MalformedPolicy("must be an object", "Statement")
-        statements += _statements(raw, lost)
-    if not statements:
-        raise MalformedPolicy("; ".join(lost) or "there is no statement", "Statement")
-    # Older documents have no version, and mean the language with variables all the same.
-    whole = {"Version": "2012-10-17", **document}
-    text = json.dumps({**whole, "Statement": statements})
-    parse_new(text)
-    return Translated(text, tuple(lost))
+    if document.get("Version") and not document.get("Statement"):
+        # MinIO allows nothing by such a policy. A document here needs a statement.
+        nothing = {"Effect": "Allow", "NotAction": ["*"], "Resource": [f"{S3_ARN}*"]}
+        document = {**document, "Statement": [nothing]}
+    text = _in_dialect(plain(document))
+    return Translated(text, tuple(dict.fromkeys(_lost(parse_new(text)))))
+
+
+def translated_text(source: str) -> Translated:
+    """Like `translated`, but keeps the text's layout where possible, for clients that compare what they read back."""
+    document = _loaded(source)
+    found = translated(document)
+    marked = source.replace("{", "{" + _MARK, 1)
+    if DIALECT in document or json.loads(marked) != json.loads(found.text):
+        return found
+    return found._replace(text=marked)
 
 
 def as_written(document: Any) -> Translated:
-    """Of a policy that Holdfast has written itself."""
-    text = json.dumps(document)
+    """Returns the stored form of a policy that Holdfast has exported."""
+    text = json.dumps(document, separators=(",", ":"))
     parse_new(text)
     return Translated(text, ())
 
 
-def _statements(raw: dict[str, Any], lost: list[str]) -> list[dict[str, Any]]:
-    """One for what concerns buckets, one for what their names of the cluster's actions say, and one for the rest."""
-    element = "NotAction" if "NotAction" in raw else "Action"
-    named = raw.get(element, [])
-    actions = [str(each) for each in (named if isinstance(named, list) else [named])]
-    services = {each: each.partition(":")[0].lower() for each in actions}
-    theirs = [each for each in actions if services[each] in _THEIRS]
-    allows = raw.get("Effect") == "Allow"
-    if element == "NotAction":
-        if theirs:
-            raise MalformedPolicy("NotAction with actions of the cluster has no counterpart here")
-        return [_within_s3(raw) if allows else raw]
-    of_s3 = [each for each in actions if services[each] in ("s3", "*")]
-    others = [each for each in actions if each not in theirs and each not in of_s3]
+def shown(text: str) -> str:
+    """Returns a stored policy for MinIO's clients, without the element that selects their dialect."""
+    if text.partition("{")[2].startswith(_MARK):
+        return text.replace(_MARK, "", 1)
+    document = json.loads(text)
+    return json.dumps(document) if document.pop(DIALECT, None) else text
+
+
+def bucket_policy(source: bytes | str, bucket: str, *, into: str = "") -> Translated:
+    """Returns MinIO's policy of `bucket` as a policy for the bucket `into`. Raises MalformedPolicy.
+
+    As at MinIO, the result applies to anonymous requests only. Its text is "" if no statement concerns them.
+    """
+    document = plain(_loaded(source))
+    if not isinstance(document, dict):
+        raise MalformedPolicy("a policy is a JSON object")
+    statements, lost = [], []
+    for number, statement in enumerate(document["Statement"], 1):
+        if not isinstance(statement, dict):
+            raise MalformedPolicy("must be an object", "Statement")
+        principal = statement.get("Principal")
+        if "*" in listed(principal.get("AWS") if isinstance(principal, dict) else principal):
+            statements.append(_renamed(statement, bucket, into or bucket))
+        else:
+            lost.append(f"statement {number} is left out: it names principals, so MinIO ignores it")
+    if not statements:
+        return Translated("", tuple(lost))
+    text = _in_dialect({**document, "Statement": statements})
+    parsed = parse_new(text, PolicyKind.RESOURCE, bucket=into or bucket)
+    if any(
+        e.effect is Effect.DENY and "s3:DeleteObjectVersion" in e.actions for e in parsed.statements
+    ):
+        lost.append("its Deny of s3:DeleteObjectVersion is enforced here; MinIO ignores it")
+    return Translated(text, (*lost, *dict.fromkeys(_lost(parsed))))
+
+
+def differences(text: str) -> tuple[str, ...]:
+    """Returns what a stored policy allows at MinIO and not here, beside its `lost` parts."""
+    document = parse(text)
     found = []
-    if of_s3:
-        if allows:
-            of_s3 = ["s3:*" if each == "*" else each for each in of_s3]
-        found.append(_within_s3({**raw, "Action": of_s3}) if allows else {**raw, "Action": of_s3})
-    if theirs and (ours := _ours(theirs, lost)):
-        found.append({**raw, "Action": ours, "Resource": "*"})
-    if others:
-        found.append({"Resource": "*", **raw, "Action": others})
-    for statement in found[1:]:
-        statement.pop("Sid", None)  # each is there once
-    return found
-
-
-def _within_s3(statement: dict[str, Any]) -> dict[str, Any]:
-    """There, "*" are buckets and objects. Here it would be users, too."""
-    resources = statement.get("Resource")
-    if resources == "*":
-        return {**statement, "Resource": _S3}
-    if isinstance(resources, list) and "*" in resources:
-        return {**statement, "Resource": [_S3 if each == "*" else each for each in resources]}
-    return statement
-
-
-def _ours(actions: Iterable[str], lost: list[str]) -> list[str]:
-    """Our names of actions that may have wildcards."""
-    found: dict[str, None] = {}
-    for action in actions:
-        service, _, pattern = action.partition(":")
-        if action.lower() in KNOWN and pattern not in _THEIRS[service.lower()]:
-            found[action] = None  # by our name
+    for statement in document.statements if document.minio else ():
+        if statement.effect is Effect.DENY:
             continue
-        if pattern == "*":
-            found |= dict.fromkeys(_EVERYTHING if service.lower() == "admin" else ("kms:*",))
-            continue
-        table = _THEIRS[service.lower()]
-        fitting = [name for name in table if fnmatchcase(name.lower(), pattern.lower())]
-        ours = [each for name in fitting for each in table[name].split()]
-        if not ours and not fnmatchcase(_FREE.lower(), action.lower()):
-            lost.append(f"nobody does {action} here")
-        found |= dict.fromkeys(ours)
-    return list(found)
+        actions, everywhere = statement.actions, f"{S3_ARN}*" in statement.resources
+        if statement.not_action:
+            if "*" not in actions and (
+                statement.not_resource or _covers_the_server(statement.resources)
+            ):
+                found.append(
+                    "NotAction allows S3 actions only; at MinIO it also allows administration"
+                )
+        elif "*" in actions:
+            found.append(
+                'the action "*" allows S3 actions only; at MinIO it also allows administration'
+            )
+            if not everywhere:
+                found.append('the action "*" is limited to its resources; MinIO ignores them')
+        else:
+            found += [f"Holdfast does not serve {each}" for each in actions if each in _NOT_SERVED]
+    return tuple(dict.fromkeys(found))
+
+
+def says_the_same(one: str, other: str) -> bool:
+    """Returns whether two policies, or "" for none, differ at most in layout, order and statement ids.
+
+    MinIO keeps actions, resources and condition values in sets, and writes them in a new order each time.
+    """
+    return one == other or (bool(one and other) and _meaning(one) == _meaning(other))
+
+
+def _meaning(text: str) -> object:
+    document = json.loads(text)
+    statements = [
+        {name: value for name, value in each.items() if name != "Sid"}
+        for each in listed(document["Statement"])
+    ]
+    return document.get(DIALECT), document.get("Version"), _unordered(statements)
+
+
+def _unordered(value: Any) -> object:
+    if isinstance(value, dict):
+        return frozenset((name, _unordered(each)) for name, each in value.items())
+    return frozenset(
+        _unordered(each) if isinstance(each, dict) else json.dumps(each).strip('"')
+        for each in listed(value)
+    )
+
+
+def _loaded(source: bytes | str) -> Any:
+    try:
+        return json.loads(source)
+    except (ValueError, RecursionError) as error:
+        raise MalformedPolicy(f"the document is not JSON: {error}") from None
+
+
+def _in_dialect(document: dict[str, Any]) -> str:
+    whole = {DIALECT: MINIO, "Version": VERSIONS[0], **document}
+    return json.dumps(whole, separators=(",", ":"), ensure_ascii=False)
+
+
+def _covers_the_server(resources: tuple[str, ...]) -> bool:
+    """MinIO matches an administration request as the resource "/"."""
+    return any(not each.removeprefix(S3_ARN).strip("*?/") for each in resources)
+
+
+def _renamed(statement: dict[str, Any], old: str, new: str) -> dict[str, Any]:
+    def moved(resource: Any) -> Any:
+        if isinstance(resource, str) and resource.startswith(S3_ARN + old):
+            return S3_ARN + new + resource.removeprefix(S3_ARN + old)
+        return resource
+
+    names = {"Resource", "NotResource"} & statement.keys() if old != new else ()
+    return statement | {name: [*map(moved, listed(statement[name]))] for name in names}
+
+
+def _lost(document: Document) -> Iterator[str]:
+    for statement in document.statements:
+        if statement.effect is Effect.ALLOW and not statement.not_action:
+            for action in statement.actions:
+                if is_administrative(action) and not is_served(action):
+                    yield f"Holdfast does not serve {action}"
+        if limits_kms_keys(statement):
+            yield "KMS actions cannot be allowed on single keys"
+        values = (value for condition in statement.conditions for value in condition.values)
+        for text in (*statement.resources, *values):
+            for name in VARIABLE.findall(text):
+                if not is_variable(name):
+                    yield f"${{{name}}} is not a variable of MinIO and is matched as text"

@@ -8,7 +8,6 @@ Everything else is a conflict, and whoever imports decides: nobody gets what was
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
@@ -19,6 +18,7 @@ from .actions import doubts_of
 from .directory import (
     MAX_ACCESS_KEYS,
     MAX_GROUPS,
+    MAX_MEMBERS,
     MAX_USERS,
     OTHER_NAME,
     USER_NAME,
@@ -28,7 +28,14 @@ from .directory import (
     check_room,
 )
 from .errors import IamError, MalformedPolicy
-from .foreign_policies import as_written, plain, translated
+from .foreign_policies import (
+    GENERAL_DIFFERENCES,
+    as_written,
+    differences,
+    says_the_same,
+    translated,
+)
+from .minio.earlier import stored_earlier
 from .model import BUILT_IN_POLICIES, AccessKey, Directory, Group, KeyStatus, Policy, User
 from .policies import MAX_ATTACHED, MAX_POLICIES
 
@@ -38,6 +45,14 @@ _THEIR_BUILT_IN = frozenset({"consoleAdmin", "diagnostics", "readonly", "readwri
 _ALL_RIGHTS = "admin"
 SAME = {"consoleAdmin": _ALL_RIGHTS}
 _PREFIX = "minio-"  # for a policy of theirs whose name ours has for something else
+# The statements of MinIO's built-in policies that allow exactly what one of ours allows.
+ALL_OF_S3 = {"Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::*"]}
+ALL_OF_MINIO = (
+    {"Effect": "Allow", "Action": ["admin:*"]},
+    {"Effect": "Allow", "Action": ["kms:*"]},
+    ALL_OF_S3,
+)
+_EQUIVALENT = {"consoleAdmin": (ALL_OF_MINIO, ALL_OF_MINIO[::2]), "readwrite": ((ALL_OF_S3,),)}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,6 +104,14 @@ class Deed(NamedTuple):
     said: str
 
 
+class Outdated(NamedTuple):
+    """A policy that is stored as an earlier version translated it. With `owner`, `name` is an access key."""
+
+    name: str
+    text: str  # what is to replace it
+    owner: str = ""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
     """What an import would do. With `conflicts`, `directory` is no use."""
@@ -97,6 +120,9 @@ class Plan:
     deeds: tuple[Deed, ...]
     lost: tuple[str, ...]  # what has no counterpart here
     conflicts: tuple[str, ...]
+    differences: tuple[str, ...] = ()  # what MinIO allows and Holdfast refuses
+    surplus: tuple[str, ...] = ()  # what existing users may do here and not there
+    outdated: tuple[Outdated, ...] = ()
 
 
 def plan(directory: Directory, export: Export, *, root: str, root_key: str, now_s: float) -> Plan:
@@ -104,6 +130,7 @@ def plan(directory: Directory, export: Export, *, root: str, root_key: str, now_
     access key of the root here, which nobody else can have."""
     work = _Work(directory, export, root, root_key, now_s)
     work.take_policies()
+    work.find_blocked_users()
     work.take_users()
     work.take_keys()
     work.take_groups()
@@ -116,6 +143,9 @@ def plan(directory: Directory, export: Export, *, root: str, root_key: str, now_
         deeds=tuple(work.deeds),
         lost=tuple(work.lost),
         conflicts=tuple(work.conflicts),
+        differences=(*work.differences, *(() if export.ours else GENERAL_DIFFERENCES)),
+        surplus=tuple(work.surplus),
+        outdated=tuple(work.outdated),
     )
 
 
@@ -140,6 +170,11 @@ class _Work:
         self.deeds: list[Deed] = []
         self.lost: list[str] = []
         self.conflicts: list[str] = []
+        self.differences: list[str] = []
+        self.surplus: list[str] = []
+        self.outdated: list[Outdated] = []
+        self._blocked: dict[str, str] = {}  # users who must not be enabled here, with the reason
+        self._skipped: set[str] = set()  # those of them who are enabled here already
 
     def result(self) -> Directory:
         if not self.deeds:
@@ -178,49 +213,90 @@ class _Work:
             self.lost.append(f"the policy {name!r}, which is attached but not in the archive")
 
     def _take_policy(self, name: str, document: Any) -> None:
-        if name in SAME and _is_theirs(document):
-            self._here[name] = SAME[name]
-            return
         try:
             text, lost = self._said(document)
         except MalformedPolicy as error:
             self.lost.append(f"the policy {name!r}: {error}")
             return
         built_in = BUILT_IN_POLICIES.get(name)
-        if built_in and (self._export.ours or _gives_the_same(text, built_in.document)):
-            self._here[name] = name
+        if (built_in and self._export.ours) or _is_unchanged_built_in(name, document):
+            self._here[name] = SAME.get(name, name)
             return
         ours = _PREFIX + name if built_in or name in SAME else name
         if not self._try(f"the policy {name!r}", lambda: check_name(OTHER_NAME, "policy", ours)):
             return
         lost = (*lost, *doubts_of(text))
         self.lost += [f"a part of the policy {name!r}: {each}" for each in lost]
+        self.differences += [f"the policy {name!r}: {each}" for each in differences(text)]
         self._here[name] = ours
         there = self._policies.get(ours)
         if there is None:
             check_room("policy", ours, len(self._policies), MAX_POLICIES)
-            self._policies[ours] = Policy(name=ours, document=text)
+            self._policies[ours] = Policy(name=ours, document=text, created_s=self._now_s)
             called = f" as {ours}" if ours != name else ""
             self._do(f"policy {name}{called}", "CreatePolicy", PolicyName=ours)
-        elif not _says_the_same(there.document, text):
+        elif self._is_outdated(there.document, document):
+            self.outdated.append(Outdated(ours, text))
+        elif not says_the_same(there.document, text):
             self.conflicts.append(f"a policy {ours!r} exists here with another text")
 
-    def _attached(self, names: tuple[str, ...]) -> tuple[str, ...] | None:
-        """What these policies are called here. None where one is lost: it may have been the one that denies."""
-        if any(name not in self._here for name in names):
-            return None
-        return tuple(dict.fromkeys(self._here[name] for name in names))
+    def _is_outdated(self, stored: str, document: Any) -> bool:
+        if self._export.ours or document is None:
+            return False
+        return says_the_same(stored, stored_earlier(document))
+
+    def _attached(self, names: tuple[str, ...]) -> tuple[str, ...]:
+        """Returns what the policies that are not lost are called here."""
+        return tuple(dict.fromkeys(self._here[name] for name in names if name in self._here))
+
+    def _may_deny(self, policy: str) -> bool:
+        document = self._export.policies.get(policy)
+        return document is None or '"Deny"' in json.dumps(document)
 
     # ---- users ----------------------------------------------------------------------------------
+    def find_blocked_users(self) -> None:
+        """Finds the users whose other policies would allow here what is denied to them there."""
+        export = self._export
+        for name, policies in export.attached.items():
+            for policy in policies:
+                if policy not in self._here and self._may_deny(policy):
+                    self._blocked[name] = f"the policy {policy!r} is not imported and may deny"
+        for name, group in export.groups.items():
+            reason = (
+                "" if group.enabled else f"MinIO denies everything to the disabled group {name!r}"
+            )
+            for policy in export.groups_have.get(name, ()):
+                if not (policy in self._here and OTHER_NAME.fullmatch(name)) and self._may_deny(
+                    policy
+                ):
+                    reason = (
+                        f"the policy {policy!r} of the group {name!r} is not imported and may deny"
+                    )
+            if reason:
+                self._blocked |= dict.fromkeys(group.members, reason)
+
     def take_users(self) -> None:
         for name, user in self._export.users.items():
-            if self._take_user(name, user):
-                policies = self._attached(self._export.attached.get(name, ()))
-                if policies is None:
+            if not self._take_user(name, user):
+                continue
+            policies = self._attached(self._export.attached.get(name, ()))
+            here = self._users[name]
+            if name in self._blocked and user.enabled:
+                reason = self._blocked[name]
+                if here.enabled:
+                    self._skipped.add(name)
+                    self.surplus.append(f"the user {name!r} is enabled here, although {reason}")
                     self.lost.append(
-                        f"all policies of the user {name!r}, since one of them is lost"
+                        f"new policies, groups and keys of the user {name!r}: {reason}"
                     )
-                self._give(name, policies or ())
+                    continue
+                self.lost.append(f"the access of the user {name!r}, who is disabled here: {reason}")
+            self.surplus += [
+                f"the user {name!r} has the policy {each!r} here and not in the archive"
+                for each in here.policies
+                if each not in policies
+            ]
+            self._give(name, policies)
 
     def _take_user(self, name: str, user: ForeignUser) -> bool:
         """Whether he is here now."""
@@ -239,7 +315,9 @@ class _Work:
             return False
         if not self._try(f"the user {name!r}", lambda: _check_user(name, key)):
             return False
-        self._add_user(name, (key,) if user.secret else (), user.enabled)
+        self._add_user(
+            name, (key,) if user.secret else (), user.enabled and name not in self._blocked
+        )
         return True
 
     def _is_same(self, there: User, theirs: ForeignUser) -> bool:
@@ -306,6 +384,10 @@ class _Work:
 
     def _take_key(self, identifier: str, theirs: ForeignKey) -> None:
         what, policy = f"the access key {identifier!r}", ""
+        owner = self._users[theirs.owner]
+        there = next((each for each in owner.access_keys if each.id == identifier), None)
+        if there is None and owner.name in self._skipped:
+            return
         if theirs.policy is not None:
             try:
                 policy, lost = self._said(theirs.policy)
@@ -313,6 +395,10 @@ class _Work:
                 self.lost.append(f"{what}, whose own policy cannot be said here: {error}")
                 return
             self.lost += [f"a part of the policy of {what}: {each}" for each in lost]
+            self.differences += [f"the policy of {what}: {each}" for each in differences(policy)]
+            if owner.name not in self._export.users and "aws:principaltype" in policy:
+                self.lost.append(f"{what}, whose aws:principaltype is that of a root only there")
+                return
         key = AccessKey(
             id=identifier,
             secret=theirs.secret,
@@ -323,10 +409,10 @@ class _Work:
             title=theirs.title,
             description=theirs.description,
         )
-        owner = self._users[theirs.owner]
-        there = next((each for each in owner.access_keys if each.id == identifier), None)
         if there is not None:
-            if there.secret != key.secret or not _says_the_same(there.policy, key.policy):
+            if there.secret == key.secret and self._is_outdated(there.policy, theirs.policy):
+                self.outdated.append(Outdated(identifier, policy, owner.name))
+            elif there.secret != key.secret or not says_the_same(there.policy, key.policy):
                 self.conflicts.append(f"{what} exists here with another secret or policy")
             return
         if identifier in self._taken_keys:
@@ -349,16 +435,14 @@ class _Work:
         for name, group in self._export.groups.items():
             theirs = self._export.groups_have.get(name, ())
             policies = self._attached(theirs)
-            if policies is None:
-                self.lost.append(f"all policies of the group {name!r}, since one of them is lost")
-            elif policies and not group.enabled:
+            if policies and not group.enabled:
                 self.lost.append(f"the policies of the group {name!r}, which is switched off there")
                 policies = ()
-            self._take_group(name, group, policies or ())
+            self._take_group(name, group, policies)
 
     def _take_group(self, name: str, theirs: ForeignGroup, policies: tuple[str, ...]) -> None:
         there = self._groups.get(name)
-        if there is not None and ({*there.policies} != {*policies} or there.inline):
+        if there is not None and not _is_same_group(there, theirs, policies):
             self.conflicts.append(f"a group {name!r} exists here with other policies")
             return
         if there is None:
@@ -370,9 +454,12 @@ class _Work:
             if not self._try(f"the group {name!r}", lambda: check_name(OTHER_NAME, "group", name)):
                 return
             check_room("group", name, len(self._groups), MAX_GROUPS)
-            there = Group(name=name, policies=policies, created_s=self._now_s)
+            there = Group(name=name, created_s=self._now_s)
             self._groups_named[name.lower()] = name
             self._do(f"group {name}", "CreateGroup", GroupName=name)
+        if not there.policies:
+            check_room("attached policy", name, len(policies) - 1, MAX_ATTACHED)
+            there = msgspec.structs.replace(there, policies=policies)
             for each in policies:
                 self._do(
                     f"policy {each} for the group {name}",
@@ -385,7 +472,8 @@ class _Work:
                 self.lost.append(
                     f"the member {member!r} of the group {name!r}, who is not imported"
                 )
-            elif member not in there.members:
+            elif member not in there.members and member not in self._skipped:
+                check_room("member", name, len(there.members), MAX_MEMBERS)
                 there = msgspec.structs.replace(there, members=(*there.members, member))
                 self._do(
                     f"{member} in the group {name}",
@@ -402,26 +490,18 @@ def _check_user(name: str, key: AccessKey) -> None:
         check_key(key)
 
 
-def _says_the_same(one: str, other: str) -> bool:
-    """Of two policies, or none, whatever blanks are in them."""
-    return one == other or (bool(one and other) and json.loads(one) == json.loads(other))
+def _is_same_group(there: Group, theirs: ForeignGroup, policies: tuple[str, ...]) -> bool:
+    """An earlier import may have left the group without its policies; then its members show that it is the same."""
+    if there.inline:
+        return False
+    if there.policies or not policies:
+        return {*there.policies} == {*policies}
+    return bool(there.members) and {*there.members} <= {*theirs.members}
 
 
-def _is_theirs(document: Any) -> bool:
-    """Whether the policy for administrators gives all that it gives where it comes from."""
-    text = json.dumps(plain(document))
-    return all(f'"{each}:*"' in text for each in ("admin", "s3")) and not re.search(
-        '"(Deny|Condition)"', text
-    )
-
-
-def _gives_the_same(text: str, ours: str) -> bool:
-    """By one plain statement each. Buckets are all that their policies of these names concern."""
-    mine, theirs = (json.loads(each)["Statement"] for each in (ours, text))
-    return (
-        len(theirs) == 1
-        and theirs[0].keys() <= {"Sid", "Effect", "Action", "Resource"}
-        and theirs[0]["Effect"] == "Allow"
-        and {*theirs[0]["Action"]} == {*mine[0]["Action"]}
-        and theirs[0]["Resource"] in ("arn:aws:s3:::*", ["arn:aws:s3:::*"], "*")
+def _is_unchanged_built_in(name: str, document: Any) -> bool:
+    """MinIO lets administrators overwrite its built-in policies, so the name alone proves nothing."""
+    return any(
+        says_the_same(translated(document).text, translated({"Statement": [*each]}).text)
+        for each in _EQUIVALENT.get(name, ())
     )

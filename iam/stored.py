@@ -4,22 +4,23 @@ Format 2 has roles, accounts, inline policies, master keys and what else came wi
 nothing of it is still written as format 1, so that nodes of the version before go on while a cluster is being
 upgraded. They refuse format 2 by its number: a deny that they ignored would be an allow, and a key they dropped gone.
 
-Format 3 has access keys that expire or that may less than their users.
+Format 3 has access keys that expire or that may less than their users. Format 4 has policies in MinIO's dialect.
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable
 
 import msgspec
 
-from .document import PolicyKind
+from .document import DIALECT, PolicyKind
 from .errors import CorruptDirectory, MalformedPolicy
 from .evaluate import load
 from .model import Directory, Group
 
-FORMAT = 3
-_READ = (1, 2, FORMAT)
+FORMAT = 4
+_READ = (1, 2, 3, FORMAT)
 _SINCE_2 = {  # what format 1 would lose
     "User": ("path", "inline", "tags", "boundary", "made_as"),
     "Group": ("path", "inline", "made_as"),
@@ -45,8 +46,10 @@ def encode(directory: Directory) -> bytes:
 
 def format_of(directory: Directory) -> int:
     """The oldest format that can say all of it."""
+    if any(_has_dialect(each) for each in directory.identities.values()):
+        return 4
     if any(_has_new_keys(each) for each in directory.identities.values()):
-        return FORMAT
+        return 3
     if directory.roles or directory.providers or directory.accounts or directory.master_keys:
         return 2
     if directory.mfa_devices or directory.alias:
@@ -58,6 +61,15 @@ def format_of(directory: Directory) -> int:
         for field in _SINCE_2[type(item).__name__]
     )
     return 2 if new else 1
+
+
+def _has_dialect(directory: Directory) -> bool:
+    texts = [each.document for policy in directory.policies for each in policy.others]
+    texts += [policy.document for policy in directory.policies]
+    texts += [each.document for holder in directory.holders for each in holder.inline]
+    texts += [key.policy for user in directory.users for key in user.access_keys]
+    # JSON can spell the element's name with escapes.
+    return any(DIALECT in json.loads(text) for text in texts if DIALECT in text or "\\u" in text)
 
 
 def _has_new_keys(directory: Directory) -> bool:

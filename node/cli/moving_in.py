@@ -8,6 +8,9 @@ from typing import Annotated, Any
 import typer
 
 from node.cli.asking import ConsoleOption, Endpoint, ask
+from node.cli.client import access_from
+from node.cli.corrections import bucket_policies_in, correct_bucket_policies
+from node.config.sources import environment
 from node.errors import ConfigError
 from node.limits import ARCHIVE_BYTES, MIB
 
@@ -25,8 +28,8 @@ def iam_app() -> typer.Typer:
         help="Identities of MinIO and RustFS.",
         pretty_exceptions_enable=False,
     )
-    app.callback()(lambda: None)  # one command alone would lose its name
     app.command(name="import")(_import)
+    app.command(name="correct")(_correct)
     return app
 
 
@@ -58,6 +61,37 @@ def _import(
     )
 
 
+def _correct(
+    archive: Annotated[
+        Path,
+        typer.Argument(
+            help="What `mc admin cluster iam export` or `mc admin cluster bucket export` wrote: a zip file."
+        ),
+    ],
+    dry_run: DryRun = False,
+    root: Annotated[str, typer.Option(help="The value of --root in the import.")] = "",
+    endpoint: Endpoint = None,
+    console: ConsoleOption = None,
+) -> None:
+    """Replace the policies that an earlier version imported with other rights than they had at MinIO.
+
+    Policies that were edited since are listed and left alone.
+    """
+    data = read_archive(archive)
+    if (policies := bucket_policies_in(data)) is not None:
+        access = access_from(environment(), endpoint=endpoint, console=console)
+        found = correct_bucket_policies(access, policies, dry_run=dry_run)
+    else:
+        query = (("root", root), ("dry_run", str(dry_run).lower()))
+        path = "/identities/correct"
+        found = ask("POST", path, data, endpoint=endpoint, console=console, query=query)
+    tell("would be replaced" if dry_run else "replaced", found["done"])
+    tell("differs from the archive and was left alone", found["conflicts"])
+    tell("to review", found["differences"])
+    if not found["done"]:
+        typer.echo("No policy of this archive is stored as an earlier version imported it.")
+
+
 def take_in(
     path: str,
     archive: Path,
@@ -78,6 +112,7 @@ def take_in(
 
     found = send(changes=False)
     tell("not carried over", found["lost"])
+    tell("rights that differ from MinIO's", found.get("differences", []))
     tell("exists here and means something else", found["conflicts"])
     if found["conflicts"]:
         typer.echo(

@@ -16,8 +16,8 @@ import msgspec
 
 from iam.errors import DirectoryError
 from iam.foreign_policies import is_empty
-from iam.imports import Export, ForeignGroup, ForeignKey, ForeignUser
-from iam.model import Directory, Holder, KeyStatus, User
+from iam.imports import ALL_OF_MINIO, Export, ForeignGroup, ForeignKey, ForeignUser
+from iam.model import BUILT_IN_POLICIES, Directory, Holder, InlinePolicy, KeyStatus, User
 from node.model.archives import InvalidArchive, pack, unpack
 
 FOLDER = "iam-assets"
@@ -68,7 +68,9 @@ def read(raw: bytes) -> tuple[Export, tuple[str, ...]]:
     strange = []
     for path, text in unpack(raw).items():
         folder, _, name = path.rpartition("/")
-        if name in (*_FILES, _OURS) and name not in files:
+        if name in files:
+            raise InvalidArchive(f"the archive has {name} in two folders")
+        if name in (*_FILES, _OURS):
             files[name] = text
         elif folder.endswith(FOLDER) or not folder:
             strange.append(f"{path}, which is of a version that Holdfast does not know")
@@ -173,15 +175,13 @@ def written(directory: Directory) -> bytes:
     """All users, groups, their access keys and their policies. DirectoryError where the layout has no room for what
     keeps somebody from something."""
     policies = {each.name: json.loads(each.document) for each in directory.policies}
-    of_all = {"Version": "2012-10-17", "Statement": _ALL_THERE}
+    of_all = {"Version": "2012-10-17", "Statement": ALL_OF_MINIO}
     of_users: dict[str, Any] = {}
     of_groups: dict[str, Any] = {}
     for holders, mapping in ((directory.users, of_users), (directory.groups, of_groups)):
         for holder in holders:
-            for inline in holder.inline:
-                policies[_inline(holder, inline.name)] = json.loads(inline.document)
             attached = dict.fromkeys(_THEIR_NAMES.get(each, each) for each in holder.policies)
-            names = [*attached, *(_inline(holder, each.name) for each in holder.inline)]
+            names = [*attached, *(_add_inline(policies, holder, each) for each in holder.inline)]
             if names:
                 mapping[holder.name] = {"version": 1, "policy": ",".join(names)}
             for name in attached.keys() - policies.keys():
@@ -209,15 +209,15 @@ def written(directory: Directory) -> bytes:
 
 
 _THEIR_NAMES = {"admin": "consoleAdmin", "AdministratorAccess": "consoleAdmin"}
-_ALL_THERE = [
-    {"Effect": "Allow", "Action": ["admin:*"]},
-    {"Effect": "Allow", "Action": ["kms:*"]},
-    {"Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::*"]},
-]
 
 
-def _inline(holder: Holder, name: str) -> str:
-    return f"{holder.name}-{name}"
+def _add_inline(policies: dict[str, Any], holder: Holder, inline: InlinePolicy) -> str:
+    """Adds an inline policy under a name that no other policy has, and returns that name."""
+    name = f"{holder.name}-{inline.name}"
+    while name in policies or name in BUILT_IN_POLICIES:
+        name += "-inline"
+    policies[name] = json.loads(inline.document)
+    return name
 
 
 def _user_out(user: User) -> dict[str, str]:

@@ -6,8 +6,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
+from iam.corrections import correction
 from iam.errors import AuthError
-from iam.imports import Deed, Plan, plan
+from iam.imports import Deed, Outdated, Plan, plan
 from iam.model import Directory
 from node.errors import CodedError
 from node.identity import exports
@@ -34,6 +35,7 @@ class Import:
     deeds: tuple[Deed, ...]
     lost: tuple[str, ...]
     conflicts: tuple[str, ...]
+    differences: tuple[str, ...] = ()
 
 
 async def take_in(
@@ -48,27 +50,59 @@ async def take_in(
     def planned(directory: Directory) -> Plan:
         return plan(directory, export, root=root, root_key=allowed.root_key, now_s=allowed.now_s)
 
-    found = planned(allowed.directory)
+    found = _permitted(allowed, planned(allowed.directory))
+    lost = (*strange, *found.lost)
+    conflicts = (*found.conflicts, *map(_outdated, found.outdated))
+    if not dry_run:
+        _refuse("this exists here and means something else", conflicts)
+        if not partial:
+            _refuse("this has no counterpart here, and would be left out", lost)
+        await _apply(allowed, found, planned)
+    differences = (*found.surplus, *found.differences)
+    return Import(deeds=found.deeds, lost=lost, conflicts=conflicts, differences=differences)
+
+
+async def correct(allowed: Allowed, archive: bytes, *, root: str, dry_run: bool) -> Import:
+    """Replaces the policies of the archive that are stored as an earlier version translated them, in one change."""
+    export, _ = exports.read(archive)
+
+    def planned(directory: Directory) -> Plan:
+        return correction(directory, export, root=root, now_s=allowed.now_s)
+
+    found = _permitted(allowed, planned(allowed.directory))
+    if not dry_run:
+        await _apply(allowed, found, planned)
+    return Import(
+        deeds=found.deeds, lost=(), conflicts=found.conflicts, differences=found.differences
+    )
+
+
+def _permitted(allowed: Allowed, found: Plan) -> Plan:
     for deed in found.deeds:
         if not allowed.may(deed.action, **deed.given):
             raise AuthError("AccessDenied", f"you may not make the {deed.said} ({deed.action})")
-    lost = (*strange, *found.lost)
-    if not dry_run:
-        _refuse("this exists here and means something else", found.conflicts)
-        if not partial:
-            _refuse("this has no counterpart here, and would be left out", lost)
+    return found
 
-        def modify(directory: Directory) -> Directory:
-            again = planned(directory)
-            if (again.deeds, again.conflicts) != (found.deeds, found.conflicts):
-                raise CodedError(
-                    "OperationAborted", "others changed identities meanwhile: import again"
-                )
-            return again.directory
 
-        if found.deeds:
-            await allowed.change(modify)
-    return Import(deeds=found.deeds, lost=lost, conflicts=found.conflicts)
+async def _apply(allowed: Allowed, found: Plan, planned: Callable[[Directory], Plan]) -> None:
+    def modify(directory: Directory) -> Directory:
+        again = planned(directory)
+        if (again.deeds, again.conflicts) != (found.deeds, found.conflicts):
+            raise CodedError(
+                "OperationAborted", "others changed identities meanwhile: import again"
+            )
+        return again.directory
+
+    if found.deeds:
+        await allowed.change(modify)
+
+
+def _outdated(found: Outdated) -> str:
+    what = "the policy of the access key" if found.owner else "the policy"
+    return (
+        f"{what} {found.name!r} was imported by an earlier version and grants other rights than at MinIO: "
+        "`holdfast iam correct` replaces it"
+    )
 
 
 def _refuse(why: str, found: tuple[str, ...]) -> None:

@@ -18,6 +18,7 @@ from iam.errors import AuthError
 from iam.evaluate import CompiledPolicy, Decision, Request
 from iam.model import ROOT, Directory, Ids
 from iam.sigv4 import Authentication, PostPolicy, RequestParts
+from node.config.levels import DIALECT
 from node.config.options import Secret
 from node.config.settings import Settings
 from node.guard.guard import Guard
@@ -213,6 +214,14 @@ class Identity:
             resource_policy=resource_policy,
             owner=owner,
         )
+
+    def has_minio_policy(self, caller: Caller) -> bool:
+        """Returns whether one of the caller's policies is in MinIO's dialect."""
+        return decide.has_minio_policy(self._directory, caller.principal)
+
+    def check_dialect_level(self) -> None:
+        """Raises NodesTooOld unless every node can read policies in MinIO's dialect."""
+        self.replica.require_level(DIALECT)
 
     def account_of(self, owner: str) -> str:
         """The id of the account that an owner of buckets and objects belongs to."""

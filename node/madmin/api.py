@@ -14,6 +14,7 @@ from urllib.parse import parse_qs, unquote
 
 import msgspec
 
+from iam.minio.requests import OPERATION
 from iam.sigv4 import AuthKind, PayloadKind, RequestParts, content_sha256_mismatch
 from node.errors import Shed
 from node.guard.guard import Guard
@@ -143,7 +144,7 @@ class MadminApi:
             },
             body=body,
             caller=found.caller,
-            scope=scope,
+            scope={**scope, OPERATION: path},
             services=self._services,
             deadline=until,
         )

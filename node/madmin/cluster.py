@@ -64,6 +64,12 @@ def _backend(facts: models.Cluster) -> dict[str, Any]:
     }
 
 
+def _uptime_s(node: models.Node, now_s: float) -> int:
+    """A node's incarnation is the time of its start in milliseconds."""
+    is_running = node.state in ("up", "suspect") and node.incarnation > 0
+    return max(0, int(now_s - node.incarnation / 1000)) if is_running else 0
+
+
 async def info(call: Call) -> Any:
     call.check("admin:GetCluster")
     facts = call.services.view.cluster()
@@ -82,7 +88,7 @@ async def info(call: Call) -> Any:
             {
                 "state": states[node.name],
                 "endpoint": node.name,
-                "uptime": int(node.since_s or 0),
+                "uptime": _uptime_s(node, call.services.clock.now()),
                 "version": facts.version,
                 "network": states,
                 "drives": _drives(facts, node),

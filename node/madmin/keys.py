@@ -10,7 +10,7 @@ import msgspec
 
 from iam import directory as ops
 from iam.errors import NoSuchAccessKey, NoSuchUser
-from iam.foreign_policies import is_empty
+from iam.foreign_policies import is_empty, shown
 from iam.model import AccessKey, Directory, Holder, KeyStatus, PrincipalKind, User
 from node.madmin.policies import taken
 from node.madmin.shapes import Allowed, Call, Refused, time, wrong
@@ -93,9 +93,10 @@ async def update(call: Call) -> None:
         "status": _STATUS.get(wanted.new_status),
         "title": wanted.new_name,
         "description": wanted.new_description,
-        "expires_s": _seconds(wanted.new_expiration),
     }
     change = {name: value for name, value in change.items() if value}
+    if wanted.new_expiration is not None:
+        change["expires_s"] = _seconds(wanted.new_expiration)
     if bytes(wanted.new_policy):
         change["policy"] = _policy(wanted.new_policy)
 
@@ -181,7 +182,7 @@ async def of_several(call: Call) -> Any:
 
 async def one(call: Call) -> Any:
     allowed, owner, key = await _found(call, "iam:ListAccessKeys")
-    policy = key.policy
+    policy = key.policy and shown(key.policy)
     if not policy and allowed.may("iam:ListAttachedUserPolicies", UserName=owner.name):
         policy = _implied(allowed, owner)
     return {

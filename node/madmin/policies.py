@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 import msgspec
@@ -10,8 +9,8 @@ import msgspec
 from iam import policies as ops
 from iam.directory import holder_of
 from iam.errors import MalformedPolicy, NoSuchPolicy, PolicyExists
-from iam.foreign_policies import translated
-from iam.model import Directory, Holder
+from iam.foreign_policies import shown, translated_text
+from iam.model import Directory, Holder, Policy
 from node.madmin import names
 from node.madmin.shapes import Call, Refused, time, wrong
 
@@ -23,22 +22,21 @@ class _Association(msgspec.Struct):
 
 
 def taken(source: bytes) -> str:
-    """The text of a policy as it is stored: as it came, where it says the same here. MalformedPolicy."""
+    """Returns the stored form of a policy. Raises MalformedPolicy, also if a part of it would have no effect."""
     try:
-        document = json.loads(source)
-    except (ValueError, RecursionError) as error:
-        raise MalformedPolicy(f"the document is not JSON: {error}") from None
-    text, lost = translated(document)
+        text, lost = translated_text(source.decode("utf-8-sig"))
+    except UnicodeDecodeError:
+        raise MalformedPolicy("the document is not UTF-8") from None
     if lost:
         raise MalformedPolicy("; ".join(lost))
-    return source.decode() if json.loads(text) == document else text
+    return text
 
 
 # ---- documents --------------------------------------------------------------------------------------
 async def every(call: Call) -> Any:
     allowed = await call.identities("iam:ListPolicies")
     return {
-        names.theirs(name): msgspec.Raw(policy.document.encode())
+        names.theirs(name): msgspec.Raw(shown(policy.document).encode())
         for name, policy in allowed.directory.policy_index.items()
         if allowed.may("iam:GetPolicyVersion", PolicyName=name)
     }
@@ -50,7 +48,7 @@ async def one(call: Call) -> Any:
     found = allowed.directory.policy_index.get(names.ours(name))
     if found is None:
         raise NoSuchPolicy(name)
-    document = msgspec.Raw(found.document.encode())
+    document = msgspec.Raw(shown(found.document).encode())
     if call.get("v") != "2":
         return document
     return {
@@ -73,7 +71,11 @@ async def put(call: Call) -> None:
     def store(there: Directory) -> Directory:
         if action(there) != judged:  # another one came first
             raise PolicyExists(name)
-        return ops.put_policy(there, name, text)
+        if name not in there.policy_index:
+            return ops.add_policy(there, Policy(name=name, document=text, created_s=allowed.now_s))
+        old = ops.stored_policy(there, name)
+        new = msgspec.structs.replace(old, document=text, changed_s=allowed.now_s)
+        return ops.with_policy(there, new)
 
     await allowed.change(store)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
+from iam.minio.requests import OPERATION
 from iam.model import Holder, Role, User, iam_arn
 from node.http.asgi import Scope
 from node.http.proxies import sender
@@ -43,6 +44,7 @@ def context_of(scope: Scope, trusted_proxies: tuple[str, ...], now_s: float) -> 
         "aws:EpochTime": str(int(now_s)),
         "aws:CurrentTime": answers.time(now_s),
         "aws:RequestedRegion": _REGION,
+        **({OPERATION: scope[OPERATION]} if OPERATION in scope else {}),  # set by node.madmin
         **{
             _TOLD[name]: value.decode("latin-1")
             for name, value in scope["headers"]

@@ -88,6 +88,14 @@ class Identity(Protocol):
         iam.patterns.ObjectTagsNeeded."""
         ...
 
+    def has_minio_policy(self, caller: Any) -> bool:
+        """Returns whether one of the caller's policies is in MinIO's dialect."""
+        ...
+
+    def check_dialect_level(self) -> None:
+        """Raises iam.errors.NodesTooOld unless every node can read policies in MinIO's dialect."""
+        ...
+
     def account_of(self, owner: str) -> str:
         """The id of the account that an owner belongs to."""
         ...

@@ -145,6 +145,12 @@ class FakeIdentity:
     async def principals_of(self, document: Document, *, deadline: float) -> Named:
         return Named((), ())
 
+    def has_minio_policy(self, caller: Any) -> bool:
+        return False
+
+    def check_dialect_level(self) -> None:
+        pass
+
     def policy_shown(self, text: str, principals: Ids) -> str:
         return text
 

@@ -18,6 +18,7 @@ from iam.document import PolicyKind, parse
 from iam.errors import AuthError, MalformedPolicy
 from iam.evaluate import Decision, compiled, load
 from iam.ids import with_ids
+from iam.minio.requests import STORED_TAG_KEYS
 from iam.model import canonical_id, owner_shown
 from iam.patterns import OBJECT_TAGS, ObjectTagsNeeded
 from iam.public import is_public
@@ -208,6 +209,14 @@ class Access:
         rules = await self.rules_of(info, deadline=request.deadline)
         return await self._allows(request, rules, "s3:ListBucket", Target(info.name))
 
+    async def may_see(self, request: Request, info: BucketInfo) -> bool:
+        """Returns whether MinIO shows the bucket to a caller who may not list all buckets."""
+        rules = await self.rules_of(info, deadline=request.deadline)
+        for action in ("s3:ListBucket", "s3:GetBucketLocation"):
+            if await self._allows(request, rules, action, Target(info.name)):
+                return True
+        return False
+
     async def check_owner(self, request: Request) -> None:
         """Whether the caller is of the account that owns the bucket, whatever policies give to others."""
         caller = request.caller
@@ -278,6 +287,7 @@ class Access:
             record = await self._version(target, request.deadline)
             tags = {} if record is None else record.tags
             context |= {f"s3:ExistingObjectTag/{name}": value for name, value in tags.items()}
+            context[STORED_TAG_KEYS] = list(tags)
             return decide()
 
     async def _granted(

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from iam.conditions import parse_date
+from iam.minio.requests import COPY_SOURCE, MAIN_ACTION, OPERATION
 from iam.sigv4 import AuthKind
 from node.errors import CodedError
 from node.s3.messages import codec
@@ -55,6 +56,8 @@ def condition_context(request: Request) -> dict[str, Any]:
         "aws:CurrentTime": codec.iso_date(int(now_s) * 1_000_000_000),
         "aws:RequestedRegion": request.services.region,
     }
+    if request.operation is not None:
+        context |= {OPERATION: request.operation.name, MAIN_ACTION: request.operation.action}
     if "user-agent" in headers:
         context["aws:UserAgent"] = headers["user-agent"]
     if "referer" in headers:
@@ -64,6 +67,7 @@ def condition_context(request: Request) -> dict[str, Any]:
             context[f"s3:{name}"] = headers[name]
     if _COPY_SOURCE in headers:
         context[f"s3:{_COPY_SOURCE}"] = _copy_source(headers[_COPY_SOURCE])
+        context[COPY_SOURCE] = headers[_COPY_SOURCE]
     mode, until, hold = (headers.get(f"x-amz-object-lock-{name}", "") for name in _LOCK)
     if mode or until or hold:
         context.update(lock_context(mode, until, hold, now_s))

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 
+from iam.errors import AuthError
 from node import limits
 from node.errors import BucketAlreadyExists, CodedError
+from node.model.buckets import BucketInfo
 from node.model.grants import ACL
 from node.model.protection import OBJECT_LOCK
 from node.model.replication import REPLICATION
@@ -30,6 +33,7 @@ _SETTING_NEEDS = {
 
 
 async def list_buckets(request: Request) -> Reply:
+    visible = await _visible_buckets(request)
     query = request.query
     prefix = query.get("prefix", "")
     limit = limits.MAX_BUCKETS_LISTED
@@ -37,13 +41,8 @@ async def list_buckets(request: Request) -> Reply:
         limit = codec.integer(query["max-buckets"], "max-buckets", 1, limits.MAX_BUCKETS_LISTED)
     after = codec.parse_list_token(token) if (token := query.get("continuation-token")) else ""
     region = query.get("bucket-region")
-    mine = seen_by(request)
     found = sorted(
-        (
-            bucket
-            for bucket in await request.store.list_buckets(deadline=request.deadline)
-            if bucket.name > after and bucket.name.startswith(prefix) and mine(bucket.owner)
-        ),
+        (bucket for bucket in visible if bucket.name > after and bucket.name.startswith(prefix)),
         key=lambda bucket: bucket.name,
     )
     if region and region != request.services.region:
@@ -64,6 +63,31 @@ async def list_buckets(request: Request) -> Reply:
         f"{owner_element(request.owner)}<Buckets>{rows}</Buckets>{token_element}{prefix_element}"
         "</ListAllMyBucketsResult>"
     )
+
+
+async def _visible_buckets(request: Request) -> list[BucketInfo]:
+    """Returns the buckets of the caller's account. Raises AuthError if the caller may see none."""
+    refusal = None
+    try:
+        await request.allow("s3:ListAllMyBuckets", "")
+    except AuthError as error:
+        if not request.services.identity.has_minio_policy(request.caller):
+            raise
+        refusal = error
+    mine, buckets = seen_by(request), await request.store.list_buckets(deadline=request.deadline)
+    found = [bucket for bucket in buckets if mine(bucket.owner)]
+    if refusal is None:
+        return found
+    # MinIO shows such a caller the buckets whose top level or location they may read.
+    request.context = {**request.context, "s3:prefix": "", "s3:delimiter": "/"}
+    visible = []
+    for bucket in found:
+        await asyncio.sleep(0)  # there may be thousands, and a decision does not yield
+        if await request.services.access.may_see(request, bucket):
+            visible.append(bucket)
+    if not visible:
+        raise refusal
+    return visible
 
 
 def seen_by(request: Request) -> Callable[[str], bool]:

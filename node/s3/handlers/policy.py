@@ -5,7 +5,7 @@ from __future__ import annotations
 from iam.actions import doubts
 from iam.document import PolicyKind
 from iam.effects import parse_new
-from iam.errors import AuthError, MalformedPolicy
+from iam.errors import AuthError, MalformedPolicy, NodesTooOld
 from iam.ids import invalid_principal
 from iam.public import is_public
 from node.errors import CodedError
@@ -34,11 +34,15 @@ async def get(request: Request) -> Reply:
 async def put(request: Request) -> Reply:
     try:
         document = parse_new(request.document, PolicyKind.RESOURCE, bucket=request.bucket)
+        if document.minio:
+            request.services.identity.check_dialect_level()
         named = await request.services.identity.principals_of(document, deadline=request.deadline)
         if named.missing:
             raise invalid_principal(named.missing[0])
     except MalformedPolicy as error:
         raise CodedError("MalformedPolicy", str(error)) from None
+    except NodesTooOld as error:
+        raise CodedError("InvalidRequest", str(error)) from None
     public = is_public(document)
 
     def change(settings: dict[str, str]) -> None:

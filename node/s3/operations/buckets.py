@@ -15,6 +15,7 @@ BUCKETS: tuple[Operation, ...] = (
         "s3:ListAllMyBuckets",
         buckets.list_buckets,
         optional="max-buckets continuation-token prefix bucket-region",
+        authorizes_itself=True,  # a MinIO policy may show some buckets without this permission
     ),
     row(
         "CreateBucket",

@@ -1,0 +1,54 @@
+"""Replaces the policies that an earlier version imported with the wrong meaning, and changes nothing else."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import msgspec
+
+from .directory import changed
+from .imports import Deed, Export, Plan, plan
+from .model import Directory
+
+
+def correction(directory: Directory, export: Export, *, root: str, now_s: float) -> Plan:
+    """Returns the replacements as `deeds`. `conflicts` and `differences` name what the operator has to review."""
+    found = plan(directory, export, root=root, root_key="", now_s=now_s)
+    policies = {each.name: each for each in found.outdated if not each.owner}
+    keys = {each.name: each for each in found.outdated if each.owner}
+    deeds = [
+        Deed("iam:CreatePolicyVersion", {"PolicyName": name}, f"policy {name}") for name in policies
+    ]
+    deeds += [
+        # Changing the policy of a key is as powerful as creating a key.
+        Deed("iam:CreateAccessKey", {"UserName": each.owner}, f"policy of the access key {name}")
+        for name, each in keys.items()
+    ]
+    edit = msgspec.structs.replace
+    new = changed(
+        directory,
+        policies=tuple(
+            edit(each, document=policies[each.name].text, changed_s=now_s)
+            if each.name in policies
+            else each
+            for each in directory.policies
+        ),
+        users=tuple(
+            edit(
+                user,
+                access_keys=tuple(
+                    edit(key, policy=keys[key.id].text) if key.id in keys else key
+                    for key in user.access_keys
+                ),
+            )
+            for user in directory.users
+        ),
+    )
+    return replace(
+        found,
+        directory=new if deeds else directory,
+        deeds=tuple(deeds),
+        lost=(),
+        outdated=(),
+        differences=found.surplus,
+    )

@@ -1,0 +1,50 @@
+"""Reproduces how versions below feature level 4 stored MinIO's policies, so that those can be recognized.
+
+They stored AWS policies, which grant other rights than the originals. Nothing stores this form any more.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from ..actions import KNOWN
+from ..foreign_policies import listed, plain
+from .actions import counterparts, is_administrative, service_of
+
+
+def stored_earlier(document: dict[str, Any]) -> str:
+    """Returns the text that was stored for a valid policy, or "" if none was."""
+    if not document.get("Statement"):
+        return ""
+    document = plain(document)
+    statements = [new for old in document["Statement"] for new in _statements(old)]
+    return json.dumps({"Version": "2012-10-17", **document, "Statement": statements})
+
+
+def _statements(raw: dict[str, Any]) -> list[dict[str, Any]]:
+    allows = raw["Effect"] == "Allow"
+    within_s3 = dict(raw)
+    if allows and "Resource" in raw:
+        resources = listed(raw["Resource"])
+        within_s3["Resource"] = ["arn:aws:s3:::*" if each == "*" else each for each in resources]
+    if "NotAction" in raw:
+        return [within_s3]
+    of_s3: list[str] = []
+    of_cluster: list[str] = []
+    others: list[str] = []
+    for action in listed(raw["Action"]):
+        if service_of(action) in ("s3", "*"):
+            of_s3.append("s3:*" if allows and action == "*" else action)
+        elif service_of(action) not in ("admin", "kms"):
+            others.append(action)
+        elif is_administrative(action):
+            of_cluster += counterparts(action)
+        elif action.lower() in KNOWN:
+            of_cluster.append(action)
+    found = (
+        {**within_s3, "Action": of_s3},
+        {**raw, "Action": of_cluster, "Resource": "*"},
+        {"Resource": "*", **raw, "Action": others},
+    )
+    return [statement for statement in found if statement["Action"]]

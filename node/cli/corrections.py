@@ -1,0 +1,53 @@
+"""Finds and replaces the bucket policies that an earlier version copied from MinIO as AWS policies."""
+
+from __future__ import annotations
+
+import json
+
+from iam.errors import MalformedPolicy
+from iam.foreign_policies import bucket_policy, says_the_same
+from node.cli.client import Access
+from node.cli.declare.bucket_documents import Buckets
+from node.errors import ConfigError
+from node.model.archives import InvalidArchive, unpack
+
+_IDENTITIES = ("users.json", "policies.json")
+
+
+def bucket_policies_in(archive: bytes) -> dict[str, str] | None:
+    """Returns the policies in an archive of buckets by bucket, or None for an archive of identities."""
+    try:
+        files = unpack(archive)
+    except InvalidArchive as error:
+        raise ConfigError(str(error)) from None
+    if any(path.endswith(_IDENTITIES) for path in files):
+        return None
+    return {
+        path.split("/")[-2]: text for path, text in files.items() if path.endswith("/policy.json")
+    }
+
+
+def correct_bucket_policies(
+    access: Access, policies: dict[str, str], *, dry_run: bool
+) -> dict[str, list[str]]:
+    """Returns lines under the names that the administration API uses for a correction of identities."""
+    buckets = Buckets(access)
+    found: dict[str, list[str]] = {"done": [], "conflicts": [], "differences": []}
+    for bucket in sorted(policies.keys() & buckets.names()):
+        what, stored = f"policy of the bucket {bucket}", buckets.get(bucket, "policy")
+        try:
+            text, lost = bucket_policy(policies[bucket], bucket)
+        except MalformedPolicy as error:
+            found["differences"].append(f"{what}: {error}")
+            continue
+        here = json.dumps(stored) if stored else ""
+        if says_the_same(here, text):
+            continue
+        if not says_the_same(here, policies[bucket]):
+            found["conflicts"].append(what)
+            continue
+        if not dry_run:
+            buckets.put(bucket, "policy", json.loads(text) if text else {})
+        found["done"].append(what)
+        found["differences"] += [f"{what}: {each}" for each in lost]
+    return found
