@@ -96,6 +96,7 @@ MIGRATION_REST_S = 60.0  # between two rounds, or as long as the last one took
 MIGRATION_POLL_S = 2.0  # how often a command asks how far a round is
 MIGRATION_BEGIN_S = 300.0  # a start that made no bucket by then was cut short, and is forgotten
 MIGRATION_PATIENCE_S = 120.0  # with one that waits
+MIGRATION_SOURCE_BUCKETS = 1_000_000  # that `migrate plan` lists at a source
 MIGRATION_NAMED = 1000  # versions that a report names
 MIGRATION_MARKS = 20  # shares that the rate is taken from
 MAX_XML_BYTES = 4 * MIB  # the longest names MAX_PARTS parts with an SHA512 each

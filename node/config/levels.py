@@ -15,6 +15,7 @@ KEYS = 3  # access keys that expire or may less than their users: format 3 of th
 CHECKSUMS = 3  # MD5, SHA512 and the XXHASH ones, in records of objects and uploads
 MIGRATIONS = 3  # buckets whose objects are partly at another endpoint still
 COLD = 3  # objects whose data lies at another endpoint
+RECHECKS = 4  # repairing a migration, and comparing a bucket whose migration has ended
 COPIES = 3  # drives copy inline shards from one record to another themselves
 VAULT = 3  # objects and default encryption with master keys in Vault
 SOURCE_NAMES = 4  # migrated versions that keep the source's version id or an ETag that is no MD5
