@@ -307,6 +307,8 @@ class Node:
             self.s3.services,
             engine.pools.below,
             self.clock,
+            create_key=there.create_key,
+            wake=there.worker.wake,
         )
 
     def _identity(self, awaited: Callable[[], str] = str) -> Any:

@@ -28,6 +28,7 @@ from node.console.models import (
     LogLevel,
     Migration,
     MigrationPlan,
+    MigrationTask,
     NewMigration,
     Pools,
     Repair,
@@ -41,6 +42,7 @@ from node.http.asgi import Receive, Scope
 from node.identity.callers import Authenticated, Caller, Credential
 from node.identity.code_flow import CodeFlow
 from node.identity.uses import KeyUses
+from node.model.bucket_import import ImportOptions
 from node.model.buckets import BucketInfo, BucketUsage
 from node.model.listings import Listing
 from node.model.objects import Reading
@@ -146,13 +148,12 @@ class Data(Protocol):
         scope: Scope,
         caller: Caller,
         archive: bytes,
+        options: ImportOptions,
         *,
-        quotas: bool,
-        partial: bool,
         dry_run: bool,
         deadline: float,
     ) -> Imported:
-        """Of buckets, from an archive of MinIO. `quotas`: whether the caller may set them."""
+        """Of buckets, from an archive of MinIO."""
         ...
 
     async def objects(
@@ -359,7 +360,16 @@ class Migrations(Protocol):
 
     async def pause(self, bucket: str, paused: bool, *, deadline: float) -> Migration: ...
 
-    async def ask(self, bucket: str, task: str, *, deadline: float) -> Migration: ...
+    async def ask(
+        self,
+        scope: Scope,
+        caller: Caller,
+        bucket: str,
+        task: str,
+        wanted: MigrationTask,
+        *,
+        deadline: float,
+    ) -> Migration: ...
 
     async def finish(self, bucket: str, force: bool, *, deadline: float) -> Migration: ...
 
