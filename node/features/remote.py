@@ -6,19 +6,23 @@ So no secret lies in a document, and whoever may use an endpoint chooses among w
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
+import html
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from urllib.parse import quote
 
 from iam.canonical import UNSIGNED_PAYLOAD
 from iam.signer import encode_pairs, sign_headers
 from node.config.options import Remote
 from node.errors import CodedError, DeadlineExceeded, TargetDown, TargetFailed, Unavailable
+from node.features.target_file import TargetFile
 from node.guard.guard import Guard
 from node.guard.policy import JOBS
-from node.limits import REPLICATION_ANSWER_BYTES
+from node.limits import REMOTE_CHECK_S, REPLICATION_ANSWER_BYTES
 from node.model.objects import Aspect
 from node.runtime.http import Answer
 from node.runtime.ports import Clock
@@ -26,39 +30,90 @@ from node.runtime.ports import Clock
 Pairs = Sequence[tuple[str, str]]
 # (method, url, headers, body, max_bytes=...) -> the answer; Unavailable where there is none.
 Send = Callable[..., Awaitable[Answer]]
-_CODE = re.compile(rb"<Code>(\w{1,80})</Code>")
-# Said of the endpoint, its credentials or the bucket, not of the object.
-_OF_ALL = frozenset(
+_CODE = re.compile(rb"<Code>([\w.]{1,80})</Code>")
+_MESSAGE = re.compile(rb"<Message>([^<\x00-\x1f]{1,300})</Message>")
+_ERROR_DOCUMENT = re.compile(rb"\s*(?:<\?xml[^>]*>\s*)?<Error[\s>]")
+_REGION = re.compile(r"[a-z0-9-]{1,40}")
+_WRONG_REGION = frozenset(
     {
-        "AccessDenied",
-        "InvalidAccessKeyId",
-        "NoSuchBucket",
+        "AuthorizationHeaderMalformed",
+        "IllegalLocationConstraintException",
+        "IncorrectEndpoint",
+        "InvalidRegion",
         "PermanentRedirect",
-        "RequestTimeTooSkewed",
-        "SignatureDoesNotMatch",
+        "TemporaryRedirect",
     }
 )
+# Errors of the endpoint, its credentials or the bucket, not of the object.
+_OF_ALL = _WRONG_REGION | {
+    "AccountProblem",
+    "AllAccessDisabled",
+    "ExpiredToken",
+    "InvalidAccessKeyId",
+    "InvalidBucketName",
+    "InvalidSecurity",
+    "InvalidToken",
+    "InvalidTokenId",
+    "NoSuchBucket",
+    "NotSignedUp",
+    "RequestTimeTooSkewed",
+    "TokenRefreshRequired",
+}
+# A policy on one prefix, or one unusual header, causes these as well.
+_OF_ONE_OR_ALL = frozenset({"AccessDenied", "NotImplemented", "SignatureDoesNotMatch"})
 
 _PASSING = frozenset({408, 429, 500, 502, 503, 504})  # SlowDown is one of them
 _ASPECTS = frozenset(Aspect)
-# A question that each version of Holdfast refuses by its name, and that others pass over: a listing without keys.
+_NO_KEYS = (("max-keys", "0"),)
+# Every version of Holdfast refuses this query parameter by name, before it checks permissions. Other servers ignore it.
 _SIGN = "holdfast"
-_QUESTION = (("max-keys", "0"), (_SIGN, ""))
 _REFUSAL = f"<Message>The query parameter {_SIGN} implies".encode()
 _ADMIN = "/minio/admin/v3/"  # RustFS and Holdfast have it, too
 _EMPTY_SHA256 = hashlib.sha256(b"").hexdigest()
 
 
+class Refused(TargetFailed):
+    """A failure that may concern one request or all of them. RemoteBucket.check tells which."""
+
+
 def refusal(answer: Answer, query: Pairs = ()) -> TargetFailed | CodedError:
-    """What an answer says that is no success: TargetFailed where all requests would fail now."""
+    """Returns the error of a failed response: TargetFailed if other requests may fail too, else CodedError."""
     match = _CODE.search(answer.body)
     code = match[1].decode() if match else ""
-    text = f"answered {answer.status} {code}".rstrip()
-    if code == "AccessDenied" and query and query[0][0] in _ASPECTS:
-        return CodedError(code, text)  # who may not describe objects may still bring them
-    if code in _OF_ALL or not 400 <= answer.status < 500 or answer.status in (408, 429):
+    text = f"answered {answer.status} {code}".rstrip() + _explanation(answer, code)
+    if code in ("AccessDenied", "NotImplemented") and query and query[0][0] in _ASPECTS:
+        return CodedError(code, text)  # the key may still be allowed to write objects
+    if code in _OF_ONE_OR_ALL:
+        return Refused(text)
+    if code in _OF_ALL or not 400 <= answer.status < 500 or answer.status in (401, 407, 408, 429):
         return TargetFailed(text)
     return CodedError(code or "InvalidRequest", text)
+
+
+def _explanation(answer: Answer, code: str) -> str:
+    region = answer.headers.get("x-amz-bucket-region", "")
+    if code in _WRONG_REGION and _REGION.fullmatch(region):
+        return f" (the bucket is in the region {region}: the target needs ?region={region})"
+    message = _MESSAGE.search(answer.body)
+    return f" ({html.unescape(message[1].decode(errors='replace'))})" if message else ""
+
+
+class _Upload:
+    """A streamed request body that tells a failure to read it from a failure of the connection."""
+
+    def __init__(self, chunks: AsyncIterator[bytes]) -> None:
+        self._chunks = chunks
+        self.began = False
+        self.failed = False
+
+    async def chunks(self) -> AsyncIterator[bytes]:
+        self.began = True
+        try:
+            async for chunk in self._chunks:
+                yield chunk
+        except Unavailable:
+            self.failed = True
+            raise
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,25 +151,51 @@ class RemoteBucket:
         send: Send,
         clock: Clock,
         patience: Patience | None = None,
+        renewed: Callable[[Remote], Awaitable[Remote]] | None = None,
     ) -> None:
-        """`patience`: None where the caller guards a whole piece of work."""
+        """`patience`: None where the caller guards a whole piece of work. `renewed`: returns current credentials."""
+        self._renewed = renewed
         self._remote = remote
         self._bucket = bucket  # "": the endpoint itself
         self._send = send
         self._clock = clock
         self._patience = patience
 
+    async def check(self) -> None:
+        """Raises TargetFailed if the address, region or credentials are wrong. The key needs no permission for it."""
+        _raise_if_of_all(await self._probe("GET", _NO_KEYS))
+
     async def keeps_ids(self) -> bool:
-        """Whether it is a Holdfast, where a version finds its place among newer ones."""
-        answer = await self.call("HEAD", "")
-        if answer.headers.get("server", "").startswith("Holdfast"):
+        """Returns whether the server is a Holdfast, which keeps version ids and sorts a late version into place.
+
+        This works behind a proxy that replaces the Server header, and the key needs no permission for it.
+        """
+        if (await self._server()).startswith("Holdfast"):
             return True
-        answer = await self.ask("GET", "", _QUESTION)  # proxies put their own name there
+        answer = await self._probe("GET", (*_NO_KEYS, (_SIGN, "")))
         if _REFUSAL in answer.body:
             return True
-        if answer.status in _PASSING:
-            raise TargetFailed(f"answered {answer.status}")
+        _raise_if_of_all(answer)
         return False
+
+    async def is_minio(self) -> bool:
+        """Returns whether the server is a MinIO. Behind a proxy, the JSON of its administration API identifies it."""
+        server = await self._server()
+        if server.startswith(("MinIO", "AmazonS3")) or await self.keeps_ids():
+            return server.startswith("MinIO")
+        return (await self.ask_admin("get-bucket-quota")).body.startswith(b"{")
+
+    async def _server(self) -> str:
+        """Returns the Server header, which a refusal has too."""
+        return (await self._probe("HEAD", ())).headers.get("server", "")
+
+    async def _probe(self, method: str, query: Pairs) -> Answer:
+        path = f"/{_segment(self._bucket)}"
+        try:
+            async with asyncio.timeout(REMOTE_CHECK_S):
+                return await self._request(method, path, query, {}, b"", REPLICATION_ANSWER_BYTES)
+        except TimeoutError:
+            raise TargetFailed(f"did not answer within {REMOTE_CHECK_S:.0f} s") from None
 
     async def call(
         self,
@@ -126,10 +207,11 @@ class RemoteBucket:
         size: int = 0,
         max_bytes: int = REPLICATION_ANSWER_BYTES,
     ) -> Answer:
-        """`size`: of the body, in bytes."""
+        """`size`: of the body, in bytes. The header x-amz-content-sha256, if given, is signed as the body's digest."""
         answer = await self.ask(method, key, query, headers, body, size, max_bytes)
-        # To complete an upload may fail behind a status of 200.
-        if 200 <= answer.status < 300 and _CODE.search(answer.body) is None:
+        # Completing an upload, or a copy, may fail after a status of 200. The body of a GET is data.
+        failed_late = method != "GET" and _ERROR_DOCUMENT.match(answer.body)
+        if 200 <= answer.status < 300 and not failed_late:
             return answer
         error = refusal(answer, query)
         if self._patience is None:
@@ -183,7 +265,10 @@ class RemoteBucket:
         region: str | None = None,
         payload: str = UNSIGNED_PAYLOAD,
     ) -> Answer:
+        if self._renewed is not None:
+            self._remote = await self._renewed(self._remote)
         remote = self._remote
+        token = remote.session_token.value if remote.session_token else ""
         given = {"host": remote.endpoint.partition("://")[2], **headers}
         signature = sign_headers(
             method,
@@ -194,13 +279,37 @@ class RemoteBucket:
             remote.secret.value,
             remote.region if region is None else region,
             self._clock.now(),
-            payload,
+            given.get("x-amz-content-sha256", payload),
+            session_token=token,
         )
         url = remote.endpoint + path + (f"?{encode_pairs(query)}" if query else "")
+        upload = None if isinstance(body, bytes) else _Upload(body)
+        sent = body if upload is None else upload.chunks()
         try:
-            return await self._send(method, url, given | signature, body, max_bytes=max_bytes)
+            answer = await self._send(method, url, given | signature, sent, max_bytes=max_bytes)
         except Unavailable as error:
-            raise TargetFailed(str(error)) from None
+            if upload is None or not upload.began:
+                raise TargetFailed(str(error)) from None
+            if upload.failed:
+                raise
+            # A server that refuses a large upload resets the connection, and its response is lost.
+            await self.check()
+            raise Refused(
+                "closed the connection during an upload: check that the bucket exists and that the access key "
+                "may write this object"
+            ) from None
+        if token and answer.status >= 300:  # error documents quote the request, and are logged
+            return replace(answer, body=answer.body.replace(token.encode(), b"********"))
+        return answer
+
+
+def _raise_if_of_all(probed: Answer) -> None:
+    """A listing may be denied or not implemented at a target that accepts objects."""
+    if probed.status in (200, 501):
+        return
+    error = refusal(probed)
+    if isinstance(error, TargetFailed) and b"<Code>AccessDenied</Code>" not in probed.body:
+        raise TargetFailed(str(error))
 
 
 class UnknownEndpoint(TargetDown):
@@ -211,8 +320,15 @@ class Endpoints:
     """All that this node knows, by the names that buckets and commands have for them."""
 
     def __init__(
-        self, remotes: Mapping[str, Remote], send: Send, guard: Guard, clock: Clock
+        self,
+        remotes: Mapping[str, Remote],
+        send: Send,
+        guard: Guard,
+        clock: Clock,
+        file: TargetFile | None = None,
     ) -> None:
+        """`file`: the file that `remotes` were read from, if any."""
+        self._file = file
         self.names = frozenset(remotes)
         self._remotes = remotes
         self._send = send
@@ -227,7 +343,8 @@ class Endpoints:
                 f"the target {name} is not in HOLDFAST_REPLICATION_TARGETS of this node"
             )
         patience = Patience(self._guard, row, f"{name}/{bucket}") if row else None
-        return RemoteBucket(remote, bucket, self._send, self._clock, patience)
+        renewed = None if self._file is None else partial(self._file.renewed, name)
+        return RemoteBucket(remote, bucket, self._send, self._clock, patience, renewed)
 
 
 def _segment(part: str) -> str:

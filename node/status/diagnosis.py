@@ -102,7 +102,7 @@ def _secrets_in(value: Any) -> Iterator[str]:
         for each in value:
             yield from _secrets_in(each)
     elif isinstance(getattr(value, "secret", None), Secret):
-        yield from _secrets_in(value.secret)
+        yield from _secrets_in([value.secret, getattr(value, "session_token", None)])
 
 
 # ---- the machine -------------------------------------------------------------------------------------

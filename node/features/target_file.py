@@ -1,0 +1,55 @@
+"""Reads HOLDFAST_REPLICATION_TARGETS_FILE again while the node runs, so that temporary credentials can be renewed."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from typing import Protocol
+
+from node.config import text_files
+from node.config.options import BY_NAME, Remote
+from node.limits import REMOTE_CREDENTIALS_S
+from node.runtime.files import Files
+from node.runtime.ports import Clock
+
+
+class Log(Protocol):
+    def warning(self, event: str, **fields: object) -> object: ...
+
+
+class TargetFile:
+    """The last valid content of the file. A file that is missing or half written changes nothing."""
+
+    def __init__(self, path: str, clock: Clock, log: Log) -> None:
+        self._path = path
+        self._file = Files([path])
+        self._clock = clock
+        self._log = log
+        self._remotes: Mapping[str, Remote] = {}
+        self._read_at = -math.inf
+        self._problem = ""
+
+    async def renewed(self, name: str, remote: Remote) -> Remote:
+        """Returns the target with its current credentials and region.
+
+        Its address stays the one that the node started with: an upload must not change servers half-way.
+        """
+        if self._clock.monotonic() >= self._read_at + REMOTE_CREDENTIALS_S:
+            await self._read()
+            self._read_at = self._clock.monotonic()
+        current = self._remotes.get(name, remote)
+        return current if current.endpoint == remote.endpoint else remote
+
+    async def _read(self) -> None:
+        try:
+            (data,) = await self._file.read()
+            self._remotes = {
+                **self._remotes,
+                **BY_NAME["replication_targets"].parse(text_files.decode(data)),
+            }
+        except (OSError, ValueError) as error:
+            if str(error) != self._problem:
+                self._log.warning("targets file not reloaded", path=self._path, reason=str(error))
+            self._problem = str(error)
+        else:
+            self._problem = ""
