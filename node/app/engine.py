@@ -37,7 +37,8 @@ from node.cluster.pools import Pools
 from node.cluster.topology import Topology
 from node.cluster.vouching import Vouching
 from node.errors import ClientError, TargetFailed
-from node.features.cold import ColdReads, ColdStorage
+from node.features.cold import ColdStorage
+from node.features.cold_transfer import ColdReads
 from node.features.delivery import Delivery
 from node.features.inventory import Inventories
 from node.features.lifecycle import Lifecycle
@@ -45,6 +46,7 @@ from node.features.rebalance import Rebalancer
 from node.features.remote import Endpoints
 from node.features.replicator import Replicator
 from node.features.resync import Resync
+from node.features.target_file import TargetFile
 from node.features.webhooks import Webhooks
 from node.identity.copies import DriveCopies
 from node.identity.kms.client import TransitClient
@@ -237,10 +239,14 @@ class Engine:
         object_lock = ObjectLock(clock, self.documents)
         self.usages = Usages(self.cluster)
         self.walks = Walks(self.documents, clock)
+        path = node.settings.replication_targets_file
         endpoints = Endpoints(
-            node.settings.replication_targets, node.machine.request, node.guard, clock
+            node.settings.replication_targets,
+            node.machine.request,
+            node.guard,
+            clock,
+            TargetFile(path, clock, get_logger("holdfast.replication")) if path else None,
         )
-        cold_data = ColdReads(endpoints)
         self.parts = Parts(
             cluster=self.cluster,
             lookup=self.lookup,
@@ -271,10 +277,9 @@ class Engine:
                 versions,
                 encrypter,
                 sources,
-                cold_data,
+                ColdReads(endpoints),
                 node.metrics,
             ),
-            cold_data=cold_data,
             outbox=Outbox(self.cluster, self.documents, node.rng),
             usages=self.usages,
             quotas=Quotas(self.usages, clock),

@@ -13,7 +13,6 @@ from node.buckets.registry import Buckets
 from node.buckets.usage import Usages
 from node.buckets.version_listing import VersionLister
 from node.buckets.walks import Walks
-from node.objects.cold import ColdData
 from node.objects.commits import Commits
 from node.objects.multipart import Multipart
 from node.objects.object_lock import ObjectLock
@@ -51,7 +50,6 @@ class Parts:
     object_lock: ObjectLock
     version_lister: VersionLister
     reader: Reader
-    cold_data: ColdData
     outbox: Outbox
     usages: Usages
     quotas: Quotas
