@@ -340,6 +340,24 @@ groups:
   # ---- locks and nodes -------------------------------------------------------------------------------------
   - name: holdfast-nodes
     rules:
+      # Fault: every node loses power. All other rules need a node that reports. The three parts cover targets
+      # that fail; a job of any name whose targets fail or disappear, as pods do; and no target at all.
+      - alert: AllNodesDown
+        expr: >-
+          (max by (job, namespace) (up{job=~".*holdfast.*"}) == 0
+          or (count by (job, namespace) (last_over_time(holdfast_clock_timestamp_seconds[24h]))
+          unless count by (job, namespace) (holdfast_clock_timestamp_seconds)))
+          or on () absent(holdfast_clock_timestamp_seconds)
+        for: 1m
+        labels: {severity: critical, component: node}
+        annotations:
+          summary: Prometheus cannot reach any node of the cluster
+          description: >-
+            No node has answered a scrape for a minute. The cluster is down or cut off from Prometheus, and no
+            other alert can fire.
+          remediation: Check power, network and processes of the nodes, then Prometheus' list of targets.
+          runbook: docs/ALERTS.md#allnodesdown
+
       # Fault: one of four nodes loses power: three lock servers are left, and three is the quorum.
       - alert: LockHealthDegraded
         expr: >-

@@ -1161,3 +1161,56 @@ tests:
       - expr: 'count(ALERTS{alertname="MemoryBeyondLimit",alertstate="firing"})'
         eval_time: 14m
         exp_samples: []
+
+  - name: "AllNodesDown fires: every target has failed since Prometheus started"
+    interval: 15s
+    input_series:
+      - series: 'up{instance="node1:9000",job="holdfast"}'
+        values: '0x20'
+      - series: 'up{instance="node2:9000",job="holdfast"}'
+        values: '0x20'
+    promql_expr_test:
+      - expr: 'count by (job) (ALERTS{alertname="AllNodesDown",alertstate="firing"})'
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{job="holdfast"}', value: 1}
+
+  - name: "AllNodesDown fires: the pods disappear in one of two namespaces"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_clock_timestamp_seconds{instance="10.0.0.1:9000",job="backups",namespace="a"}'
+        values: '0+15x4 stale'
+      - series: 'holdfast_clock_timestamp_seconds{instance="10.0.0.2:9000",job="backups",namespace="b"}'
+        values: '0+15x20'
+    promql_expr_test:
+      - expr: 'count by (namespace) (ALERTS{alertname="AllNodesDown",alertstate="firing"})'
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{namespace="a"}', value: 1}
+
+  - name: "AllNodesDown fires: Prometheus has no target"
+    interval: 15s
+    input_series: []
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="AllNodesDown",alertstate="firing"})'
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{}', value: 1}
+
+  - name: "AllNodesDown stays silent: one node answers, and another program is down"
+    interval: 15s
+    input_series:
+      - series: 'up{instance="node1:9000",job="holdfast"}'
+        values: '1x20'
+      - series: 'holdfast_clock_timestamp_seconds{instance="node1:9000",job="holdfast"}'
+        values: '0+15x20'
+      - series: 'up{instance="node2:9000",job="holdfast"}'
+        values: '1 0x20'
+      - series: 'holdfast_clock_timestamp_seconds{instance="node2:9000",job="holdfast"}'
+        values: '0 stale'
+      - series: 'up{instance="db:9187",job="postgres"}'
+        values: '0x20'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="AllNodesDown"})'
+        eval_time: 4m
+        exp_samples: []

@@ -3,6 +3,7 @@
 Every ALERT_LOOK_S the node reads its metrics as a scrape would. What a rule finds has to last for as long as alerts.yml
 says. Where a rule there adds up all nodes, a node has its own part alone. tests/unit/test_own_alerts.py runs the cases
 of monitoring/alerts_test.yml on these, too, and compares names, severities, times and summaries.
+AllNodesDown is the one rule that only Prometheus can evaluate.
 """
 
 from __future__ import annotations
@@ -212,12 +213,19 @@ READ = (
 
 
 class Alert(msgspec.Struct, array_like=True, frozen=True):
-    """One that is active. Nodes send it to each other: fields are only appended. `since_s`: wall clock."""
+    """A firing or pending alert. Nodes send it to each other: fields are only appended. `since_s`: wall clock."""
 
     name: str
     severity: str
     summary: str
     since_s: float
+
+
+class Findings(NamedTuple):
+    """The condition of a `pending` alert holds, but not yet for as long as its rule requires."""
+
+    firing: tuple[Alert, ...]
+    pending: tuple[Alert, ...]
 
 
 class Judge:
@@ -227,22 +235,19 @@ class Judge:
         self._instance = instance
         self._since: dict[tuple[int, tuple[str, ...]], float] = {}
 
-    def look(self, now: float, window: Window) -> tuple[Alert, ...]:
-        """Those that are active now."""
+    def look(self, now: float, window: Window) -> Findings:
         found = [(at, rule, rule.finds(window)) for at, rule in enumerate(RULES)]
         there = {(at, group) for at, _, groups in found for group in groups}
         self._since = {key: self._since.get(key, now) for key in there}
-        return tuple(
-            Alert(
-                rule.name,
-                rule.severity,
-                self._said(rule, group, value),
-                window.time_s - (now - self._since[at, group]),
-            )
-            for at, rule, groups in found
-            for group, value in groups.items()
-            if now - self._since[at, group] >= rule.hold_s
-        )
+        firing: list[Alert] = []
+        pending: list[Alert] = []
+        for at, rule, groups in found:
+            for group, value in groups.items():
+                age_s = now - self._since[at, group]
+                summary = self._said(rule, group, value)
+                alert = Alert(rule.name, rule.severity, summary, window.time_s - age_s)
+                (firing if age_s >= rule.hold_s else pending).append(alert)
+        return Findings(tuple(firing), tuple(pending))
 
     def _said(self, rule: Rule, group: tuple[str, ...], value: float) -> str:
         said = dict(zip(rule.labels, group, strict=True)) | {
@@ -253,10 +258,11 @@ class Judge:
 
 
 class Alerts:
-    """Of one node. `active` is as of the last look."""
+    """Of one node. `active` and `pending` are as of the last look."""
 
     def __init__(self, instance: str, metrics: Metrics, clock: Clock) -> None:
         self.active: tuple[Alert, ...] = ()
+        self.pending: tuple[Alert, ...] = ()
         self._metrics = metrics
         self._clock = clock
         self._window = Window(LONG)
@@ -270,4 +276,4 @@ class Alerts:
             return
         self._looked_at = now
         self._window.take(now, time(), scraped(self._metrics.registry, READ))
-        self.active = self._judge.look(now, self._window)
+        self.active, self.pending = self._judge.look(now, self._window)

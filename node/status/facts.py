@@ -134,6 +134,7 @@ class NodeFacts(msgspec.Struct, array_like=True, frozen=True):
     inventory_problem: str = ""  # why reports wait; of the node that writes them
     alerts: tuple[Alert, ...] = ()
     clock_s: float = 0.0  # its wall clock; 0: a version that does not say
+    pending_alerts: tuple[Alert, ...] = ()
 
 
 class Pause(msgspec.Struct, array_like=True, frozen=True, tag=1):
@@ -358,6 +359,7 @@ class Facts:
             engine.inventories.problem,
             node.alerts.active,
             node.clock.now(),
+            node.alerts.pending,
         )
 
     def filling(self) -> bool:

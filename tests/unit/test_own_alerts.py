@@ -16,6 +16,8 @@ from tests.fakes.footprint import remembered
 from tests.unit.rules import ROOT, metric_names, read_rules
 
 CASES: list[dict[str, Any]] = yaml.safe_load((ROOT / "monitoring/alerts_test.yml").read_text())["tests"]  # fmt: skip
+ONLY_PROMETHEUS = "AllNodesDown"
+CASES = [case for case in CASES if not case["name"].startswith(ONLY_PROMETHEUS)]
 SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 
 
@@ -31,7 +33,7 @@ def test_they_are_those_of_the_file() -> None:
 
     there = [
         (rule.name, rule.labels["severity"], seconds(rule.hold), summary(rule.annotations["summary"]))
-        for rule in read_rules()
+        for rule in read_rules() if rule.name != ONLY_PROMETHEUS
     ]  # fmt: skip
     assert [(rule.name, rule.severity, rule.hold_s, rule.summary) for rule in RULES] == there
     assert set().union(*(metric_names(rule.expr) for rule in read_rules())) == set(READ)
@@ -73,7 +75,7 @@ def firing(case: dict[str, Any], name: str, severity: str | None, at_s: float) -
                     samples.setdefault(metric, {})[has] = value
             now = number * step_s
             window.take(now, now, samples)
-            found = judge.look(now, window)
+            found = judge.look(now, window).firing
         active |= {
             (alert.summary, alert.severity)
             for alert in found
@@ -111,9 +113,12 @@ def test_a_node_reads_its_own_metrics() -> None:
     alerts = Alerts("node1:9002", metrics, clock)  # type: ignore[arg-type]
     metrics.drive_state("/data/disk1", 0)
     metrics.drive_state("/data/disk2", 7)
+    alerts.turn(clock.now)
+    assert not alerts.active and [alert.name for alert in alerts.pending] == ["DriveOffline"]
     for _ in range(6):
         alerts.turn(clock.now)
         clock.now_s += 15
+    assert not alerts.pending
     (found,) = alerts.active
     assert (found.name, found.summary) == (
         "DriveOffline",

@@ -50,7 +50,11 @@ class Alert(Facts):
 
 
 class Alerts(Facts):
-    """The gravest first. `silent`: nodes that say nothing of themselves; what is wrong there is not known."""
+    """The gravest first. `silent`: nodes that say nothing of themselves; what is wrong there is not known.
+
+    `pending`: alerts whose condition holds, but not yet for long enough to fire.
+    """
 
     alerts: tuple[Alert, ...] = ()
+    pending: tuple[Alert, ...] = ()
     silent: tuple[Silent, ...] = ()
