@@ -578,8 +578,14 @@ class Engine:
                 self._node.gate.bind(finding.drive, b"")
 
     def _bind(self, topology: Topology) -> None:
+        # A write should survive the loss of a node, or of a drive if there is only one node, as far as parity allows.
         self._node.metrics.margin_wanted(
-            {view.index: view.drives_per_node for view in self.cluster.views}
+            {
+                view.index: min(
+                    view.drives_per_node if len(view.members) > 1 else 1, view.n - view.geometry.k
+                )
+                for view in self.cluster.views
+            }
         )
         for erasure_set, position in topology.local_slots:
             slot = erasure_set.slots[position]
@@ -652,8 +658,9 @@ class Engine:
         metrics.locks_broken(self.locks.table.broken)
         self.cluster.speeds.judge(metrics)
         for view in self.cluster.views:
-            online = len(self.cluster.online(view))
+            online = self.cluster.online(view)
+            rebuilt = len(online - self.cluster.filling(view))
             geometry = view.geometry
             metrics.set_health(
-                view.index, online, online - geometry.k, online - geometry.write_quorum
+                view.index, len(online), rebuilt - geometry.k, rebuilt - geometry.write_quorum
             )

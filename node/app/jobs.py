@@ -72,6 +72,18 @@ def jobs(node: Host, engine: Engine, conversion: Conversion) -> tuple[Job, ...]:
                 if fails is not None:
                     node.metrics.drives_condition.set_warned(drive.path, fails)
 
+    has_served = False
+
+    def once_serving(is_due: Callable[[], bool] = lambda: True) -> Callable[[], bool]:
+        """Delays a job until the node first accepts writes. Earlier, it would fail and warn the operator."""
+
+        def check() -> bool:
+            nonlocal has_served
+            has_served = has_served or node.health.ready_write()[0]
+            return has_served and is_due()
+
+        return check
+
     async def gauges() -> None:
         engine.gauge()
         node.history.turn()
@@ -101,12 +113,17 @@ def jobs(node: Host, engine: Engine, conversion: Conversion) -> tuple[Job, ...]:
         ),
         # what buckets ask for
         Job("usage", USAGE_REFRESH_S, usage),
-        job("lifecycle", LIFECYCLE_PAUSE_S, engine.lifecycle.turn),
-        job("cold", LIFECYCLE_PAUSE_S, engine.cold.turn),
-        job("inventory", INVENTORY_PAUSE_S, engine.inventories.turn),
-        job("events", EVENTS_PAUSE_S, engine.delivery.turn, engine.delivery.is_due),
-        job("replication", EVENTS_PAUSE_S, engine.replication.turn, engine.replication.is_due),
-        job("resync", RESYNC_PAUSE_S, engine.resync.turn),
+        job("lifecycle", LIFECYCLE_PAUSE_S, engine.lifecycle.turn, once_serving()),
+        job("cold", LIFECYCLE_PAUSE_S, engine.cold.turn, once_serving()),
+        job("inventory", INVENTORY_PAUSE_S, engine.inventories.turn, once_serving()),
+        job("events", EVENTS_PAUSE_S, engine.delivery.turn, once_serving(engine.delivery.is_due)),
+        job(
+            "replication",
+            EVENTS_PAUSE_S,
+            engine.replication.turn,
+            once_serving(engine.replication.is_due),
+        ),
+        job("resync", RESYNC_PAUSE_S, engine.resync.turn, once_serving()),
         job("migrate", MIGRATION_PAUSE_S, engine.migration.worker.turn),
         Job("identity_refresh", KEY_USE_PAUSE_S, conversion.turn, conversion.is_due),
         *jobs_of_clients(engine),

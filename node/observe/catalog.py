@@ -272,7 +272,7 @@ class Catalog:
         self.thin_writes = Counters(
             r,
             "holdfast_thin_writes",
-            "Writes acknowledged with less margin than the loss of one node takes away.",
+            "Writes acknowledged with less margin than one node holds (on a single node: one drive), or than the parity.",
             ["set"],
         )
         self.repair_depth = Gauges(

@@ -307,7 +307,7 @@ class Metrics(Catalog):
         self.set_write_tolerance.cell(name).value = float(write_tolerance)
 
     def margin_wanted(self, wanted: Mapping[int, int]) -> None:
-        """By set: the drives that one node has in it. A write with less margin counts as thin."""
+        """By set: the spare shards that a write should have. A write with less margin counts as thin."""
         self._margin_wanted = dict(wanted)
         for set_index in wanted:
             self.thin_writes.cell(str(set_index))

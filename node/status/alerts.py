@@ -1,4 +1,4 @@
-"""What all nodes say is wrong, each thing once."""
+"""Merges the alerts of all nodes, so that each appears once."""
 
 from __future__ import annotations
 
@@ -6,30 +6,39 @@ from collections.abc import Mapping, Sequence
 
 from node.console import models
 from node.observe.alerts import Alert
+from node.status.facts import NodeFacts
 
 _GRAVITY: tuple[models.Severity, ...] = ("critical", "warning", "info")
 
 
-def alerts(said: Mapping[str, Sequence[Alert]], silent: tuple[models.Silent, ...]) -> models.Alerts:
-    """`said`: by the nodes that were heard."""
+def alerts(facts: Mapping[str, NodeFacts], silent: tuple[models.Silent, ...]) -> models.Alerts:
+    """An alert that fires on any node is not also listed as pending."""
+    firing = _merged({node: each.alerts for node, each in facts.items()})
+    pending = _merged({node: each.pending_alerts for node, each in facts.items()})
+    fired = {(each.name, each.summary) for each in firing}
+    return models.Alerts(
+        alerts=firing,
+        pending=tuple(each for each in pending if (each.name, each.summary) not in fired),
+        silent=silent,
+    )
+
+
+def _merged(said: Mapping[str, Sequence[Alert]]) -> tuple[models.Alert, ...]:
     found: dict[tuple[str, str, str], tuple[float, tuple[str, ...]]] = {}
     for node, each in said.items():
         for alert in each:
             key = alert.severity, alert.name, alert.summary
             since_s, nodes = found.get(key, (alert.since_s, ()))
             found[key] = min(since_s, alert.since_s), (*nodes, node)
-    return models.Alerts(
-        alerts=tuple(
-            models.Alert(
-                name=name,
-                severity=severity,
-                summary=summary,
-                since_s=found[severity, name, summary][0],
-                nodes=found[severity, name, summary][1],
-            )
-            for severity in _GRAVITY
-            for gravity, name, summary in sorted(found)
-            if gravity == severity
-        ),
-        silent=silent,
+    return tuple(
+        models.Alert(
+            name=name,
+            severity=severity,
+            summary=summary,
+            since_s=found[severity, name, summary][0],
+            nodes=found[severity, name, summary][1],
+        )
+        for severity in _GRAVITY
+        for gravity, name, summary in sorted(found)
+        if gravity == severity
     )

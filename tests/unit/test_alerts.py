@@ -37,6 +37,7 @@ NINE = {
     "LockRetryRateHigh": ("info", "5m", "> 1"),
 }
 BEYOND = {
+    "AllNodesDown": {"critical"},
     "CertificateExpiring": {"warning"},
     "VaultUnavailable": {"critical"},
     "VaultTokenExpiring": {"warning"},
@@ -117,7 +118,7 @@ def test_each_metric_is_one_that_nodes_emit_with_these_labels(rule: Rule) -> Non
     exported = exported_names()
     names = metric_names(rule.expr)
     assert names and names <= exported.keys(), names - exported.keys()
-    allowed = {"instance", "job", "le"}
+    allowed = {"instance", "job", "namespace", "le"}
     for name in names:
         allowed |= labels_of(exported[name])
     used = {
