@@ -21,6 +21,7 @@ from node.cli.nodes import node_app
 from node.cli.pools import pool_app
 from node.cli.recent import logs, trace
 from node.cli.replication import replication_app
+from node.cli.rewrap import rewrap, usage
 from node.cli.screen import screen, table
 from node.cli.status import print_status
 from node.cli.support import support
@@ -296,6 +297,8 @@ _ENCRYPTION: Commands = {
     "list": _encryption_list,
     "create": _encryption_create,
     "rotate": _encryption_rotate,
+    "rewrap": rewrap,
+    "usage": usage,
 }
 _LOCKS: Commands = {"list": _locks_list, "release": _locks_release}
 _DRIVE: Commands = {"accept": _drive_accept, "rebuild": _drive_rebuild}

@@ -13,8 +13,9 @@ from iam.errors import SealBroken, WrongSecret
 from iam.master_keys import find
 from iam.model import Directory, MasterKey
 from iam.secrets import NONCE_BYTES, unwrap_key, wrap_key
-from node.errors import CodedError, QuorumLost
+from node.errors import CodedError, DataCorrupt
 from node.guard.policy import ADMIN
+from node.model.encryption import VAULT_PREFIX
 from node.runtime.ports import Clock, Rng
 
 OWN = "holdfast"  # the key that is made when the first object asks for encryption and names none
@@ -60,12 +61,26 @@ class MasterKeys:
     async def unwrap(self, key_id: str, wrapped: bytes, context: str) -> bytes:
         master = await self._find(key_id)
         version = int.from_bytes(wrapped[:2], "big")
-        if master is None or version >= len(master.versions):
+        if master is None:
             raise _unknown(key_id)
+        if version >= len(master.versions):
+            raise DataCorrupt(
+                f"The stored encryption key of the object names a version that the master key '{key_id}' "
+                "does not have."
+            )
         try:
             return unwrap_key(master.versions[version], wrapped[2:], cluster_id=context.encode())
         except (SealBroken, WrongSecret) as error:
-            raise QuorumLost("the key of this object is damaged") from error
+            raise DataCorrupt("The stored encryption key of the object is corrupt.") from error
+
+    async def renew(self, key_id: str, wrapped: bytes, context: str) -> bytes:
+        """Returns `wrapped` unchanged, because the cluster never withdraws a version of its own keys."""
+        await self.verify(key_id, wrapped)
+        return wrapped
+
+    async def verify(self, key_id: str, wrapped: bytes) -> None:
+        if key_id.startswith(VAULT_PREFIX) and await self._find(key_id) is None:
+            raise _unknown(key_id)  # another node, which has HOLDFAST_VAULT, began this upload
 
     async def _find(self, name: str) -> MasterKey | None:
         directory = await self._identity().directory(deadline=self._deadline())
@@ -76,4 +91,5 @@ class MasterKeys:
 
 
 def _unknown(key_id: str) -> CodedError:
-    return CodedError("KMS.NotFoundException", f"Key '{key_id[:100]}' does not exist")
+    hint = ", and this node has no HOLDFAST_VAULT" if key_id.startswith(VAULT_PREFIX) else ""
+    return CodedError("KMS.NotFoundException", f"Key '{key_id[:100]}' does not exist{hint}")

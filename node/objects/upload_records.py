@@ -9,12 +9,14 @@ Both are system records in the set of the key.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 from node.buckets.encryption import kept_of
 from node.buckets.listing import Lister, decoded
 from node.errors import HoldfastError, NoSuchUpload
 from node.limits import MAX_PARTS, SWEEP_AT_ONCE, SWEEP_DEADLINE_S
 from node.model.checksums import chosen
+from node.model.conditions import unchanged
 from node.model.listings import PartInfo, PartListing, UploadInfo, UploadListing
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
@@ -28,7 +30,7 @@ ID_BYTES = 24
 
 
 class UploadRecords:
-    """Finds and removes them. Writing them is the business of node.objects.multipart."""
+    """Finds, revises and removes these records. node.objects.multipart creates them."""
 
     def __init__(
         self,
@@ -60,6 +62,29 @@ class UploadRecords:
         if found.record is None or found.record.kind != Kind.OBJECT:
             raise NoSuchUpload(upload=upload_id)
         return found.record
+
+    async def revise(
+        self,
+        bucket: str,
+        key: str,
+        upload_id: str,
+        change: Callable[[Record], Record],
+        *,
+        deadline: float,
+    ) -> None:
+        """Rewrites the record of an open upload. Raises Overtaken if it was completed or aborted meanwhile."""
+        read = await self.find(bucket, key, upload_id, deadline)
+        view = self._cluster.view(bucket, key)
+        revised = records.replace(change(read), k=view.system_geometry.k, n=view.system_geometry.n)
+        await self._writer.write(
+            view,
+            (SYSTEM_BUCKET, upload_name(bucket, key, upload_id)),
+            lambda epoch, base: records.replace(revised, epoch=epoch, base=base),
+            shards=dict.fromkeys(range(view.n), b""),
+            condition=unchanged(read),
+            former=view.previous_placement(bucket, key),
+            deadline=deadline,
+        )
 
     async def parts(
         self, upload_id: str, deadline: float, *, after: int = 0, limit: int = MAX_PARTS

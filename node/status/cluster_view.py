@@ -18,6 +18,7 @@ from node.model.buckets import BucketUsage
 from node.quorum.fan_out import FanOut
 from node.status import alerts as alert_facts
 from node.status import departure
+from node.status import encryption as encryption_facts
 from node.status import history as history_facts
 from node.status import members as member_facts
 from node.status import pools as pool_facts
@@ -149,6 +150,16 @@ class ClusterView:
     def scrub(self) -> models.Scrub:
         self._facts.looked()
         return repair_facts.scrub(self._facts.living())
+
+    async def vault_keys(self) -> models.VaultKeys:
+        return await encryption_facts.vault_keys(self._engine())
+
+    async def key_step(
+        self, wanted: models.KeyPass, *, rewrap: bool, deadline: float
+    ) -> models.KeyStep:
+        return await encryption_facts.key_step(
+            self._engine(), wanted, rewrap=rewrap, deadline=deadline
+        )
 
     def locks(self, after: str | None = None) -> tuple[models.Lock, ...]:
         table, now = self._engine().locks.table, self._node.clock.monotonic()
@@ -285,7 +296,7 @@ class ClusterView:
             for name in self._node.settings.node_names
             if name not in living
         )
-        return alert_facts.alerts({name: each.alerts for name, each in living.items()}, silent)
+        return alert_facts.alerts(living, silent)
 
     def config(self) -> tuple[models.ConfigValue, ...]:
         return tuple(

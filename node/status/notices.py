@@ -25,11 +25,17 @@ def notices(
             for old, new in replacements(node.settings, node.forming.cluster)
         ]
     found += node.metrics.notices()
+    found += _vault(node)
     if replication:
         found.append(f"replication waits: {replication}")
     if inventory:
         found.append(f"an inventory waits: {inventory}")
     return tuple(dict.fromkeys(found))
+
+
+def _vault(node: Node) -> list[str]:
+    token = None if node.engine is None else node.engine.vault_token
+    return [token.notice] if token is not None and token.notice else []
 
 
 def _trust(node: Node) -> list[str]:

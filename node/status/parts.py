@@ -21,8 +21,11 @@ from node.features.inventory import Inventories
 from node.features.lifecycle import Lifecycle
 from node.features.rebalance import Rebalancer
 from node.guard.guard import Guard
+from node.identity.kms.keys import VaultKeys
+from node.identity.kms.token import TokenKeeper
 from node.identity.service import Identity
 from node.objects.service import Objects
+from node.objects.use_cases.parts import Parts
 from node.observe.alerts import Alerts
 from node.observe.health import Health
 from node.observe.history import History
@@ -62,7 +65,10 @@ class Engine(Protocol):
     lock_service: LockService
     vouching: Vouching
     pools: Pools
+    parts: Parts
     objects: Objects
+    vault_keys: VaultKeys | None
+    vault_token: TokenKeeper | None
     pause: PauseSwitch
     usages: Usages
     walks: Walks

@@ -26,14 +26,12 @@ import pytest
 from botocore.exceptions import ClientError
 
 from node.cli import main
-from tests.fakes.transit_server import TransitServer
 
 from .dev_world import CREDENTIALS, DevWorld
 
 pytestmark = pytest.mark.timeout(300)
 
 AUDIT = Path(tempfile.mkdtemp(prefix="holdfast-audit-")) / "audit.jsonl"  # of both nodes
-VAULT = TransitServer("token-of-the-vault")
 NOBODY = socket.socket()  # has a port, and never listens
 NOBODY.bind(("127.0.0.1", 0))
 HOOK_PASSWORD, HOOK_PATH, REMOTE_SECRET = "hook/pass+word", "T0KEN-of-a-hook", "remote+secret/value"
@@ -41,15 +39,12 @@ HOOK_PASSWORD, HOOK_PATH, REMOTE_SECRET = "hook/pass+word", "T0KEN-of-a-hook", "
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[DevWorld]:
-    (AUDIT.parent / "token").write_text(VAULT.token)
     nobody = f"127.0.0.1:{NOBODY.getsockname()[1]}"
     world = DevWorld(
         nodes=2,
         drives=2,
         HOLDFAST_WEBHOOKS=f"hook=http://me:{quote(HOOK_PASSWORD, safe='')}@{nobody}/{HOOK_PATH}",
         HOLDFAST_AUDIT=str(AUDIT),
-        HOLDFAST_VAULT=VAULT.address,
-        HOLDFAST_VAULT_TOKEN_FILE=str(AUDIT.parent / "token"),
         HOLDFAST_REPLICATION_TARGETS=f"backup=http://REMOTEKEY:{REMOTE_SECRET}@{nobody}",
     )
     try:
@@ -57,7 +52,6 @@ def world() -> Iterator[DevWorld]:
         yield world
     finally:
         world.down()
-        VAULT.close()
         shutil.rmtree(AUDIT.parent)
 
 
@@ -123,7 +117,6 @@ def test_a_report_has_every_node_and_no_secret(world: DevWorld, tmp_path: Path) 
 
     secrets = (
         CREDENTIALS.password, CREDENTIALS.cluster_secret, HOOK_PASSWORD, HOOK_PATH, REMOTE_SECRET, key["secret_key"],
-        VAULT.token,
     )  # fmt: skip
     for secret in secrets:
         for spelt in (secret, quote(secret, safe=""), json.dumps(secret)[1:-1]):
@@ -283,26 +276,6 @@ def test_the_audit_log_says_who_did_what_by_every_door(world: DevWorld) -> None:
     assert not [each for each in lines if each[1].startswith(("/health", "/metrics"))]
     for hidden in (secret, signature, CREDENTIALS.password, CREDENTIALS.cluster_secret):
         assert hidden not in text
-
-
-def test_objects_are_read_while_the_vault_with_their_key_is_silent(world: DevWorld) -> None:
-    VAULT.rotate("invoices")
-    world.client(1).create_bucket(Bucket="vaulted")
-    wanted = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "vault/invoices"}
-    world.client(1).put_object(Bucket="vaulted", Key="k", Body=b"invoice", **wanted)
-    assert (
-        world.client(2)
-        .get_object(Bucket="vaulted", Key="k")["SSEKMSKeyId"]
-        .endswith("vault/invoices")
-    )
-    VAULT.sealed = True
-    for node in world.numbers:
-        assert world.client(node).get_object(Bucket="vaulted", Key="k")["Body"].read() == b"invoice"
-    with pytest.raises(ClientError, match=r"KMS\.NotFoundException"):
-        VAULT.sealed = False
-        world.client(1).put_object(
-            Bucket="vaulted", Key="k", Body=b"x", **{**wanted, "SSEKMSKeyId": "vault/missing"}
-        )
 
 
 def test_a_report_names_the_node_that_is_gone(world: DevWorld, tmp_path: Path) -> None:

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import json
+import secrets
 from collections.abc import Iterable
 from typing import Any
 from urllib.parse import urlsplit
 
-from tests.servers.process import Response, Servers, free_port, program, request, until
+from tests.servers.process import ROOT, Response, Servers, free_port, program, request, until
 
-POLICY = """\
-path "transit/datakey/plaintext/*" { capabilities = ["update"] }
-path "transit/decrypt/*"           { capabilities = ["update"] }
-"""
+# The tests use the policy that the manual prints.
+POLICY = (ROOT / "docs/VAULT.md").read_text().partition("```hcl\n")[2].partition("```")[0]
 PROVIDER = "corp"
 
 
@@ -68,9 +67,27 @@ class Vault:
     def _unseal_body(self) -> str:
         return json.dumps({"key": self._share})
 
+    def new_key(self, **options: Any) -> str:
+        """Creates a transit key and returns its name."""
+        name = f"key-{secrets.token_hex(4)}"
+        self(f"transit/keys/{name}", **options)
+        return name
+
+    def rotate(self, name: str, *, withdraw: bool = False) -> None:
+        """Adds a version to a key. `withdraw` makes it the only one that decrypts."""
+        self(f"transit/keys/{name}/rotate")
+        if withdraw:
+            newest = self(f"transit/keys/{name}", "GET")["data"]["latest_version"]
+            self(f"transit/keys/{name}/config", min_decryption_version=newest)
+
+    def delete_key(self, name: str) -> None:
+        self(f"transit/keys/{name}/config", deletion_allowed=True)
+        self(f"transit/keys/{name}", "DELETE")
+
     def new_token(self, policy: str = "holdfast", **options: Any) -> str:
         """Creates a token, puts it into `token_file` and returns it. `options` are those of auth/token/create."""
-        options = {"ttl": "24h", "policies": [policy], **options}
+        # Without Vault's default policy, a test proves that the given one is sufficient.
+        options = {"ttl": "24h", "policies": [policy], "no_default_policy": True, **options}
         token = self("auth/token/create", **options)["auth"]["client_token"]
         written = self.token_file.with_suffix(".new")
         written.write_text(token + "\n")

@@ -80,8 +80,11 @@ def _add_cluster(router: APIRouter, services: Services, access: Access) -> None:
 def active_alerts(services: Services) -> models.Alerts:
     """What nodes say is wrong, with what to do."""
     found = services.view.alerts()
-    alerts = tuple(each.model_copy(update={"runbook": runbook(each.name)}) for each in found.alerts)
-    return found.model_copy(update={"alerts": alerts})
+    alerts, pending = (
+        tuple(each.model_copy(update={"runbook": runbook(each.name)}) for each in some)
+        for some in (found.alerts, found.pending)
+    )
+    return found.model_copy(update={"alerts": alerts, "pending": pending})
 
 
 def _add_recent(router: APIRouter, services: Services, access: Access) -> None:
@@ -311,6 +314,21 @@ def _add_master_keys(router: APIRouter, services: Services, access: Access) -> N
         return shown(
             await identity.changes.rotate_master_key(wanted.name, deadline=deadline_of(request))
         )
+
+    @router.get("/master-keys/vault", dependencies=[Depends(access.admin("kms:ListKeys"))])
+    async def vault_keys() -> models.VaultKeys:
+        """Lists the keys of Vault's transit engine."""
+        return await services.view.vault_keys()
+
+    @router.post("/master-keys/usage", dependencies=[Depends(access.admin("kms:DescribeKey"))])
+    async def usage(request: Request, wanted: models.KeyPass) -> models.KeyStep:
+        """Counts the next objects under a Vault key by key version. Repeat it until `next` is null."""
+        return await services.view.key_step(wanted, rewrap=False, deadline=deadline_of(request))
+
+    @router.post("/master-keys/rewrap", dependencies=[Depends(access.admin("kms:ReEncryptFrom"))])
+    async def rewrap(request: Request, wanted: models.KeyPass) -> models.KeyStep:
+        """Rewraps the next objects with the newest version of a Vault key. Repeat it until `next` is null."""
+        return await services.view.key_step(wanted, rewrap=True, deadline=deadline_of(request))
 
 
 def _add_accounts(router: APIRouter, services: Services, access: Access) -> None:

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
+from node.buckets.encryption import defaults_to_vault, require_vault_level
 from node.buckets.listing import Slots
 from node.errors import HoldfastError, NoSuchBucket
 from node.model.buckets import NO_SETTINGS, BucketInfo
+from node.model.encryption import DEFAULT_ENCRYPTION
 from node.objects.use_cases.parts import Parts
 from node.quorum.sets import SYSTEM_BUCKET
 
@@ -59,8 +61,14 @@ class BucketCases:
         at_once: bool = False,
         deadline: float,
     ) -> BucketInfo:
+        def checked(settings: dict[str, str]) -> None:
+            before = settings.get(DEFAULT_ENCRYPTION)
+            change(settings)
+            if settings.get(DEFAULT_ENCRYPTION) != before and defaults_to_vault(settings):
+                require_vault_level(self._parts.cluster.supports)
+
         return await self._parts.buckets.configure(
-            bucket, change, at_once=at_once, deadline=deadline
+            bucket, checked, at_once=at_once, deadline=deadline
         )
 
     async def delete_bucket(self, bucket: str, *, deadline: float) -> None:

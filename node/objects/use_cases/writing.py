@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 
 from node.buckets.encryption import ObjectKey
 from node.buckets.quota import QUOTA
-from node.errors import ClientError, CodedError, LockContended, QuorumLost, Undecided
+from node.errors import ClientError, CodedError, HoldfastError, LockContended, QuorumLost, Undecided
 from node.limits import MAX_PUT_BYTES
 from node.model.buckets import BucketInfo
 from node.model.checksums import ALGORITHMS, DEFAULT
@@ -48,7 +48,7 @@ class Writes:
             await self._parts.quotas.admit(info, body.size, deadline=deadline)
         object_key = None
         if new.encryption or DEFAULT_ENCRYPTION in info.settings:
-            object_key = await self._parts.encrypter.new_key(info, new.encryption)
+            object_key = await self._parts.encrypter.new_key(info, new.encryption, provisional=True)
         return await self._write(info, key, body, new, object_key, conditions, budget_s)
 
     async def copy(
@@ -88,8 +88,8 @@ class Writes:
         reading = await self._parts.reader.open(
             found, 0, source.size, source_customer_key, deadline=deadline
         )
-        object_key = await self._parts.encrypter.new_key(info, encryption)
         try:
+            object_key = await self._parts.encrypter.new_key(info, encryption, provisional=True)
             body = ReadingBody(reading)
             asked = new.checksum_algorithm
             for algorithm in (asked,) if asked else tuple(source.checksums) or ("",):
@@ -126,7 +126,12 @@ class Writes:
         )
         system = new.system
         if sealing is not None and object_key is not None:
-            system = {**system, **object_key.system, SEALS: sealing.seal()}
+            try:
+                wrapped = await self._parts.encrypter.renewed(object_key.system)
+            except HoldfastError:
+                intake.abandon(view, stored)
+                raise
+            system = {**system, **wrapped, SEALS: sealing.seal()}
         checksums = stored.result.checksums
         if new.checksums or checksums.keys() != _USUAL:
             found = {**new.checksums, **checksums}

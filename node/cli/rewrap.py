@@ -1,0 +1,115 @@
+"""`holdfast encryption rewrap` and `usage`: passes over all objects under one master key in Vault."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import Annotated, Any
+
+import typer
+
+from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json
+from node.cli.client import RequestFailed
+
+KeyId = Annotated[str, typer.Argument(metavar="vault/NAME", help="The master key.")]
+
+_ROUNDS = 3  # a version that a client moves during one pass is found by the next
+_RETRY_PAUSES_S = (1.0, 2.0, 4.0)
+
+
+@dataclass(slots=True)
+class _Pass:
+    newest_version: int = 0
+    in_use: Counter[int] = field(default_factory=Counter)
+    rewrapped: int = 0
+    failed: int = 0
+
+    @property
+    def is_current(self) -> bool:
+        return not self.failed and self.in_use.keys() <= {self.newest_version}
+
+
+def usage(
+    name: KeyId, as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
+) -> None:
+    """Count the object versions and open uploads that need each version of a Vault key."""
+    found = _run_pass("usage", name, endpoint, console)
+    _print(name, found, as_json)
+    if found.failed:
+        raise typer.Exit(1)
+
+
+def rewrap(
+    name: KeyId, as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
+) -> None:
+    """Rewrap all objects and open uploads with the newest version of a Vault key. It is safe to repeat."""
+    rewrapped = 0
+    for _ in range(_ROUNDS):
+        done = _run_pass("rewrap", name, endpoint, console)
+        rewrapped += done.rewrapped
+        found = _run_pass("usage", name, endpoint, console)
+        if found.is_current or done.failed:
+            break
+    found.rewrapped, found.failed = rewrapped, max(done.failed, found.failed)
+    if not as_json:
+        typer.echo(f"rewrapped {rewrapped}, failed {found.failed}")
+    _print(name, found, as_json)
+    if not found.is_current:
+        typer.echo(f"Some objects are not under the newest version of {name}.", err=True)
+        raise typer.Exit(1)
+
+
+def _run_pass(route: str, name: str, endpoint: str | None, console: str | None) -> _Pass:
+    """Prints each failure as it arrives, because there may be too many to keep."""
+    total, after = _Pass(), None
+    while True:
+        step = _step(route, {"name": name, "after": after}, endpoint, console)
+        total.newest_version = step["newest_version"]
+        total.in_use.update({int(version): count for version, count in step["in_use"].items()})
+        total.rewrapped += step["rewrapped"]
+        total.failed += len(step["failures"])
+        for each in step["failures"]:
+            path = f"{each['bucket']}/{each['key']}"
+            kind = "upload" if each["is_upload"] else "version"
+            typer.echo(f"{path!r}, {kind} {each['id']}: {each['reason']}", err=True)
+        if (after := step["next"]) is None:
+            return total
+
+
+def _step(route: str, body: object, endpoint: str | None, console: str | None) -> Any:
+    """Retries a 503, so that a brief fault does not send a long pass back to its start."""
+    pauses = iter(_RETRY_PAUSES_S)
+    while True:
+        try:
+            return ask("POST", f"/master-keys/{route}", body, endpoint=endpoint, console=console)
+        except RequestFailed as error:
+            pause_s = next(pauses, None)
+            if error.status != HTTPStatus.SERVICE_UNAVAILABLE or pause_s is None:
+                raise
+            time.sleep(pause_s)
+
+
+def _print(name: str, found: _Pass, as_json: bool) -> None:
+    in_use = dict(sorted(found.in_use.items()))
+    safe = min([found.newest_version, *in_use])
+    if as_json:
+        print_json(
+            {
+                "name": name,
+                "newest_version": found.newest_version,
+                "in_use": in_use,
+                "safe_min_decryption_version": safe,
+                "rewrapped": found.rewrapped,
+                "failed": found.failed,
+            }
+        )
+        return
+    typer.echo(f"{name}: the newest version is {found.newest_version}")
+    for version, count in in_use.items():
+        typer.echo(f"version {version}: {count} in use")
+    if safe == found.newest_version:
+        typer.echo(f"min_decryption_version can be raised to {safe}")
+    else:
+        typer.echo(f"min_decryption_version must not exceed {safe}")

@@ -1,0 +1,178 @@
+"""Rewraps the keys of objects with the newest version of a Vault key, and counts the versions in use.
+
+Only records change. Data, ETags, version ids and modification times stay, so locked versions and cold objects are
+rewrapped too, and no event or replication follows. The caller drives a pass over all buckets step by step. The
+cluster stores no progress, and repeating a step is harmless.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from node.errors import (
+    ClientError,
+    LockContended,
+    NoSuchBucket,
+    NoSuchUpload,
+    NoSuchVersion,
+    PreconditionFailed,
+)
+from node.limits import MAX_LIST_KEYS, REWRAP_AT_ONCE, REWRAP_FAILURES, REWRAP_STEP_S
+from node.model.conditions import Overtaken
+from node.model.encryption import KEY_ID, WRAPPED
+from node.objects.service import Objects
+from node.objects.use_cases.parts import Parts
+from node.protocol import record as records
+from node.protocol.record import Record
+from node.quorum.sets import SYSTEM_BUCKET
+
+_BUCKETS = b"buckets/"
+# A client changed or deleted it since the listing. The next pass sees what is there now.
+_CHANGED = (NoSuchBucket, NoSuchUpload, NoSuchVersion, PreconditionFailed, LockContended)
+
+
+class KeyVersions(Protocol):
+    """node.identity.kms.keys.VaultKeys"""
+
+    async def newest_version(self, key_id: str) -> int: ...
+
+    def version(self, wrapped: bytes) -> int: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Position:
+    """A version or an open upload, by its id. An empty `key` stands before the first one.
+
+    A bucket's uploads come before its versions, because an upload may become a version during the pass.
+    """
+
+    bucket: str
+    is_upload: bool = True
+    key: str = ""
+    id: str = ""
+
+
+@dataclass(slots=True)
+class Step:
+    """`in_use` counts records by the key version that they were found under. `next` is None after the last step."""
+
+    newest_version: int
+    next: Position | None
+    in_use: Counter[int] = field(default_factory=Counter)
+    rewrapped: int = 0
+    failures: list[tuple[Position, str]] = field(default_factory=list)
+
+
+_Entry = tuple[Position, Mapping[str, str]]  # with the annotations of its record
+
+
+class Rewrapper:
+    def __init__(self, parts: Parts, objects: Objects, keys: KeyVersions) -> None:
+        self._parts = parts
+        self._objects = objects
+        self._keys = keys
+        self._clock = parts.cluster.clock
+
+    async def step(
+        self, key_id: str, after: Position | None, *, rewrap: bool, deadline: float
+    ) -> Step:
+        """Continues a pass behind `after` for about REWRAP_STEP_S. Without `rewrap` it only counts."""
+        until = self._clock.monotonic() + REWRAP_STEP_S
+        newest = await self._keys.newest_version(key_id)
+        step = Step(newest, after or await self._next_bucket("", deadline))
+
+        def is_over() -> bool:
+            return self._clock.monotonic() >= until or len(step.failures) >= REWRAP_FAILURES
+
+        while step.next is not None:
+            entries, behind = await self._page(step.next, deadline)
+            wanted = [entry for entry in entries if entry[1].get(KEY_ID) == key_id]
+            for first in range(0, len(wanted), REWRAP_AT_ONCE):
+                batch = wanted[first : first + REWRAP_AT_ONCE]
+                visits = (self._visit(step, *entry, rewrap, deadline) for entry in batch)
+                for outcome in await asyncio.gather(*visits, return_exceptions=True):
+                    if outcome is not None:
+                        raise outcome
+                if is_over():
+                    step.next = batch[-1][0]
+                    return step
+            step.next = behind
+            if is_over():
+                break
+        return step
+
+    async def _visit(
+        self, step: Step, at: Position, system: Mapping[str, str], rewrap: bool, deadline: float
+    ) -> None:
+        try:
+            version = self._keys.version(base64.b64decode(system[WRAPPED]))
+            step.in_use[version] += 1
+            if rewrap and version != step.newest_version:
+                await self._rewrap(at, system, deadline)
+                step.rewrapped += 1
+        except _CHANGED:
+            pass
+        except ClientError as error:
+            step.failures.append((at, str(error)))
+
+    async def _rewrap(self, at: Position, listed: Mapping[str, str], deadline: float) -> None:
+        wrapped = (await self._parts.encrypter.renewed(listed))[WRAPPED]
+
+        def change(record: Record) -> Record:
+            if record.system.get(WRAPPED) != listed[WRAPPED]:
+                raise Overtaken()
+            return records.replace(record, system={**record.system, WRAPPED: wrapped})
+
+        revise = self._parts.uploads.revise if at.is_upload else self._objects.cold.reword
+        await revise(at.bucket, at.key, at.id, change, deadline=deadline)
+
+    async def _page(self, after: Position, deadline: float) -> tuple[list[_Entry], Position | None]:
+        """Returns the entries of one listing, and the position behind them."""
+        bucket = after.bucket
+        entries: list[_Entry]
+        if after.is_upload:
+            uploads = await self._parts.uploads.list_uploads(
+                bucket,
+                prefix="",
+                delimiter="",
+                after_key=after.key,
+                after_upload_id=after.id,
+                limit=MAX_LIST_KEYS,
+                deadline=deadline,
+            )
+            entries = [
+                (Position(bucket, True, each.key, each.upload_id), each.encryption)
+                for each in uploads.uploads
+            ]
+            return entries, entries[-1][0] if uploads.next_key else Position(bucket, False)
+        page = await self._parts.version_lister.page(
+            bucket,
+            prefix="",
+            delimiter="",
+            after=after.key,
+            after_version=after.id,
+            limit=MAX_LIST_KEYS,
+            deadline=deadline,
+        )
+        entries = [
+            (Position(bucket, False, each.key, each.version_id), each.record.system)
+            for each in page.versions
+        ]
+        if page.next_key:
+            return entries, entries[-1][0]
+        return entries, await self._next_bucket(bucket, deadline)
+
+    async def _next_bucket(self, after: str, deadline: float) -> Position | None:
+        cursor: bytes | None = _BUCKETS + after.encode()
+        while cursor is not None:
+            found, cursor = await self._parts.lister.entries(
+                SYSTEM_BUCKET, prefix=_BUCKETS, after=cursor, limit=2, deadline=deadline
+            )
+            if found:
+                return Position(found[0].key.removeprefix(_BUCKETS).decode())
+        return None

@@ -1,0 +1,261 @@
+"""Vault's HTTP API, as far as a node uses it, and the node's error for each of its refusals."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Protocol, TypeVar
+from urllib.parse import urljoin, urlsplit
+
+import msgspec
+
+from iam.secrets import KEY_BYTES
+from node.config import text_files
+from node.errors import CodedError, DataCorrupt, HoldfastError, Unavailable, VaultUnavailable
+from node.limits import (
+    TRANSIT_ANSWER_BYTES,
+    TRANSIT_ANSWER_S,
+    TRANSIT_AT_ONCE,
+    TRANSIT_REDIRECTS,
+    TRANSIT_REST_S,
+)
+from node.model.encryption import VAULT_PREFIX
+from node.runtime.http import Answer
+from node.runtime.ports import Clock, Cpu
+
+T = TypeVar("T")
+
+# Vault's own pattern for key names, so no name leads to another path of its API.
+_NAME = re.compile(r"\w([\w.-]*\w)?", re.ASCII)
+_CIPHERTEXT = re.compile(r"vault:v(\d{1,9}):[A-Za-z0-9+/=]+", re.ASCII)
+
+
+class Observer(Protocol):
+    def vault_failed(self, reason: str) -> None: ...
+
+
+class Denied(VaultUnavailable):
+    """Vault answered 403. It is retryable, because a new token may be written to the file at any moment."""
+
+
+class TokenRejected(Denied):
+    """Vault says that the token itself is invalid. Older versions do not tell this apart from a policy's denial."""
+
+
+@dataclass(frozen=True, slots=True)
+class DataKey:
+    plaintext: bytes = field(repr=False)
+    ciphertext: str
+
+
+class Lease(msgspec.Struct, frozen=True):
+    """The lifetime of a token in seconds. `expire_time` is None if the token never expires."""
+
+    ttl: int
+    creation_ttl: int = 0
+    renewable: bool = False
+    expire_time: str | None = None
+
+
+class _Key(msgspec.Struct):
+    plaintext: bytes
+    ciphertext: str = ""
+
+
+class _Names(msgspec.Struct):
+    keys: tuple[str, ...]
+
+
+class _Document(msgspec.Struct):
+    data: object = None
+    errors: list[str] = []
+
+
+@dataclass(frozen=True, slots=True)
+class _Response:
+    status: int
+    data: object
+    reason: str
+
+    def result(self, shape: type[T]) -> T:
+        """Returns the data of a successful response. Raises VaultUnavailable for any other."""
+        if self.status == 403 and "invalid token" in self.reason:
+            raise TokenRejected("Vault rejects the node's token, which has expired or was revoked")
+        if self.status == 403:
+            raise Denied("Vault denies the request")
+        if self.status == 503 and "sealed" in self.reason:
+            raise VaultUnavailable("Vault is sealed")
+        if self.status != 200:
+            raise VaultUnavailable(f"Vault answered {self.status}: {self.reason or 'no reason'}")
+        try:
+            return msgspec.convert(self.data, shape)
+        except msgspec.ValidationError as error:
+            raise VaultUnavailable(f"Vault's response is not as documented: {error}") from None
+
+
+def version_of(ciphertext: str) -> int:
+    """Returns the version of the transit key that encrypted a data key. Raises DataCorrupt."""
+    match = _CIPHERTEXT.fullmatch(ciphertext)
+    if match is None:
+        raise DataCorrupt("The stored encryption key of the object is corrupt.")
+    return int(match[1])
+
+
+class TransitClient:
+    """The engine at an address such as https://vault.example.com:8200/v1/transit."""
+
+    def __init__(
+        self,
+        address: str,
+        token_file: str,
+        request: Callable[..., Awaitable[Answer]],
+        cpu: Cpu,
+        clock: Clock,
+        observer: Observer,
+    ) -> None:
+        self._engine = address.rstrip("/")
+        self._tokens = address[: address.index("/v1/", len("https://"))] + "/v1/auth/token"
+        self._token_file = Path(token_file)
+        self._request = request
+        self._cpu = cpu
+        self._clock = clock
+        self._observer = observer
+        self._slots = asyncio.Semaphore(TRANSIT_AT_ONCE)
+        self._silent_until = float("-inf")
+
+    # ---- keys ------------------------------------------------------------------------------------------
+    async def generate(self, name: str) -> DataKey:
+        """Returns a new data key under the newest version of the transit key."""
+        key = await self._use_key("datakey/plaintext", name, {"bits": "256"})
+        if not _CIPHERTEXT.fullmatch(key.ciphertext):
+            raise VaultUnavailable("Vault returned a data key in an unknown format")
+        return DataKey(key.plaintext, key.ciphertext)
+
+    async def decrypt(self, name: str, ciphertext: str) -> bytes:
+        return (await self._use_key("decrypt", name, {"ciphertext": ciphertext})).plaintext
+
+    async def key_names(self) -> tuple[str, ...]:
+        response = await self._send("GET", f"{self._engine}/keys?list=true")
+        if response.status == 404 and not response.reason:  # Vault's form of an empty list
+            return ()
+        return response.result(_Names).keys
+
+    async def _use_key(self, operation: str, name: str, body: dict[str, str]) -> _Key:
+        if not _NAME.fullmatch(name):
+            raise _not_found(name)
+        try:
+            response = await self._send("POST", f"{self._engine}/{operation}/{name}", body)
+            if response.status == 400:
+                raise self._refusal(name, body.get("ciphertext", ""), response.reason)
+            key = response.result(_Key)
+        except VaultUnavailable as error:
+            if type(error) is not Denied:
+                self._observer.vault_failed("unavailable")
+                raise
+            self._observer.vault_failed("denied")
+            raise Denied(
+                f"Vault denies {operation}/{name} to the node's token: its policy lacks that path, "
+                "or it has expired"
+            ) from None
+        if len(key.plaintext) != KEY_BYTES:
+            raise VaultUnavailable("Vault returned a data key of the wrong length")
+        return key
+
+    def _refusal(self, name: str, ciphertext: str, reason: str) -> HoldfastError:
+        """Returns the error for a 400, which concerns this key alone and which a retry cannot change."""
+        key_id = VAULT_PREFIX + name
+        if "not found" in reason:
+            if ciphertext:  # without stored data it is only a mistyped name
+                self._observer.vault_failed("withdrawn")
+            return _not_found(name)
+        if ciphertext and ("too old" in reason or "too new" in reason):
+            self._observer.vault_failed("withdrawn")
+            why = (
+                "it is below the key's min_decryption_version"
+                if "too old" in reason
+                else "the key was created again or restored from an older backup"
+            )
+            return CodedError(
+                "KMS.DisabledException",
+                f"Vault no longer decrypts with version {version_of(ciphertext)} of the key '{key_id}': {why}.",
+            )
+        if "authentication failed" in reason or "invalid ciphertext" in reason:
+            return DataCorrupt(
+                f"Vault cannot decrypt the stored encryption key of the object: either the key '{key_id}' "
+                "was deleted and created again, or the stored key is corrupt."
+            )
+        return CodedError(
+            "KMS.InvalidKeyUsageException", f"Vault cannot use the key '{key_id}': {reason}"
+        )
+
+    # ---- the token -------------------------------------------------------------------------------------
+    async def token(self) -> str:
+        """Reads the file every time, because Vault Agent or an operator may replace the token."""
+        try:
+            token = (await self._cpu.run(text_files.read, self._token_file)).strip()
+        except (OSError, ValueError) as error:
+            reason = error.strerror if isinstance(error, OSError) else error
+            raise VaultUnavailable(f"HOLDFAST_VAULT_TOKEN_FILE cannot be read: {reason}") from None
+        if not re.fullmatch(r"[!-~]+", token):
+            raise VaultUnavailable("HOLDFAST_VAULT_TOKEN_FILE does not contain a token")
+        return token
+
+    async def lease(self) -> Lease:
+        return (await self._send("GET", f"{self._tokens}/lookup-self")).result(Lease)
+
+    async def renew_token(self, seconds: int) -> None:
+        """Asks for `seconds` explicitly, because Vault would otherwise repeat the length of the last renewal."""
+        body = {"increment": f"{seconds}s"}
+        (await self._send("POST", f"{self._tokens}/renew-self", body)).result(object)
+
+    # ---- HTTP ------------------------------------------------------------------------------------------
+    async def _send(self, method: str, url: str, body: dict[str, str] | None = None) -> _Response:
+        """After a timeout, requests fail at once for TRANSIT_REST_S, so that they do not pile up."""
+        silent = VaultUnavailable(f"Vault did not answer within {TRANSIT_ANSWER_S:g} s")
+        async with self._slots:
+            if self._clock.monotonic() < self._silent_until:
+                raise silent
+            try:
+                async with asyncio.timeout(TRANSIT_ANSWER_S):
+                    answer = await self._follow(method, url, body)
+            except TimeoutError:
+                self._silent_until = self._clock.monotonic() + TRANSIT_REST_S
+                raise silent from None
+        try:
+            document = msgspec.json.decode(answer.body or b"{}", type=_Document)
+        except msgspec.MsgspecError:
+            raise VaultUnavailable(f"Vault answered {answer.status} without JSON") from None
+        return _Response(answer.status, document.data, " ".join("; ".join(document.errors).split()))
+
+    async def _follow(self, method: str, url: str, body: dict[str, str] | None) -> Answer:
+        """Follows the redirects with which a standby points to the active server."""
+        headers = {"x-vault-token": await self.token(), "x-vault-request": "true"}
+        data = b"" if body is None else msgspec.json.encode(body)
+        for _ in range(1 + TRANSIT_REDIRECTS):
+            try:
+                answer = await self._request(
+                    method, url, headers, data, max_bytes=TRANSIT_ANSWER_BYTES
+                )
+            except Unavailable as error:
+                raise VaultUnavailable(f"Vault {error}") from None
+            if answer.status not in (307, 308):
+                return answer
+            url = _redirected(url, answer.headers.get("location", ""))
+        raise VaultUnavailable(f"Vault redirected more than {TRANSIT_REDIRECTS} times")
+
+
+def _redirected(url: str, location: str) -> str:
+    try:
+        target = urljoin(url, location)
+    except ValueError:
+        raise VaultUnavailable("Vault redirected to an invalid address") from None
+    if urlsplit(target).scheme not in ("https", urlsplit(url).scheme):
+        raise VaultUnavailable("Vault redirected to an address without TLS; correct its api_addr")
+    return target
+
+
+def _not_found(name: str) -> CodedError:
+    return CodedError("KMS.NotFoundException", f"Key '{VAULT_PREFIX}{name[:100]}' does not exist")

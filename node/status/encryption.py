@@ -1,0 +1,44 @@
+"""Master keys in Vault as the administration API shows them."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import TYPE_CHECKING
+
+from node.console import models
+from node.errors import ClientError, VaultUnavailable
+from node.features.rewrap import Position, Rewrapper
+from node.model.encryption import VAULT_PREFIX
+
+if TYPE_CHECKING:
+    from node.status.parts import Engine
+
+
+async def vault_keys(engine: Engine) -> models.VaultKeys:
+    if engine.vault_keys is None:
+        return models.VaultKeys()
+    try:
+        return models.VaultKeys(configured=True, keys=await engine.vault_keys.key_ids())
+    except VaultUnavailable as error:
+        return models.VaultKeys(configured=True, problem=str(error))
+
+
+async def key_step(
+    engine: Engine, wanted: models.KeyPass, *, rewrap: bool, deadline: float
+) -> models.KeyStep:
+    if not wanted.name.startswith(VAULT_PREFIX):
+        raise ClientError(
+            f"name a key in Vault, as {VAULT_PREFIX}NAME; the cluster's own keys keep all their versions"
+        )
+    if engine.vault_keys is None:
+        raise ClientError("this node has no HOLDFAST_VAULT")
+    rewrapper = Rewrapper(engine.parts, engine.objects, engine.vault_keys)
+    after = None if wanted.after is None else Position(**wanted.after.model_dump())
+    step = await rewrapper.step(wanted.name, after, rewrap=rewrap, deadline=deadline)
+    return models.KeyStep(
+        newest_version=step.newest_version,
+        in_use=step.in_use,
+        rewrapped=step.rewrapped,
+        failures=tuple(models.KeyFailure(**asdict(at), reason=why) for at, why in step.failures),
+        next=None if step.next is None else models.KeyPosition(**asdict(step.next)),
+    )
