@@ -402,6 +402,7 @@ class FakeNode:
             lifecycle_day_s=world.day_s,
             webhooks=world.webhooks,
             replication_targets=world.replication_targets,
+            replication_targets_file=None,
             storage_classes=world.storage_classes,
             vault=None,
             vault_token_file=None,
