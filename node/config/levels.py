@@ -18,6 +18,7 @@ COLD = 3  # objects whose data lies at another endpoint
 RECHECKS = 4  # repairing a migration, and comparing a bucket whose migration has ended
 COPIES = 3  # drives copy inline shards from one record to another themselves
 VAULT = 3  # objects and default encryption with master keys in Vault
+VAULT_CONFIRMS = 4  # no node writes under a key version that Vault has replaced
 SOURCE_NAMES = 4  # migrated versions that keep the source's version id or an ETag that is no MD5
 DIALECT = 4  # policies in MinIO's dialect: format 4 of the stored directory, and bucket policies
 NEWEST = 4
