@@ -631,7 +631,7 @@ class Engine:
         inside, settings = MasterKeys(lambda: self.identity, node.clock, node.rng), node.settings
         if settings.vault is None or settings.vault_token_file is None:
             return inside
-        request, clock, metrics = node.machine.request, node.clock, node.metrics
+        request, clock, metrics = node.machine.vault_request, node.clock, node.metrics
         client = TransitClient(
             settings.vault, settings.vault_token_file, request, node.cpu, clock, metrics
         )
