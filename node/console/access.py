@@ -98,14 +98,18 @@ class Access:
 
     def set_cookie(self, request: Request, response: Response, token: str) -> None:
         """The session's, for this very browser alone; without a `token` it is taken away."""
-        response.set_cookie(
-            self.cookie_name(request),
-            token,
-            max_age=int(limits.SESSION_S) if token else 0,
-            httponly=True,
-            samesite="strict",
-            secure=self.scheme(request) == "https",
-        )
+        scheme = self.scheme(request)
+        stale = {name: "" for name in session.cookie_names(scheme) if name in request.cookies}
+        cookies = {session.cookie_name(scheme): ""} | stale | session.split(scheme, token)
+        for name, value in cookies.items():
+            response.set_cookie(
+                name,
+                value,
+                max_age=int(limits.SESSION_S) if value else 0,
+                httponly=True,
+                samesite="strict",
+                secure=scheme == "https",
+            )
 
     async def visitor(self, request: Request, *, csrf: str = "") -> Visitor:
         """Whoever sends this request, proved; NotLoggedIn, AuthError or Unavailable otherwise.
@@ -127,7 +131,7 @@ class Access:
 
     async def _by_cookie(self, request: Request) -> Visitor:
         services, identity = self._services, self._services.identity
-        claimed = session.read(request.cookies.get(self.cookie_name(request), ""))
+        claimed = self._claimed(request)
         if claimed is None:
             raise NotLoggedIn
         try:
@@ -140,7 +144,9 @@ class Access:
             credential.secret,
             now_s=services.clock.now(),
         )
-        if csrf is None or await services.endings.has(claimed.mark, deadline=self._until(request)):
+        if csrf is None or await services.endings.has(
+            claimed.mark, claimed.expires_s, deadline=self._until(request)
+        ):
             raise NotLoggedIn
         return Visitor(credential.caller, csrf, credential.secret, claimed.session_token)
 
@@ -153,14 +159,14 @@ class Access:
     async def log_out(self, request: Request) -> None:
         """The session ends on every node, wherever its cookie was copied to."""
         visitor = await self.visitor(request)
-        claimed = session.read(request.cookies.get(self.cookie_name(request), ""))
+        claimed = self._claimed(request)
         if claimed is not None and visitor.csrf:
             until = self._until(request)
             await self._services.endings.end(claimed.mark, claimed.expires_s, deadline=until)
         self._services.log.info("logged out", user=visitor.caller.name)
 
-    def cookie_name(self, request: Request) -> str:
-        return session.cookie_name(self.scheme(request))
+    def _claimed(self, request: Request) -> session.Claimed | None:
+        return session.read(session.join(self.scheme(request), request.cookies))
 
     def scheme(self, request: Request) -> str:
         return sender(request.scope, self._services.settings.trusted_proxies).scheme

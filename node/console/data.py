@@ -7,7 +7,6 @@ from typing import Any
 from fastapi import APIRouter, Depends, Request
 from fastapi.responses import JSONResponse, Response
 
-from node import limits
 from node.console import models
 from node.console.access import Access
 from node.console.admin.api import cluster_facts
@@ -41,14 +40,7 @@ def _add_sessions(router: APIRouter, access: Access) -> None:
             name=caller.name, root=caller.is_root, csrf=csrf, expires_s=expires_s
         )
         response = JSONResponse(answer.model_dump())
-        response.set_cookie(
-            access.cookie_name(request),
-            token,
-            max_age=int(limits.SESSION_S),
-            httponly=True,
-            samesite="strict",
-            secure=access.scheme(request) == "https",
-        )
+        access.set_cookie(request, response, token)
         return response
 
     @router.post("/logout", status_code=204)
@@ -56,10 +48,5 @@ def _add_sessions(router: APIRouter, access: Access) -> None:
         """Ends the session, wherever its cookie was copied to."""
         await access.log_out(request)
         response = Response(status_code=204)
-        response.delete_cookie(
-            access.cookie_name(request),
-            httponly=True,
-            samesite="strict",
-            secure=access.scheme(request) == "https",
-        )
+        access.set_cookie(request, response, "")
         return response

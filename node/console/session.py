@@ -5,7 +5,8 @@ is derived of the cluster's secret and of the caller's own secret key; so every 
 another one signed, and a session ends when its key is deleted, switched off or replaced, or when the
 root password changes. The CSRF token of a session is a second MAC over the same bytes.
 
-Temporary credentials have their sealed token in the cookie: no node keeps that either.
+Temporary credentials have their sealed token in the cookie: no node keeps that either. The token of a
+user with many groups is longer than a cookie may be, so `split` spreads the value over several.
 """
 
 from __future__ import annotations
@@ -14,18 +15,22 @@ import base64
 import binascii
 import hmac
 import ipaddress
+import re
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 import msgspec
 
+from iam.session import MAX_TOKEN_BYTES
 from node import limits
 
 _COOKIE = "holdfast_session"
 PURPOSE = "console"
 _FORMAT = 1
-_MAX_TOKEN_CHARS = 3800  # browsers keep cookies of 4 KiB
+_COOKIE_CHARS = 3800  # browsers keep cookies of 4 KiB
+_MAX_COOKIES = 2 + MAX_TOKEN_BYTES * 4 // 3 // _COOKIE_CHARS  # one to round up, one to spare
+_MAX_TOKEN_CHARS = _MAX_COOKIES * _COOKIE_CHARS
 _MAC_BYTES = 32
 NONCE_BYTES = 8
 
@@ -57,6 +62,30 @@ class Claimed:
 def cookie_name(scheme: str) -> str:
     """Under TLS one that browsers take from this very host alone: no neighbour in its domain can set it."""
     return f"__Host-{_COOKIE}" if scheme == "https" else _COOKIE
+
+
+def cookie_names(scheme: str) -> list[str]:
+    """The names of all cookies that a session may occupy, in order."""
+    first = cookie_name(scheme)
+    return [first, *(f"{first}_{number}" for number in range(2, _MAX_COOKIES + 1))]
+
+
+def split(scheme: str, token: str) -> dict[str, str]:
+    """Returns the cookies for a session, by name.
+
+    The first of several begins with their number, so that `join` ignores what an earlier session left.
+    """
+    parts = [token[at : at + _COOKIE_CHARS] for at in range(0, len(token), _COOKIE_CHARS)]
+    if len(parts) > 1:
+        parts[0] = f"{len(parts)}.{parts[0]}"
+    return dict(zip(cookie_names(scheme)[: len(parts)], parts, strict=True))
+
+
+def join(scheme: str, cookies: Mapping[str, str]) -> str:
+    """Returns the value that `split` spread over these cookies."""
+    first, *others = (cookies.get(name, "") for name in cookie_names(scheme))
+    several = re.fullmatch(r"([2-9])\.(.*)", first)
+    return first if several is None else several[2] + "".join(others[: int(several[1]) - 1])
 
 
 def issue(

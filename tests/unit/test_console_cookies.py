@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import httpx
+import pytest
 
-from node.console import endings
+from iam.session import MAX_TOKEN_BYTES
+from node.console import endings, session
 from tests.fakes.console_world import HOST, Console
 from tests.unit.identity_world import ROOT_PASSWORD, ROOT_USER
 from tests.unit.identity_world import World as Identities
@@ -55,6 +57,36 @@ async def test_a_copied_cookie_ends_with_its_session_on_every_node() -> None:
     for copy in copies:
         assert (await copy.get("/api/buckets")).status_code == 401
     assert (await kept.get("/api/buckets")).status_code == 200  # another session of the same key
+
+
+async def test_no_session_comes_back_when_more_end_than_are_remembered(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(endings, "SESSIONS", 3)
+    console, copies = Console(), []
+    for _ in range(6):
+        client = await console.logged_in()
+        copies.append(console.client())
+        copies[-1].cookies.update(dict(client.cookies))
+        assert (await client.post("/api/logout")).status_code == 204
+        console.clock.shift_s += 10
+    assert [(await copy.get("/api/buckets")).status_code for copy in copies] == [401] * 6
+    assert (await (await console.logged_in()).get("/api/buckets")).status_code == 200
+
+
+def test_the_longest_session_token_fits_into_cookies() -> None:
+    token = "t" * MAX_TOKEN_BYTES
+    value, _, _ = session.issue(
+        [b"k"], "A" * 20, "s", now_s=2e9, nonce=b"n" * 8, session_token=token
+    )
+    cookies = session.split("https", value)
+    assert all(name.startswith("__Host-") for name in cookies)
+    assert max(len(name) + len(part) for name, part in cookies.items()) < 4000
+    claimed = session.read(session.join("https", cookies))
+    assert claimed is not None and claimed.session_token == token
+    # The browser may still hold parts of an earlier, longer session.
+    for shorter in ("short", "x" * 5000):
+        assert session.join("https", cookies | session.split("https", shorter)) == shorter
 
 
 async def test_who_cannot_be_logged_out_everywhere_is_told() -> None:
