@@ -12,6 +12,9 @@ any value of the policy):
 A variable without a value matches nothing. That must not widen what an Allow grants, so a negated
 operator over such a variable fails in an Allow and holds in a Deny.
 
+A condition that reads an unverified key (``patterns.UNVERIFIED``), as its key or as a variable,
+fails in an Allow and holds in a Deny, whatever its operator: the caller could have chosen the value.
+
 Source: "IAM JSON policy elements: Condition operators" in the IAM user guide.
 """
 
@@ -30,7 +33,7 @@ from enum import StrEnum
 from typing import TypeAlias
 
 from .errors import MalformedPolicy
-from .patterns import Context, Pattern, Token, Variable, normal_key, parse_tokens
+from .patterns import UNVERIFIED, Context, Pattern, Token, Variable, normal_key, parse_tokens
 
 _NUMBER = re.compile(r"[+-]?[0-9]{1,40}(?:\.[0-9]{1,40})?(?:[eE][+-]?[0-9]{1,3})?")
 
@@ -294,9 +297,13 @@ class CompiledCondition:
     negated: bool
     test: Test | None  # None: the Null operator
     null_wanted: frozenset[bool] = frozenset()
+    variables: frozenset[str] = frozenset()  # the keys that its values name
 
     def holds(self, context: Context, allow: bool) -> bool:
         """Whether the condition holds; ``allow`` says what its statement does (see above)."""
+        unverified = context.get(UNVERIFIED)
+        if unverified and (self.key in unverified or not self.variables.isdisjoint(unverified)):
+            return not allow
         values = context.get(self.key)
         if self.test is None:
             return (not values) in self.null_wanted
@@ -348,4 +355,10 @@ def compile_condition(
         if_exists=if_exists,
         negated=negated,
         test=maker(values, variables),
+        variables=frozenset(
+            token.key
+            for value in values
+            for token in parse_tokens(value, wildcards=False, variables=variables)
+            if isinstance(token, Variable)
+        ),
     )

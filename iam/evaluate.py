@@ -9,14 +9,16 @@ Source: "Policy evaluation logic" in the IAM user guide.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import lru_cache
 
 from .aliases import actions_behind, with_other_names
 from .conditions import CompiledCondition, compile_condition
 from .document import Document, Effect, PolicyKind, Statement, parse
+from .minio.requests import Permission, required
+from .minio.statements import MinioStatement
 from .patterns import Context, ContextValue, Matcher, Pattern, Wild, glob, parse_tokens
 from .principals import CompiledPrincipals
 
@@ -38,6 +40,7 @@ class Request:
     ``canonical_id`` is the other name that S3 has for it, ``role`` the ARN of the role it has taken on.
     ``principal_id`` and ``role_id`` are the same for as long as they are there, whatever their names.
     ``direct``: a policy that names the principal's whole account does not speak of it.
+    ``permission`` is what policies in MinIO's dialect are asked in place of the action (``by_permissions``).
     """
 
     action: str
@@ -50,6 +53,7 @@ class Request:
     direct: bool = False
     principal_id: str = ""
     role_id: str = ""
+    permission: Permission | None = None
 
 
 class Names:
@@ -145,24 +149,38 @@ class CompiledStatement:
         if not found:
             for pattern in self._patterns:
                 matched = pattern.matches(resource, context)
-                if matched is None:
+                if matched is None and self._allow:
                     # Unknown: under NotResource it must not widen what an Allow grants.
-                    matched = self._not_resource and self._allow
+                    matched = self._not_resource
+                elif matched is None:
+                    # An unverified value must not lead its holder out of a Deny.
+                    matched = not self._not_resource and pattern.might_match(resource, context)
                 if matched:
                     found = True
                     break
         return found is not self._not_resource
 
 
+class _InMinioDialect(MinioStatement):
+    def applies(self, action: str, request: Request, context: Context) -> bool:
+        assert request.permission is not None, "`evaluate` sets it"
+        return self.matches(request.permission, request, context)
+
+
 class CompiledPolicy:
-    __slots__ = ("_allows", "_denies")
+    __slots__ = ("_allows", "_denies", "minio")
 
     def __init__(self, document: Document) -> None:
         trust = document.kind is PolicyKind.TRUST
-        allows: list[CompiledStatement] = []
-        denies: list[CompiledStatement] = []
+        self.minio = document.minio
+        allows: list[CompiledStatement | _InMinioDialect] = []
+        denies: list[CompiledStatement | _InMinioDialect] = []
         for statement in document.statements:
-            compiled = CompiledStatement(statement, variables=document.variables, trust=trust)
+            compiled = (
+                _InMinioDialect(statement, document.kind)
+                if document.minio
+                else CompiledStatement(statement, variables=document.variables, trust=trust)
+            )
             (allows if statement.effect is Effect.ALLOW else denies).append(compiled)
         self._allows = tuple(allows)
         self._denies = tuple(denies)
@@ -190,6 +208,8 @@ def evaluate(policies: Iterable[Document | CompiledPolicy], request: Request) ->
     ready = [
         policy if isinstance(policy, CompiledPolicy) else compiled(policy) for policy in policies
     ]
+    if request.permission is None and any(policy.minio for policy in ready):
+        return by_permissions(request, lambda each: evaluate(ready, each))
     action = request.action.lower()
     context = Context(request.context)
     for policy in ready:
@@ -199,3 +219,14 @@ def evaluate(policies: Iterable[Document | CompiledPolicy], request: Request) ->
         if policy.allows(action, request, context):
             return Decision.ALLOW
     return Decision.IMPLICIT_DENY
+
+
+def by_permissions(request: Request, decide: Callable[[Request], Decision]) -> Decision:
+    """Decide a request once for each permission that MinIO requires for it, and combine the results."""
+    refusals = []
+    for permissions in required(request):
+        found = {decide(replace(request, permission=each)) for each in permissions}
+        if found == {Decision.ALLOW}:
+            return Decision.ALLOW
+        refusals += found
+    return Decision.EXPLICIT_DENY if Decision.EXPLICIT_DENY in refusals else Decision.IMPLICIT_DENY

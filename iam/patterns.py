@@ -50,6 +50,11 @@ OBJECT_TAGS = (
 )
 
 
+# The values of this key are the normalised names of the keys whose values the caller chose and no
+# issuer has verified. A statement that depends on such a key never allows, and always denies.
+UNVERIFIED = "holdfast:unverified"
+
+
 class ObjectTagsNeeded(Exception):
     """A condition asks for the tags of the object, which nobody has read yet: read them and ask again."""
 
@@ -229,8 +234,15 @@ class Pattern:
         matcher = self._static or self.resolve(context)
         return None if matcher is None else matcher(value)
 
+    def might_match(self, value: str, context: Context) -> bool:
+        """Whether the pattern has an unverified variable, and matches for some values of its variables."""
+        if set(self.variables).isdisjoint(context.get(UNVERIFIED)):
+            return False
+        tokens = (Wild.ANY if isinstance(token, Variable) else token for token in self._tokens)
+        return _resolved_glob(tuple(tokens))(value)
+
     def resolve(self, context: Context) -> Matcher | None:
-        """The matcher for one request; None when a variable of it has no single value."""
+        """The matcher for one request; None when a variable of it has no single, verified value."""
         if self._static is not None:
             return self._static
         tokens: list[str | Wild] = []
@@ -238,6 +250,8 @@ class Pattern:
             if not isinstance(token, Variable):
                 tokens.append(token)
                 continue
+            if token.key in context.get(UNVERIFIED):
+                return None
             values = context.get(token.key)
             if len(values) == 1:
                 tokens.append(values[0])

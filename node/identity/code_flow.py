@@ -26,12 +26,12 @@ from node.config.options import OpenIdLogin
 from node.errors import CodedError, HoldfastError, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
-from node.identity.openid import Issuers, address_in
+from node.identity.openid import Issuers, address_in, email_is_unverified
 from node.runtime.http import Answer
 from node.runtime.ports import Clock, Rng
 
 PURPOSE = "openid login"  # of the keys
-_SCOPE = "openid profile email"
+_DEFAULT_SCOPES = ("openid", "profile", "email")
 
 
 class Send(Protocol):
@@ -105,7 +105,7 @@ class CodeFlow:
             "response_type": "code",
             "client_id": login.client,
             "redirect_uri": back,
-            "scope": _SCOPE,
+            "scope": " ".join(_scopes(login, there)),
             "state": _mac(keys[0], b"state", ticket),
             "nonce": _mac(keys[0], b"nonce", ticket),
             "code_challenge": _base64(challenge),
@@ -149,7 +149,8 @@ class CodeFlow:
             raise _refused("the token was given to another client")
         if str(claims.get("iss")).rstrip("/") != login.issuer:
             raise _refused("the token is of another issuer")
-        who = claims.get("email") or claims.get("preferred_username") or claims.get("sub")
+        email = None if email_is_unverified(claims) else claims.get("email")
+        who = email or claims.get("preferred_username") or claims.get("sub")
         return Proof(token, str(who), login.roles, claimed[1].then)
 
     # ---- the issuer -----------------------------------------------------------------------------------
@@ -220,6 +221,17 @@ class CodeFlow:
             )  # fmt: skip
         except HoldfastError as error:
             raise Unavailable(f"the identity provider does not answer: {error}") from error
+
+
+def _scopes(login: OpenIdLogin, configuration: Mapping[str, Any]) -> tuple[str, ...]:
+    """Returns the configured scopes, or the defaults. `groups` is not a standard scope, and some
+    issuers refuse a login that requests it, so it is a default only where the issuer offers it."""
+    if login.scopes:
+        return tuple(dict.fromkeys(("openid", *login.scopes)))
+    offered = configuration.get("scopes_supported")
+    if isinstance(offered, list) and "groups" in offered:
+        return (*_DEFAULT_SCOPES, "groups")
+    return _DEFAULT_SCOPES
 
 
 def _mac(key: bytes, purpose: bytes, ticket: bytes) -> str:

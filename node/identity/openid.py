@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from collections.abc import Awaitable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeAlias
@@ -21,8 +22,9 @@ from jwt.types import Options
 from iam.condition_keys import CLAIMS
 from iam.errors import AuthError
 from iam.model import Provider
+from iam.patterns import UNVERIFIED, normal_key
 from node import limits
-from node.errors import HoldfastError
+from node.errors import HoldfastError, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
 from node.runtime.ports import Clock
@@ -43,6 +45,12 @@ _UNPROVED: Options = {**_UNCHECKED, "verify_signature": False}
 Claims: TypeAlias = dict[str, str | tuple[str, ...]]
 
 _TAGS = "https://aws.amazon.com/tags"  # the claim that has the tags of a session
+_EMAIL_VERIFIED = ("email_verified", "xms_edov")  # the second is Entra ID's
+_NOT_PUBLIC = (
+    "it must be readable without credentials; in Kubernetes, bind the cluster role "
+    "system:service-account-issuer-discovery to the group system:unauthenticated"
+)
+_SURROGATE = re.compile("[\ud800-\udfff]")  # JSON can carry one, UTF-8 cannot
 
 
 class Fetch(Protocol):
@@ -162,7 +170,12 @@ class Issuers:
         return found
 
     async def _json(self, url: str) -> dict[str, Any]:
-        data = await self._fetch(url, max_bytes=limits.OPENID_DOCUMENT_BYTES)
+        try:
+            data = await self._fetch(url, max_bytes=limits.OPENID_DOCUMENT_BYTES)
+        except Unavailable as error:
+            if str(error).endswith(("answered 401", "answered 403")):
+                raise Unavailable(f"{error}: {_NOT_PUBLIC}") from error
+            raise
         try:
             found = json.loads(data)
         except (ValueError, RecursionError):
@@ -190,50 +203,98 @@ def _find(keys: _Keys, key_id: str) -> jwt.PyJWK | None:
     return keys.by_id.get(key_id)
 
 
+def email_is_unverified(claims: Mapping[str, Any]) -> bool:
+    """Whether the issuer says that it has not verified the address.
+
+    An issuer that says nothing vouches for it, as in Kubernetes: many that manage the addresses
+    themselves send no such claim. Amazon Cognito sends the flag as a string.
+    """
+    return any(claims.get(name, True) not in (True, "true") for name in _EMAIL_VERIFIED)
+
+
 def _identity(provider: Provider, claims: Mapping[str, Any]) -> WebIdentity:
-    audience = claims.get("aud")
-    audiences = [audience] if isinstance(audience, str) else audience
-    if not isinstance(audiences, list):
+    _check_complete(claims)
+    values = {name: _values(f"claim {name}", claims.get(name)) for name in CLAIMS}
+    if not values["aud"]:
         raise _invalid("it has no audience")
-    meant = [client for client in audiences if client in provider.clients]
+    meant = [client for client in values["aud"] if client in provider.clients]
     subject = claims.get("sub")
     if not meant:
         raise _invalid("it is meant for a client that the identity provider does not have here")
-    if not isinstance(subject, str) or not subject or len(subject) > limits.OPENID_CLAIM_CHARS:
+    if not isinstance(subject, str) or not subject:
         raise _invalid("it has no subject")
-    conditions: Claims = {}
-    for name in CLAIMS:
-        if (said := _said(claims.get(name))) is not None:
-            conditions[f"{provider.name}:{name}"] = said
+    conditions: Claims = {
+        f"{provider.name}:{name}": _packed(texts) for name, texts in values.items() if texts
+    }
+    if values["email"] and email_is_unverified(claims):
+        conditions[UNVERIFIED] = normal_key(f"{provider.name}:email")
     tags = _tags(claims.get(_TAGS))
     return WebIdentity(
         provider=provider,
         subject=subject,
-        audience=str(meant[0]),
+        audience=meant[0],
         conditions=conditions,
         tags=tags,
         transitive=_transitive(claims.get(_TAGS), tags),
     )
 
 
-def _said(value: object) -> str | tuple[str, ...] | None:
-    """The text of a claim, or its texts; None: it has none."""
-    values = value if isinstance(value, list) else [value]
-    texts = tuple(
-        text
-        for text in values[: limits.OPENID_CLAIM_VALUES]
-        if isinstance(text, str) and len(text) <= limits.OPENID_CLAIM_CHARS
-    )
-    return texts if len(texts) > 1 else next(iter(texts), None)
+def _check_complete(claims: Mapping[str, Any]) -> None:
+    """Refuses a token that only refers to a claim, because a Deny on that claim would not apply.
+
+    Entra ID sends such a reference, or `hasgroups`, for a user with too many groups.
+    """
+    elsewhere = claims.get("_claim_names") or {}
+    if not isinstance(elsewhere, dict):
+        raise _invalid("its claim _claim_names is not an object")
+    missing = [name for name in (*CLAIMS, *_EMAIL_VERIFIED, _TAGS) if name in elsewhere]
+    if claims.get("hasgroups") in (True, "true") and not claims.get("groups"):
+        missing.append("groups")
+    if missing:
+        raise _invalid(
+            f"its issuer left out the claim {missing[0]}, as Entra ID does for a user with more than "
+            "200 groups; have the issuer send only the groups that are assigned to the application"
+        )
 
 
-def _tags(value: object) -> Claims:
-    tags = value.get("principal_tags", {}) if isinstance(value, dict) else {}
+def _values(what: str, claim: object) -> tuple[str, ...]:
+    """Returns every value of a claim. Refuses the token rather than drop one: a Deny may name it."""
+    if claim is None:
+        return ()
+    values = claim if isinstance(claim, list) else [claim]
+    if len(values) > limits.OPENID_CLAIM_VALUES:
+        raise _invalid(
+            f"its {what} has {len(values)} values, and the limit is {limits.OPENID_CLAIM_VALUES}"
+        )
+    for value in values:
+        if not isinstance(value, str) or _SURROGATE.search(value):
+            raise _invalid(f"its {what} has a value that is not a string")
+        if len(value) > limits.OPENID_CLAIM_CHARS:
+            raise _invalid(
+                f"its {what} has a value of {len(value)} characters, and the limit is "
+                f"{limits.OPENID_CLAIM_CHARS}"
+            )
+    return tuple(values)
+
+
+def _packed(texts: tuple[str, ...]) -> str | tuple[str, ...]:
+    return texts[0] if len(texts) == 1 else texts
+
+
+def _tags(claim: object) -> Claims:
+    if claim is None:
+        return {}
+    tags = claim.get("principal_tags", {}) if isinstance(claim, dict) else None
+    if not isinstance(tags, dict):
+        raise _invalid("its session tags are not an object with principal_tags")
+    if len(tags) > limits.OPENID_TAGS:
+        raise _invalid(f"it has {len(tags)} session tags, and the limit is {limits.OPENID_TAGS}")
     found: Claims = {}
-    for name, values in tags.items() if isinstance(tags, dict) else ():
-        if (said := _said(values)) is None or len(found) == limits.OPENID_TAGS:
-            raise _invalid("it has too many tags, or one without a text")
-        found[name] = said
+    for name in _values("list of session tags", list(tags)):
+        texts = _values(f"session tag {name}", tags[name])
+        if not texts:
+            raise _invalid(f"its session tag {name} has no value")
+        found[name] = _packed(texts)
     return found
 
 

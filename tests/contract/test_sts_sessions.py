@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import base64
-import http.server
 import json
-import threading
 import time
 import urllib.error
 import urllib.request
@@ -13,7 +11,6 @@ from collections.abc import Iterator
 from typing import Any
 
 import httpx
-import jwt
 import pytest
 from botocore import UNSIGNED
 from botocore.config import Config
@@ -23,6 +20,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from iam import mfa
 from node import limits
 from tests.contract.test_iam_botocore import ACCOUNT, checked_answers, code_of, document, trust
+from tests.fakes.issuer import Issuer
 from tests.fakes.query_world import QueryWorld
 from tests.fakes.s3_world import listening
 
@@ -296,52 +294,10 @@ def test_accounts_share_nothing_but_what_both_sides_allow(world: QueryWorld, iam
 
 
 # ---- web identities ----------------------------------------------------------------------------------
-class Issuer:
-    """An OpenID Connect issuer on a port of the loopback."""
-
-    def __init__(self) -> None:
-        self.keys = {"one": rsa.generate_private_key(public_exponent=65537, key_size=2048)}
-        self.asked: list[str] = []
-        self.broken = False
-        issuer = self
-
-        class Handler(http.server.BaseHTTPRequestHandler):
-            def do_GET(self) -> None:
-                issuer.asked.append(self.path)
-                body = json.dumps(issuer.document(self.path)).encode()
-                self.send_response(500 if issuer.broken else 200)
-                self.end_headers()
-                self.wfile.write(body)
-
-            def log_message(self, *_: object) -> None:
-                pass
-
-        self.server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-        self.url = f"http://127.0.0.1:{self.server.server_port}/realm"
-        threading.Thread(target=self.server.serve_forever, daemon=True).start()
-
-    def document(self, path: str) -> object:
-        if path == "/realm/.well-known/openid-configuration":
-            return {"issuer": self.url, "jwks_uri": f"{self.url}/keys"}
-        keys = [
-            json.loads(jwt.algorithms.RSAAlgorithm.to_jwk(key.public_key())) | {"kid": name}
-            for name, key in self.keys.items()
-        ]
-        return {"keys": keys}
-
-    def token(self, key: Any = None, kid: str = "one", alg: str = "RS256", **claims: Any) -> str:
-        said = {
-            "iss": self.url, "sub": "repo:main", "aud": "ci", "exp": time.time() + 300, **claims
-        }  # fmt: skip
-        said = {name: value for name, value in said.items() if value is not None}
-        return jwt.encode(said, key or self.keys[kid], algorithm=alg, headers={"kid": kid})
-
-
 @pytest.fixture(scope="module")
 def issuer() -> Iterator[Issuer]:
-    found = Issuer()
-    yield found
-    found.server.shutdown()
+    with Issuer() as found:
+        yield found
 
 
 @pytest.fixture(scope="module")
@@ -377,7 +333,13 @@ def test_a_web_identity_takes_on_a_role(world: QueryWorld, issuer: Issuer, web_r
         (issuer.token(aud="other"), invalid),
         (issuer.token(aud=None), invalid),
         (issuer.token(aud=7), invalid),
+        (issuer.token(aud=["ci", 7]), invalid),
+        (issuer.token(aud=["ci", *map(str, range(500))]), invalid),
         (issuer.token(sub=None), invalid),
+        (issuer.token(sub=["repo:main"]), invalid),
+        (issuer.token(sub="s" * 513), invalid),
+        (issuer.token(groups="\ud800"), invalid),
+        (issuer.token(_claim_names=["groups"]), invalid),
         (issuer.token(exp=time.time() - 1), ("ExpiredTokenException", 400)),
         (issuer.token(exp=None), invalid),
         (issuer.token(exp="soon"), invalid),

@@ -6,6 +6,7 @@ the session is for this site alone, so the browser is led on by a page of ours, 
 
 from __future__ import annotations
 
+import hashlib
 import re
 
 from fastapi import Request
@@ -13,7 +14,6 @@ from fastapi.responses import RedirectResponse, Response
 
 from iam.errors import AuthError
 from node import limits
-from node.console import session
 from node.console.access import Access
 from node.console.errors import TooManyAttempts
 from node.console.pages.frame import PageRouter, Pages, is_ours
@@ -24,6 +24,8 @@ from node.identity.code_flow import PURPOSE, CodeFlow, Proof
 
 _PATH = "/login/openid"
 _COOKIE = "holdfast_login"
+_SESSION_NAME_CHARS = 64
+_NEXT_BYTES = 2560  # a longer address would not fit into the ticket's cookie
 
 
 def add_openid_pages(router: PageRouter, pages: Pages) -> None:
@@ -39,7 +41,7 @@ def add_openid_pages(router: PageRouter, pages: Pages) -> None:
         begun = await flow.begin(
             name,
             _back(request, access, name),
-            next if is_ours(next) else "/",
+            next if is_ours(next) and len(next.encode()) <= _NEXT_BYTES else "/",
             services.identity.session_keys(PURPOSE),
             deadline=deadline_of(request),
         )
@@ -53,10 +55,6 @@ def add_openid_pages(router: PageRouter, pages: Pages) -> None:
         proof = await _proved(request, services, access, flow, name)
         credential, token = await _role(request, services, proof)
         cookie, _, _ = access.begin(credential.caller, credential.secret, token)
-        if session.read(cookie) is None:
-            raise CodedError(
-                "LoginRefused", "Your identity provider says more of you than a cookie can hold."
-            )
         services.log.info("logged in", user=credential.caller.name, issuer=name)
         response = pages.render(request, "openid.html", None, then=proof.then)
         access.set_cookie(request, response, cookie)
@@ -90,7 +88,7 @@ async def _proved(
 
 async def _role(request: Request, services: Services, proof: Proof) -> tuple[Credential, str]:
     """The first of the login's roles that lets the person in."""
-    name = re.sub(r"[^\w+=,.@-]", "-", proof.name, flags=re.ASCII)[:64].ljust(2, "-")
+    name = _session_name(proof.name)
     for role in proof.roles:
         try:
             return await services.judge.take_role(
@@ -103,6 +101,16 @@ async def _role(request: Request, services: Services, proof: Proof) -> tuple[Cre
         "AccessDenied",
         f"You are {proof.name}, and no role here is for you: {', '.join(proof.roles)}",
     )
+
+
+def _session_name(person: str) -> str:
+    """Returns a RoleSessionName. It is part of `aws:userid`, so where characters of the person's name
+    are lost, a digest keeps two people apart."""
+    name = re.sub(r"[^\w+=,.@-]", "-", person, flags=re.ASCII).ljust(2, "-")
+    if len(name) <= _SESSION_NAME_CHARS and person.isascii():
+        return name
+    digest = hashlib.sha256(person.encode(errors="replace")).hexdigest()[:16]
+    return f"{name[: _SESSION_NAME_CHARS - len(digest) - 1]}-{digest}"
 
 
 def _back(request: Request, access: Access, name: str) -> str:

@@ -199,7 +199,11 @@ def _assumed(
         transitive=transitive,
     )
     if len(token) > MAX_TOKEN_BYTES:
-        raise Refused("PackedPolicyTooLarge", "The session policies are too large.")
+        raise Refused(
+            "PackedPolicyTooLarge",
+            f"The session's policies, tags and claims (such as groups) need a session token of "
+            f"{len(token)} bytes, and the limit is {MAX_TOKEN_BYTES}.",
+        )
     return {
         "Credentials": _credentials(session, token),
         "AssumedRoleUser": {
