@@ -1,21 +1,13 @@
-"""The Helm chart as Kubernetes would get it: rendered by Helm, judged by the schemas of its API."""
+"""The Helm chart as Kubernetes would get it: rendered by Helm, for several sets of values."""
 
 from __future__ import annotations
 
 import json
 import os
 import subprocess
-import sys
-import zipfile
-from functools import cache
-from pathlib import Path
 from typing import Any
 
-import jsonschema
-import pytest
 import yaml
-from referencing import Registry, Resource
-from referencing.jsonschema import DRAFT202012
 
 from tests.compat.installing import TOOLS, from_npm
 from tests.servers.process import program
@@ -23,11 +15,49 @@ from tests.unit.documents import ROOT
 
 CHART = ROOT / "deploy/helm/holdfast"
 NAMESPACE = "storage"
-KUBERNETES = "1.34"  # whose schemas are taken
-_SCHEMAS = "kubernetes-validate==1.37.0"
+KUBERNETES = "1.34"
 _MODELS = ("@kubernetes-models/prometheus-operator@6.0.0", "@kubernetes-models/cert-manager@4.4.4")
 
 Document = dict[str, Any]
+
+LOCAL = {
+    "name": "local",
+    "nodes": 3,
+    "drives": 2,
+    "size": "1Ti",
+    "hosts": ["m1", "m2", "m3"],
+    "paths": ["/mnt/a", "/mnt/b"],
+}
+SITES = {
+    "name": "more",
+    "drives": 1,
+    "size": "1Ti",
+    "storageClass": "fast",
+    "sites": [
+        {"name": "bonn", "nodes": 2, "nodeSelector": {"topology.kubernetes.io/zone": "bonn"}},
+        {"name": "kiel", "nodes": 2},
+        {"name": "ulm", "nodes": 2},
+    ],
+}
+EVERYTHING = {
+    "tls": {
+        "issuer": {"kind": "ClusterIssuer", "name": "internal-ca"},
+        "names": ["s3.example.com"],
+    },
+    "serviceMonitor": {"enabled": True, "labels": {"release": "prometheus"}},
+    "prometheusRule": {"enabled": True},
+    "dashboard": {"enabled": True},
+    "settings": {"region": "eu-west-1"},
+    "extraEnv": [{"name": "HOLDFAST_LOG_LEVEL", "value": "debug"}],
+    "antiAffinity": "preferred",
+}
+SHAPES: dict[str, dict[str, Any]] = {
+    "as it comes": {},
+    "everything": EVERYTHING,
+    "drives of the machines": {"pools": [LOCAL]},
+    "sites": {"pools": [SITES], **EVERYTHING},
+    "two pools": {"pools": [LOCAL, {**LOCAL, "name": "second"}], "parity": 2},
+}
 
 
 def run_helm(*words: str, values: object = None) -> str:
@@ -54,50 +84,12 @@ def of_kind(documents: list[Document], kind: str) -> list[Document]:
     return [each for each in documents if each["kind"] == kind]
 
 
-# ---- schemas -------------------------------------------------------------------------------------------
-@cache
-def _schemas() -> Path:
-    """Kubernetes' own, in the form that refuses members that it does not know."""
-    folder = TOOLS / "kubernetes-schemas"
-    if not (folder / "complete").exists():
-        folder.mkdir(parents=True, exist_ok=True)
-        pip = [sys.executable, "-m", "pip", "--disable-pip-version-check", "download", "--quiet"]
-        done = subprocess.run([*pip, "--no-deps", _SCHEMAS], cwd=folder, capture_output=True)
-        if done.returncode:
-            pytest.skip(f"{_SCHEMAS} cannot be got")
-        (wheel,) = folder.glob("*.whl")
-        with zipfile.ZipFile(wheel) as archive:
-            for name in archive.namelist():
-                if f"/v{KUBERNETES}.0-local-strict/" in name:
-                    (folder / Path(name).name).write_bytes(archive.read(name))
-        wheel.unlink()
-        (folder / "complete").touch()
-    return folder
+def is_custom(document: Document) -> bool:
+    """Tells whether cert-manager or the Prometheus operator defines the document's kind."""
+    return document["apiVersion"].startswith(("cert-manager.io/", "monitoring.coreos.com/"))
 
 
-@cache
-def _registry() -> Registry[Any]:
-    definitions = json.loads((_schemas() / "_definitions.json").read_text())
-    resource = Resource(contents=definitions, specification=DRAFT202012)
-    return Registry().with_resource("_definitions.json", resource)
-
-
-def judge(documents: list[Document]) -> None:
-    """Raises for a document that the API would refuse."""
-    others = []
-    for each in documents:
-        group, _, version = each["apiVersion"].rpartition("/")
-        if "." in group:
-            others.append(each)
-            continue
-        name = "-".join(filter(None, (each["kind"].lower(), group, version)))
-        schema = json.loads((_schemas() / f"{name}.json").read_text())
-        jsonschema.Draft202012Validator(schema, registry=_registry()).validate(each)
-    if others:
-        _judge_others(others)
-
-
-_OTHERS = """
+_VALIDATE = """
 import {readFileSync} from "node:fs";
 for (const each of JSON.parse(readFileSync(0))) {
   const of = each.kind === "Certificate" ? "cert-manager/cert-manager.io" : "prometheus-operator/monitoring.coreos.com";
@@ -107,10 +99,13 @@ for (const each of JSON.parse(readFileSync(0))) {
 """
 
 
-def _judge_others(documents: list[Document]) -> None:
-    """Those of cert-manager and the Prometheus operator."""
+def validate_custom(documents: list[Document]) -> None:
+    """Checks the custom resources against their schemas. The API server checks the rest in test_helm.py."""
+    documents = [each for each in documents if is_custom(each)]
+    if not documents:
+        return
     folder = from_npm("kubernetes-models", *_MODELS)
-    (folder / "judge.mjs").write_text(_OTHERS)
+    (folder / "judge.mjs").write_text(_VALIDATE)
     done = subprocess.run(
         ["node", "judge.mjs"],
         cwd=folder,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import os
 import shlex
 import shutil
@@ -12,7 +11,6 @@ import sys
 import time
 import tomllib
 from pathlib import Path
-from typing import Any
 
 import pytest
 import yaml
@@ -22,48 +20,20 @@ from node.cli.client import get_status
 from node.config.settings import Settings, load
 from node.config.volumes import parse_volumes
 from tests.cluster.dev_world import free_base_port
-from tests.compat.chart import CHART, NAMESPACE, Document, judge, of_kind, render, run_helm
+from tests.compat.chart import (
+    CHART,
+    EVERYTHING,
+    LOCAL,
+    NAMESPACE,
+    SHAPES,
+    Document,
+    of_kind,
+    render,
+    run_helm,
+    validate_custom,
+)
 from tests.unit import documents
 from tests.unit.documents import ROOT
-
-LOCAL = {
-    "name": "local",
-    "nodes": 3,
-    "drives": 2,
-    "size": "1Ti",
-    "hosts": ["m1", "m2", "m3"],
-    "paths": ["/mnt/a", "/mnt/b"],
-}
-SITES = {
-    "name": "more",
-    "drives": 1,
-    "size": "1Ti",
-    "storageClass": "fast",
-    "sites": [
-        {"name": "bonn", "nodes": 2, "nodeSelector": {"topology.kubernetes.io/zone": "bonn"}},
-        {"name": "kiel", "nodes": 2},
-        {"name": "ulm", "nodes": 2},
-    ],
-}
-EVERYTHING = {
-    "tls": {
-        "issuer": {"kind": "ClusterIssuer", "name": "internal-ca"},
-        "names": ["s3.example.com"],
-    },
-    "serviceMonitor": {"enabled": True, "labels": {"release": "prometheus"}},
-    "prometheusRule": {"enabled": True},
-    "dashboard": {"enabled": True},
-    "settings": {"region": "eu-west-1"},
-    "extraEnv": [{"name": "HOLDFAST_LOG_LEVEL", "value": "debug"}],
-    "antiAffinity": "preferred",
-}
-SHAPES: dict[str, dict[str, Any]] = {
-    "as it comes": {},
-    "everything": EVERYTHING,
-    "drives of the machines": {"pools": [LOCAL]},
-    "sites": {"pools": [SITES], **EVERYTHING},
-    "two pools": {"pools": [LOCAL, {**LOCAL, "name": "second"}], "parity": 2},
-}
 
 
 def pods(documents: list[Document]) -> dict[str, Document]:
@@ -91,10 +61,10 @@ def settings_of(pod: str, container: Document, secrets: Path) -> Settings:
 
 
 @pytest.mark.parametrize("values", SHAPES.values(), ids=SHAPES)
-def test_kubernetes_takes_it_and_every_pod_is_a_node(values: Document, tmp_path: Path) -> None:
+def test_every_pod_is_a_node(values: Document, tmp_path: Path) -> None:
     run_helm("lint", "--strict", str(CHART), values=values)
     documents = render(values)
-    judge(documents)
+    validate_custom(documents)
     every = pods(documents)
     domain = f"holdfast-nodes.{NAMESPACE}.svc.cluster.local"
     for pod, container in every.items():
@@ -122,19 +92,23 @@ def test_the_chart_has_the_version_of_the_program() -> None:
     assert chart["version"] == chart["appVersion"] == version
 
 
-def test_the_schemas_find_a_slip() -> None:
-    documents = render()
-    of_kind(documents, "StatefulSet")[0]["spec"]["template"]["spec"]["container"] = []
-    with pytest.raises(Exception, match="container"):
-        judge(documents)
-
-
 def test_a_slip_in_the_values_is_named() -> None:
     for values, said in (
         ({"pool": []}, "pool"),
         ({"pools": [{**LOCAL, "hosts": ["m1"]}]}, "as many `hosts`"),
         ({"pools": [{**LOCAL, "paths": ["/a"]}]}, "as many `paths`"),
         ({"antiAffinity": "no"}, "antiAffinity"),
+        ({"pools": [LOCAL, LOCAL]}, "share the StatefulSet holdfast-local"),
+        ({"removedPools": ["pool0"]}, "both `pools` and `removedPools`"),
+        ({"extraVolumes": [{"name": "disk1", "emptyDir": {}}]}, "disk1 is already in use"),
+        ({"extraVolumeMounts": [{"name": "ca", "mountPath": "/ca"}]}, "there is no volume ca"),
+        (
+            {
+                "extraVolumes": [{"name": "ca", "emptyDir": {}}],
+                "extraVolumeMounts": [{"name": "ca", "mountPath": "/data/disk2/"}],
+            },
+            "/data/disk2/ is already in use",
+        ),
     ):
         with pytest.raises(AssertionError, match=said):
             render(values)
@@ -153,14 +127,18 @@ def test_a_drain_takes_no_node_that_the_cluster_needs() -> None:
         assert all(("lifecycle" in each) is bears for each in pods(documents).values())
 
 
-def test_secrets_are_made_at_random_and_kubernetes_keeps_them() -> None:
-    (first,), (second,) = (of_kind(render(), "Secret") for _ in range(2))
-    assert (
-        first["immutable"] and first["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
-    )
-    for name, value in first["data"].items():
-        assert len(base64.b64decode(value)) >= 13 and value != second["data"][name]
-    assert not of_kind(render({"secrets": {"existing": "mine"}}), "Secret")
+def test_rendering_is_repeatable_and_contains_no_credentials() -> None:
+    documents = render()
+    assert documents == render()
+    assert "data" not in of_kind(documents, "Secret")[0]
+    own = render({"secrets": {"existing": "mine"}})
+    assert not {"Secret", "Job", "Role"} & {each["kind"] for each in own}
+
+
+def test_kubernetes_before_1_30_gets_no_admission_policy() -> None:
+    for version, expected in (("1.29.9-eks-1", False), ("1.30.0-gke.1", True)):
+        text = run_helm("template", str(CHART), "--kube-version", version)
+        assert ("kind: ValidatingAdmissionPolicy" in text) is expected
 
 
 def test_rules_and_dashboard_are_those_of_the_project() -> None:
@@ -185,7 +163,7 @@ def test_the_examples_of_the_manual_are_understood() -> None:
                 left_out = ("--create-namespace", "--values", "values.yaml")
                 assert run_helm("template", *(each for each in words if each not in left_out))
                 found += 1
-    assert found == 4
+    assert found == 7
 
 
 # ---- what the pods do, as processes ----------------------------------------------------------------------
@@ -201,9 +179,8 @@ class Pods:
         base = free_base_port(len(self.containers))
         self.ports = {pod: base + 10 * number for number, pod in enumerate(self.containers)}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
-        (secret,) = of_kind(documents, "Secret")
-        for name, value in secret["data"].items():
-            (directory / name).write_bytes(base64.b64decode(value))
+        for name in ("root-user", "root-password", "cluster-secret"):
+            (directory / name).write_text(f"{name}-with-enough-characters")
 
     def environment(self, pod: str) -> dict[str, str]:
         given = environment(pod, self.containers[pod])

@@ -12,7 +12,10 @@ from typing import Any
 
 from tests.servers.process import Servers, free_port, program, request
 
-_CONTROLLERS = "statefulset,job,serviceaccount,garbagecollector,disruption,clusterrole-aggregation"
+_CONTROLLERS = (
+    "statefulset,job,serviceaccount,garbagecollector,disruption,clusterrole-aggregation,"
+    "pv-protection,pvc-protection"
+)
 
 
 def _start_etcd(servers: Servers) -> str:

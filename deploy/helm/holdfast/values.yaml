@@ -22,6 +22,10 @@ pools:
     # sites:
     #   - {name: bonn, nodes: 2, nodeSelector: {topology.kubernetes.io/zone: bonn}}
     #   - {name: kiel, nodes: 2, nodeSelector: {topology.kubernetes.io/zone: kiel}}
+removedPools: [] # pools that may leave `pools`, after `holdfast pool drain` and `holdfast pool remove`
+# Makes the API server refuse a rollback or an Argo CD sync that would remove nodes or drives. It needs Kubernetes 1.30 and
+# the right to create a ValidatingAdmissionPolicy. null: on, but an existing release gets it only when its pools change.
+admissionPolicy: null
 
 parity: null # of the first pool; the default of its shape when absent
 memoryLimit: 512MiB # HOLDFAST_MEMORY_LIMIT; `resources` needs half as much again
@@ -55,6 +59,11 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 podAnnotations: {}
+serviceAccountName: "" # an existing one; its token is not mounted
+# Overrides fields of the pods' security context, which has 1500 as user, group and fsGroup. null removes a field.
+podSecurityContext: {} # on OpenShift: {runAsUser: null, runAsGroup: null, fsGroup: null}
+extraVolumes: [] # as in [{name: vault, secret: {secretName: vault-token}}]
+extraVolumeMounts: [] # as in [{name: vault, mountPath: /etc/vault, readOnly: true}]
 
 # For the Prometheus operator and Grafana's side car. `labels`: what they look for.
 serviceMonitor: {enabled: false, labels: {}, interval: 30s}

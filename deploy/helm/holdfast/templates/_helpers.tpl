@@ -91,3 +91,82 @@ more with at least the parity that makes up for one node's drives in a set.
 {{- end }}
 {{- if $spares }}yes{{ end }}
 {{- end }}
+
+{{- /* "yes" if Helm cannot see the cluster, as with `helm template` and Argo CD. Even an empty list has a `kind`. */}}
+{{- define "holdfast.offline" -}}
+{{- if not (lookup "apps/v1" "StatefulSet" .Release.Namespace "") }}yes{{ end }}
+{{- end }}
+
+{{- /* The StatefulSets that this release has in the cluster now. JSON. */}}
+{{- define "holdfast.installed" -}}
+{{- $installed := list }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+{{- $labels := .metadata.labels | default dict }}
+{{- if and (eq (get $labels "app.kubernetes.io/name") "holdfast") (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) }}
+{{- $volumes := "" }}
+{{- range .spec.template.spec.containers }}
+{{- range .env }}{{ if eq .name "HOLDFAST_VOLUMES" }}{{ $volumes = $volumes | default .value }}{{ end }}{{ end }}
+{{- end }}
+{{- $claim := (first .spec.volumeClaimTemplates).spec }}
+{{- $installed = append $installed (dict "name" .metadata.name "volumes" $volumes
+      "size" $claim.resources.requests.storage "storageClass" ($claim.storageClassName | default "")
+      "hasPolicy" (hasKey (.metadata.annotations | default dict) "holdfast/admission-policy")) }}
+{{- end }}
+{{- end }}
+{{- toJson $installed }}
+{{- end }}
+
+{{- /*
+The name of the admission policy, or nothing if the release has none. The policy needs cluster-wide rights, so by
+default an upgrade adds it to an existing release only when the pools change, which is when a rollback becomes unsafe.
+*/}}
+{{- define "holdfast.admissionPolicy" -}}
+{{- $wanted := .Values.admissionPolicy }}
+{{- if not (kindIs "bool" $wanted) }}
+{{- $installed := include "holdfast.installed" . | fromJsonArray }}
+{{- $wanted = empty $installed }}
+{{- range $installed }}
+{{- if or .hasPolicy (ne .volumes (include "holdfast.volumes" $)) }}{{ $wanted = true }}{{ end }}
+{{- end }}
+{{- end }}
+{{- if and $wanted (semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version) -}}
+{{ include "holdfast.fullname" . }}.{{ .Release.Namespace }}
+{{- end }}
+{{- end }}
+
+{{- /* Tells the admission policy which pools an update may drop. */}}
+{{- define "holdfast.removedPools" -}}
+holdfast/removed-pools: {{ .Values.removedPools | default list | join "," | quote }}
+{{- end }}
+
+{{- /* The defaults are here because `helm upgrade --reuse-values` ignores new defaults in values.yaml. */}}
+{{- define "holdfast.podSecurityContext" -}}
+{{- $context := dict "runAsNonRoot" true "runAsUser" 1500 "runAsGroup" 1500 "fsGroup" 1500
+      "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- range $name, $value := .Values.podSecurityContext }}
+{{- if kindIs "invalid" $value }}{{ $_ := unset $context $name }}{{ else }}{{ $_ := set $context $name $value }}{{ end }}
+{{- end }}
+{{- toYaml $context }}
+{{- end }}
+
+{{- define "holdfast.containerSecurityContext" -}}
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+capabilities: {drop: [ALL]}
+{{- end }}
+
+{{- define "holdfast.image" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{- end }}
+
+{{- /* A Kubernetes quantity in whole bytes. The API server rewrites quantities: 1024Gi becomes 1Ti. */}}
+{{- define "holdfast.bytes" -}}
+{{- $unit := regexFind "[A-Za-z]*$" . }}
+{{- $bytes := trimSuffix $unit . | float64 }}
+{{- if eq $unit "m" }}{{ $bytes = divf $bytes 1000 }}{{ end }}
+{{- range until (get (dict "k" 1 "K" 1 "M" 2 "G" 3 "T" 4 "P" 5 "E" 6) (trimSuffix "i" $unit) | int) }}
+{{- $bytes = mulf $bytes (hasSuffix "i" $unit | ternary 1024 1000) }}
+{{- end }}
+{{- printf "%.0f" (ceil $bytes) }}
+{{- end }}

@@ -2,11 +2,18 @@
 {{- range $set := include "holdfast.sets" . | fromJsonArray }}
 {{- range $node, $host := .hosts }}
 {{- range $number, $path := $set.paths }}
+{{- $name := printf "%s-%s-%d-disk%d" $.Release.Namespace $set.name $node (add1 $number) }}
+{{- with (lookup "v1" "PersistentVolume" "" $name).spec }}
+{{- $machine := first (first (first .nodeAffinity.required.nodeSelectorTerms).matchExpressions).values }}
+{{- if or (ne .local.path $path) (ne $machine $host) }}
+{{- fail (printf "the PersistentVolume %s is %s on %s, and Kubernetes cannot move it. Restore `hosts` and `paths`. To replace the machine or the drive, delete this volume, its claim and the pod %s-%d first, one node at a time (docs/KUBERNETES.md)" $name .local.path $machine $set.name $node) }}
+{{- end }}
+{{- end }}
 ---
 apiVersion: v1
 kind: PersistentVolume
 metadata:
-  name: {{ $.Release.Namespace }}-{{ $set.name }}-{{ $node }}-disk{{ add1 $number }}
+  name: {{ $name }}
   labels: {{- include "holdfast.labels" $ | nindent 4 }}
   annotations: {helm.sh/resource-policy: keep}
 spec:

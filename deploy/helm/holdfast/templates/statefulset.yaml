@@ -2,6 +2,7 @@
 {{- $domain := include "holdfast.domain" . }}
 {{- $certificate := include "holdfast.certificate" . }}
 {{- $scheme := include "holdfast.scheme" . }}
+{{- $policy := include "holdfast.admissionPolicy" . }}
 {{- range include "holdfast.sets" . | fromJsonArray }}
 ---
 apiVersion: apps/v1
@@ -9,6 +10,13 @@ kind: StatefulSet
 metadata:
   name: {{ .name }}
   labels: {{- include "holdfast.labels" $ | nindent 4 }}
+  annotations:
+    {{- include "holdfast.removedPools" $ | nindent 4 }}
+    {{- with $policy }}
+    holdfast/admission-policy: {{ . }}
+    {{- end }}
+    # The admission policy cannot deny a deletion without also denying `helm uninstall`.
+    argocd.argoproj.io/sync-options: Prune=false
 spec:
   serviceName: {{ $fullname }}-nodes
   replicas: {{ .nodes }}
@@ -30,6 +38,9 @@ spec:
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
+      {{- with $.Values.serviceAccountName }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
       # `holdfast node stop --wait` may take twice ten minutes, and a node's own end some seconds.
       terminationGracePeriodSeconds: {{ include "holdfast.sparesOne" $ | empty | ternary 30 1260 }}
       {{- with $.Values.image.pullSecrets }}
@@ -59,17 +70,10 @@ spec:
                 labelSelector:
                   matchLabels: {{- include "holdfast.selector" $ | nindent 20 }}
           {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 1500
-        runAsGroup: 1500
-        fsGroup: 1500
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+      securityContext: {{- include "holdfast.podSecurityContext" $ | nindent 8 }}
       containers:
         - name: holdfast
-          image: "{{ $.Values.image.repository }}:{{ $.Values.image.tag | default $.Chart.AppVersion }}"
-          imagePullPolicy: {{ $.Values.image.pullPolicy }}
+          {{- include "holdfast.image" $ | nindent 10 }}
           command: [holdfast]
           args: [serve]
           env:
@@ -138,10 +142,7 @@ spec:
                 command: [sh, -c, 'exec holdfast node stop --wait "$HOLDFAST_NODE"']
           {{- end }}
           resources: {{- toYaml $.Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+          securityContext: {{- include "holdfast.containerSecurityContext" $ | nindent 12 }}
           volumeMounts:
             {{- range untilStep 1 (int (add1 .drives)) 1 }}
             - {name: disk{{ . }}, mountPath: /data/disk{{ . }}}
@@ -151,6 +152,9 @@ spec:
             - {name: tls, mountPath: /etc/holdfast/tls, readOnly: true}
             {{- end }}
             - {name: tmp, mountPath: /tmp}
+            {{- with $.Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: secrets
           secret: {secretName: {{ include "holdfast.secrets" $ }}, defaultMode: 0440}
@@ -160,6 +164,9 @@ spec:
         {{- end }}
         - name: tmp
           emptyDir: {}
+        {{- with $.Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
   volumeClaimTemplates:
     {{- $set := . }}
     {{- range untilStep 1 (int (add1 .drives)) 1 }}

@@ -1,0 +1,78 @@
+{{- /* Refuses, before anything is applied, values that would damage the cluster or leave it without pods. */}}
+{{- $fullname := include "holdfast.fullname" . }}
+{{- $sets := include "holdfast.sets" . | fromJsonArray }}
+{{- $removed := .Values.removedPools | default list }}
+
+{{- /* Names. A pod's controller-revision-hash label has 63 characters at most: its StatefulSet's name and 11 more. */}}
+{{- $names := list }}
+{{- range $sets }}
+{{- if gt (len .name) 52 }}
+{{- fail (printf "the StatefulSet name %s has %d characters, but Kubernetes creates pods only for names of up to 52: shorten the name of the release, the pool or the site" .name (len .name)) }}
+{{- end }}
+{{- if has .name $names }}
+{{- fail (printf "two pools or sites would share the StatefulSet %s: rename the new one" .name) }}
+{{- end }}
+{{- $names = append $names .name }}
+{{- end }}
+{{- if not (regexMatch "^[a-z][a-z0-9-]*$" $fullname) }}
+{{- fail (printf "%s is not a valid Service name: choose a release name that starts with a letter and has no dots" $fullname) }}
+{{- end }}
+{{- range .Values.pools }}
+{{- if has .name $removed }}
+{{- fail (printf "pool %s is in both `pools` and `removedPools`: take it out of one of them" .name) }}
+{{- end }}
+{{- end }}
+
+{{- /* Extra volumes. The API server accepts a StatefulSet with these mistakes, and then rejects its pods. */}}
+{{- $extra := list }}
+{{- range .Values.extraVolumes }}
+{{- if or (regexMatch "^(disk[0-9]+|secrets|tls|tmp)$" .name) (has .name $extra) }}
+{{- fail (printf "extraVolumes: the name %s is already in use: choose another" .name) }}
+{{- end }}
+{{- $extra = append $extra .name }}
+{{- end }}
+{{- $paths := list }}
+{{- range .Values.extraVolumeMounts }}
+{{- if not (has .name $extra) }}
+{{- fail (printf "extraVolumeMounts: there is no volume %s: add it to `extraVolumes`" .name) }}
+{{- end }}
+{{- if or (regexMatch "^/(tmp$|(data/disk[0-9]+|etc/holdfast/(secrets|tls))(/|$))" (clean .mountPath)) (has (clean .mountPath) $paths) }}
+{{- fail (printf "extraVolumeMounts: the path %s is already in use: choose another" .mountPath) }}
+{{- end }}
+{{- $paths = append $paths (clean .mountPath) }}
+{{- end }}
+
+{{- /* Pools. admission-policy.yaml applies the same rule where templates are not rendered or cannot see the cluster. */}}
+{{- $pools := include "holdfast.volumes" . | splitList " + " }}
+{{- $installed := include "holdfast.installed" . | fromJsonArray }}
+{{- range $installed }}
+{{- range $pool := splitList " + " .volumes | compact }}
+{{- $site := regexFind "^[a-z0-9-]+=" $pool }}
+{{- $name := $pool | trimPrefix $site | trimPrefix (printf "%s-" $fullname) | splitList "-{" | first }}
+{{- if $site }}{{ $name = trimSuffix (printf "-%s" (trimSuffix "=" $site)) $name }}{{ end }}
+{{- if not (or (has $pool $pools) (has $name $removed)) }}
+{{- range $.Values.pools }}
+{{- if eq .name $name }}
+{{- fail (printf "the nodes, drives, sites and cluster domain of pool %s cannot change; it is installed as %s. Restore its values. To resize the cluster, add a new pool and drain this one (docs/KUBERNETES.md)" $name $pool) }}
+{{- end }}
+{{- end }}
+{{- fail (printf "pool %s is installed but missing from `pools`, and its objects would become unreadable. Restore it, or run `holdfast pool drain` and `holdfast pool remove`, and then add %s to `removedPools` (docs/KUBERNETES.md)" $name $name) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* Immutable fields. Kubernetes would refuse them only after Helm has changed other resources. */}}
+{{- range $set := $sets }}
+{{- $class := ternary .storageClass (printf "%s-local" $fullname) (empty .paths) }}
+{{- $recreate := printf "run `kubectl -n %s delete statefulset %s --cascade=orphan`, which leaves the pods running, and upgrade again (docs/KUBERNETES.md)" $.Release.Namespace .name }}
+{{- range $installed }}
+{{- if eq .name $set.name }}
+{{- if ne (include "holdfast.bytes" .size) (include "holdfast.bytes" $set.size) }}
+{{- fail (printf "Kubernetes cannot change the `size` of %s from %s to %s in place. Expand its PersistentVolumeClaims, %s" .name .size $set.size $recreate) }}
+{{- end }}
+{{- if ne .storageClass $class }}
+{{- fail (printf "Kubernetes cannot change the storage class of %s from %q to %q. To move the data, add a new pool and drain this one. To use the class only for replaced drives, %s" .name .storageClass $class $recreate) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
