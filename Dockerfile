@@ -8,6 +8,8 @@ RUN apt-get update \
  && apt-get install --yes --no-install-recommends gcc libc6-dev \
  && rm -rf /var/lib/apt/lists/*
 COPY pyproject.toml constraints.txt alerts.yml README.md LICENSE ./
+# The console serves the manual and the runbooks from the wheel.
+COPY docs docs
 COPY monitoring monitoring
 COPY chaos chaos
 COPY erasure erasure
@@ -25,12 +27,15 @@ FROM python:3.11-slim
 LABEL org.opencontainers.image.title="Holdfast" org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=build /opt/holdfast /opt/holdfast
 ENV PATH=/opt/holdfast/bin:$PATH PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1
-# New named volumes take over the owner of these directories, so the node needs no root.
+# New named volumes take over the owner of these directories, so the node needs no root. OpenShift runs the
+# image with a random user in group 0, which therefore gets the same rights.
 RUN groupadd --system --gid 1500 holdfast \
  && useradd --system --uid 1500 --gid holdfast --home-dir /data --shell /usr/sbin/nologin holdfast \
  && mkdir -p /data/disk1 /data/disk2 /data/disk3 /data/disk4 \
- && chown -R holdfast:holdfast /data
-USER holdfast
+ && chown -R holdfast:0 /data \
+ && chmod -R g=u /data
+# A number, because Kubernetes cannot check runAsNonRoot against a name.
+USER 1500
 WORKDIR /data
 EXPOSE 9000 9001 9002
 STOPSIGNAL SIGTERM

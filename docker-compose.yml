@@ -3,7 +3,7 @@
 
 x-node: &node
   image: holdfast:local
-  build: .
+  pull_policy: never # node1 builds the image for all four; parallel builds of one tag can fail
   restart: unless-stopped
   stop_grace_period: 15s
   labels:
@@ -37,6 +37,7 @@ x-node: &node
 services:
   node1:
     <<: *node
+    build: .
     hostname: node1
     environment:
       <<: *environment

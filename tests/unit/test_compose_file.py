@@ -103,6 +103,13 @@ def test_four_nodes_have_four_volumes_of_their_own() -> None:
     assert set(used) < set(content["volumes"])
 
 
+def test_one_service_builds_the_image_that_all_nodes_use() -> None:
+    services = compose_file()["services"]
+    assert [name for name, service in services.items() if "build" in service] == ["node1"]
+    images = {(services[name]["image"], services[name]["pull_policy"]) for name in NODES}
+    assert images == {("holdfast:local", "never")}
+
+
 def test_each_node_starts_with_a_configuration_that_is_right(tmp_path: Path) -> None:
     create_env(tmp_path / ".env")
     content = interpolate(compose_file(), environment_file(tmp_path / ".env"))
@@ -167,7 +174,7 @@ def test_credentials_are_made_once(tmp_path: Path) -> None:
 # ---- the image -----------------------------------------------------------------------------------------
 def test_the_image_runs_as_an_ordinary_user() -> None:
     names = [name for name, _ in dockerfile()]
-    assert instruction("USER") == "holdfast"
+    assert instruction("USER") == "1500"  # Kubernetes cannot verify that a name is not root
     assert names.index("USER") < names.index("ENTRYPOINT")
 
 
