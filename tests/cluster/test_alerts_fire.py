@@ -24,13 +24,13 @@ from chaos.cluster import Cluster, finish
 from chaos.observer import wait_for
 from chaos.wire import Connection, WireError
 from chaos.world import NODES, ROOT, free_port, root_s3
+from tests.servers.prometheus import shortened_rules
 from tests.unit import documents
 
 from .report import REPORT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500)]
 
-UNITS = {"s": 1, "m": 60, "h": 3600}
 ONE_AWAY = {"NodeUnreachableExtended", "LockHealthDegraded"}
 TWO_AWAY = {
     "MultipleNodesUnreachable",
@@ -40,32 +40,13 @@ TWO_AWAY = {
 }
 
 
-def seconds(text: str) -> int:
-    return int(text[:-1]) * UNITS[text[-1]]
-
-
-def shortened(fold: int) -> dict[str, Any]:
-    """The rules of alerts.yml with `for` shortened by this, and windows by a fifth of it: they need samples."""
-    rules: dict[str, Any] = yaml.safe_load((ROOT / "alerts.yml").read_text())
-
-    def window(match: re.Match[str]) -> str:
-        return f"[{max(seconds(match[1]) * 5 // fold, 5)}s]"
-
-    for rule in [rule for group in rules["groups"] for rule in group["rules"]]:
-        if "for" in rule and fold > 1:
-            rule["for"] = f"{max(seconds(rule['for']) // fold, 1)}s"
-        if fold > 1:
-            rule["expr"] = re.sub(r"\[(\d+[smh])\]", window, rule["expr"])
-    return rules
-
-
 class Prometheus:
     """One that runs where the clients live."""
 
     def __init__(self, cluster: Cluster, folder: Path, fold: int) -> None:
         self.cluster = cluster
         targets = ["{}:{}".format(*cluster.world.s3(node)) for node in NODES]
-        (folder / "alerts.yml").write_text(yaml.safe_dump(shortened(fold)))
+        (folder / "alerts.yml").write_text(yaml.safe_dump(shortened_rules(fold)))
         pace = "1s" if fold > 1 else "5s"
         config = {
             "global": {"scrape_interval": pace, "evaluation_interval": pace},
