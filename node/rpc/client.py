@@ -12,7 +12,6 @@ from dataclasses import dataclass
 from functools import partial
 
 from node.errors import HoldfastError, TargetDown
-from node.guard.breaker import CLOSED
 from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS, assert_tables
 from node.guard.targets import Target
@@ -174,14 +173,13 @@ class Peers:
         )
 
     def tell(self, peer: str, method: Method, payload: bytes) -> None:
-        """Say something that needs no answer; best effort, dropped while the peer is away."""
+        """Sends a one-way message, also past an open breaker: no caller waits for it. It may arrive twice."""
         route = self._routes.get((peer, method))
         if route is None:
             return
-        link, target = route
-        now = self._clock.monotonic()
-        if target.breaker.state is CLOSED or not target.breaker.would_refuse(now):
-            link.tell(method, payload, now + _POLICIES[method].attempt_s, self._request_id())
+        link, _ = route
+        expires_at = self._clock.monotonic() + _POLICIES[method].attempt_s
+        link.tell(method, payload, expires_at, self._request_id())
 
     async def open_upload(self, peer: str, header: bytes, *, deadline: float) -> Upload:
         """A stream of bytes to a peer, which ends with its reply."""

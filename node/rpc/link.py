@@ -8,6 +8,9 @@ and no timer per call: a call is an entry in `_waiting`, its bound is the guard'
 When the stream breaks, everything that waits fails at once with TargetFailed, and the link dials again:
 at once after a session that worked, then with pauses of 100 ms growing to 1 s; a heartbeat from the
 peer (`kick`) ends the pause. While a link dials, calls queue; while it pauses, they fail at once.
+
+One-way messages release locks, and a lost release blocks its key for a lease. The link therefore keeps each one
+until the peer has replied to a later call, and sends what is left again in its next session.
 """
 
 from __future__ import annotations
@@ -75,6 +78,12 @@ class _Outgoing(msgspec.Struct):
     future: asyncio.Future[bytes] | None
 
 
+class _OneWay(msgspec.Struct):
+    message: _Outgoing
+    told_at: float
+    confirmed_by: int  # a reply to the call with this id, or to a later one
+
+
 class Link:
     def __init__(
         self,
@@ -105,6 +114,10 @@ class Link:
         self._queue: collections.deque[_Outgoing] = collections.deque()
         self._waiting: dict[int, asyncio.Future[bytes]] = {}
         self._next_id = 1
+        # At most half a queue, so that sending them again leaves room for calls.
+        self._unconfirmed: collections.deque[_OneWay] = collections.deque(
+            maxlen=limits.PEER_QUEUE_FRAMES // 2
+        )
         self._gate: asyncio.Future[None] | None = None  # the writer sleeps on it
         self._told: asyncio.TimerHandle | None = None  # a message without reply waits for company
         self._pause: asyncio.Future[None] | None = None
@@ -135,15 +148,31 @@ class Link:
         return future
 
     def tell(self, method: Method, payload: bytes, expires_at: float, request_id: str) -> None:
-        """Queue a message that wants no reply; dropped while the peer is away or the queue is full.
+        """Queues a message that wants no reply. It may arrive twice, or not at all if the peer stays away.
 
         It rides on the next call's batch, or goes by itself when none comes in TELL_WAIT_S.
         """
+        message = _Outgoing(method, payload, expires_at, request_id, None)
+        # Calls get their ids as they leave the queue, so no earlier call has this one.
+        later_call = self._next_id + len(self._queue)
+        self._unconfirmed.append(_OneWay(message, self._clock.monotonic(), later_call))
         if self.state is LinkState.READY and len(self._queue) < limits.PEER_QUEUE_FRAMES:
-            self._queue.append(_Outgoing(method, payload, expires_at, request_id, None))
+            self._queue.append(message)
             if self._told is None:
                 loop = asyncio.get_running_loop()
                 self._told = loop.call_later(limits.TELL_WAIT_S, self._open_gate)
+
+    def _tell_again(self) -> None:
+        """Queues the one-way messages that the last session may have lost, ahead of the calls that wait."""
+        now = self._clock.monotonic()
+        while self._unconfirmed and now - self._unconfirmed[0].told_at > limits.LOCK_LEASE_S:
+            self._unconfirmed.popleft()
+        for kept in reversed(self._unconfirmed):
+            kept.confirmed_by = self._next_id
+            late_s = now - kept.told_at
+            self._queue.appendleft(
+                msgspec.structs.replace(kept.message, expires_at=kept.message.expires_at + late_s)
+            )
 
     def _open_gate(self) -> None:
         if self._told is not None:
@@ -279,6 +308,7 @@ class Link:
             self.session = Session(name=name, connection=connection, openings=auth.OpeningSeal(key))
             self.state = LinkState.READY
             self._worked = True
+            self._tell_again()
             for ready in self._readiness:
                 if not ready.done():
                     ready.set_result(self.session)
@@ -346,7 +376,10 @@ class Link:
         """The answers of one message. What that was parsed into is freed with it, so it is never parsed into again."""
         batch = pb.Batch.FromString(body)  # type: ignore[arg-type]  # it takes any buffer
         self.on_life(self.peer)
+        unconfirmed = self._unconfirmed
         for reply in batch.replies:
+            while unconfirmed and unconfirmed[0].confirmed_by <= reply.id:
+                unconfirmed.popleft()
             future = self._waiting.pop(reply.id, None)
             if future is None or future.done():
                 continue  # its bound was reached, or its caller is gone

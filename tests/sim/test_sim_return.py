@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+import pytest
+
 from locks.messages import LockMode
 from tests.sim.test_sim_world import got, put
 from tests.sim.world import World, simulate
@@ -75,3 +77,26 @@ async def census(world: World) -> Any:
 
 def takes_writes(box: Any) -> bool:
     return box.serving and box.node.health.ready_write()[0]
+
+
+@pytest.mark.parametrize("outage_s", [0.0, 1.5])
+def test_a_lock_release_that_is_lost_with_its_link_is_sent_again(outage_s):
+    """With one more node offline, every lock server is needed, also the one that missed the release."""
+
+    async def scenario(world: World) -> None:
+        await world.start()
+        assert (await world.client.request(1, "PUT", "/bucket")).status == 200
+        writer, server = world.boxes[1].name, world.boxes[2].name
+        await put(world, 1, "key", b"first")
+        world.network.block(writer, server)
+        await asyncio.sleep(0.1)  # the release is on its way, and cannot arrive
+        assert world.engine(2).locks.table.claims.size
+        assert world.network.drop_connections(writer, server)
+        await asyncio.sleep(outage_s)
+        world.network.free(writer, server)
+        await asyncio.sleep(1.5)
+        world.power_off(GONE)
+        await put(world, 3, "key", b"second")
+        assert await got(world, 2, "key") == b"second"
+
+    assert simulate(scenario, seed=1).anomalies == []
