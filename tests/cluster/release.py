@@ -14,7 +14,7 @@ import pytest
 from .dev_world import ROOT
 
 RELEASED = "76d3550"
-LEVEL = "2"  # its feature level
+LEVELS = {RELEASED: "2", "ebd8a24": "3"}  # the feature level of each released commit
 
 
 def unpack(folder: Path, commit: str = RELEASED) -> Path:

@@ -1,4 +1,4 @@
-"""A cluster of the last release gets today's program node by node while clients write, and goes back the same way.
+"""A cluster of each released commit gets today's program node by node while clients write, and goes back the same way.
 
 A client that repeats on another node notices nothing; what either program has stored, the other reads.
 """
@@ -18,23 +18,28 @@ from .dev_world import CREDENTIALS, ROOT, DevWorld
 from .holdings import Holdings, ask, connect, differences, of_account, of_identities
 from .ledger import Ledger
 from .neighbours import take_turns
-from .release import LEVEL, unpack
+from .release import LEVELS, unpack
 
 pytestmark = pytest.mark.timeout(600)
 LEDGER = "ledger"
 ROOT_KEY = (CREDENTIALS.user, CREDENTIALS.password)
 
 
+@pytest.fixture(scope="module", params=LEVELS)
+def commit(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return unpack(tmp_path_factory.mktemp("released"))
+def released(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return unpack(tmp_path_factory.mktemp("released"), commit)
 
 
 @pytest.fixture
-def world(released: Path) -> Iterator[DevWorld]:
+def world(commit: str, released: Path) -> Iterator[DevWorld]:
     """Every node has the released program."""
     # Today's program keeps the way back open at the level of the older one.
-    world = DevWorld(drives=1, HOLDFAST_FEATURE_LEVEL=LEVEL)
+    world = DevWorld(drives=1, HOLDFAST_FEATURE_LEVEL=LEVELS[commit])
     world.programs = dict.fromkeys(world.numbers, released)
     # Half of the nodes get workers with it: the older ones, and those without, must not notice.
     world.of_today = {node: {"HOLDFAST_WORKERS": "2"} for node in (1, 3)}
