@@ -5,13 +5,16 @@ day (UTC), since objects expire at midnight, and again after its settings change
 so it goes on after a restart, or at another node. Two nodes that walk at once harm nothing: each deletion is judged
 again on the version that is there at that moment, in the condition of its own delete, and a version that is protected
 stays (node.objects.object_lock). While a drive is away nothing is deleted; the space would not come back anyway.
+
+A version that has not reached its replication target does not expire. A bucket in which something failed is walked
+again every hour, and the failure stays in the status until a walk succeeds.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Protocol
 
@@ -19,7 +22,7 @@ import msgspec
 
 from node.buckets.documents import Documents
 from node.buckets.pace import Pace
-from node.errors import ClientError, HoldfastError
+from node.errors import ClientError, DataCorrupt, HoldfastError
 from node.features.cold import ColdStorage
 from node.limits import (
     COLD_AT_ONCE,
@@ -32,6 +35,7 @@ from node.limits import (
     LOOK_AFTER_FAILURE_S,
 )
 from node.model.buckets import BucketInfo
+from node.model.changes import is_unreplicated
 from node.model.cold import place_of
 from node.model.lifecycle_rules import LIFECYCLE, Rule, class_due, due_ns, expiry, rules_of
 from node.model.listings import ListedVersion, UploadInfo
@@ -68,11 +72,16 @@ class Place(msgspec.Struct, frozen=True):
 
 
 class Progress(msgspec.Struct):
-    """What the nodes keep of the walks. `done`: the day and the generation for which a bucket was walked."""
+    """What the nodes keep of the walks. `done`: the day and the generation for which a bucket was walked.
+
+    `failure`: the first one of the walk at `place`. `failed`: the first failure of each bucket's last finished walk.
+    """
 
     done: dict[str, str] = {}
     place: Place = Place()
     finished_s: float = 0.0  # wall clock: when every bucket was last found done
+    failure: str = ""
+    failed: dict[str, str] = {}
 
 
 @dataclass(slots=True)
@@ -124,7 +133,12 @@ class Lifecycle:
         self._log = log
         self._day_ns = int(day_s * 1e9)
         self._look_s = min(LIFECYCLE_LOOK_S, day_s / 20)
-        self._rests_until = 0.0
+        self._retry_s = day_s / 24
+        self._rests_until = self._retries_at = 0.0
+        self._problem = ""  # why no walk can run
+        self._failure = ""  # see Progress
+        self._failed: dict[str, str] = {}
+        self._cold_problem = ""
         self.status = LifecycleStatus()
 
     async def turn(self) -> None:
@@ -135,19 +149,27 @@ class Lifecycle:
             status.cold_objects = status.cold_bytes = 0
             return
         status.cold_objects, status.cold_bytes = there.objects, there.size_bytes
+        if self._cold_problem and not there.problem:  # a target has recovered
+            self._rests_until = self._retries_at = 0.0
+        self._cold_problem = there.problem
         now = self._clock.monotonic()
-        if now < self._rests_until:
-            return
-        self._rests_until = now + self._look_s
-        try:
-            await self._work(now + LIFECYCLE_TURN_S)
-        except HoldfastError as error:
-            self._note(str(error))
-        status.problem = status.problem or there.problem
-        if status.problem:
-            self._rests_until = min(self._rests_until, now + LOOK_AFTER_FAILURE_S)
+        if now >= self._rests_until:
+            self._rests_until = now + self._look_s
+            try:
+                await self._work(now + LIFECYCLE_TURN_S)
+            except HoldfastError as error:
+                self._problem = str(error)
+            if self._problem or self._failed:
+                self._rests_until = min(self._rests_until, now + LOOK_AFTER_FAILURE_S)
+        self._report()
 
-    def _note(self, problem: str) -> None:
+    def _fail(self, failure: str) -> None:
+        self._failure = self._failure or failure
+        self._report()
+
+    def _report(self) -> None:
+        failure = self._failure or min(self._failed.values(), default="")
+        problem = self._problem or self._cold.status.problem or failure
         if problem and problem != self.status.problem:
             self._log.warning("the lifecycle of objects waits", reason=problem)
         self.status.problem = problem
@@ -166,9 +188,13 @@ class Lifecycle:
         status.finished_s = progress.finished_s
         today = int(self._clock.now() * 1e9) // self._day_ns
         marks = {name: f"{today}.{info.generation}" for name, info in with_rules.items()}
+        progress.failed = {name: text for name, text in progress.failed.items() if name in marks}
+        self._failed, self._failure = progress.failed, ""
+        if self._clock.monotonic() >= self._retries_at:
+            progress.done = {n: mark for n, mark in progress.done.items() if n not in self._failed}
         left = [name for name, mark in marks.items() if progress.done.get(name) != mark]
         away = self._away()
-        self._note(f"{away} drives are away" if left and away else "")
+        self._problem = f"{away} drives are away" if left and away else ""
         if not left or away:
             status.bucket = ""
             return
@@ -178,13 +204,19 @@ class Lifecycle:
         for name in sorted(left, key=lambda name: (name != begun, name)):
             status.bucket = name
             place = progress.place if name == begun else Place(bucket=name)
+            self._failure = progress.failure if name == begun else ""
             progress.place = await self._walk(with_rules[name], place, until)
             if progress.place.bucket:
                 break
             progress.done[name] = marks[name]
+            progress.failed.pop(name, None)
+            if self._failure:
+                progress.failed[name], self._failure = self._failure, ""
+                self._retries_at = self._clock.monotonic() + self._retry_s
         else:
             status.bucket = ""
             status.finished_s = progress.finished_s = self._clock.now()
+        progress.failure = self._failure
         data = msgspec.json.encode(progress)
         await self._documents.write(_NAME, data, expected=None, deadline=self._deadline())
 
@@ -213,7 +245,10 @@ class Lifecycle:
             for version, following in zip(versions, (*page.versions[1:], None), strict=False):
                 lone = version.is_latest and (following is None or following.key != version.key)
                 found = self._due(rules, version, place, lone=lone)
-                due += [found] if found is not None else []
+                if found is not None and is_unreplicated(version.record, info.settings):
+                    self.status.protected += 1
+                elif found is not None:
+                    due.append(_once_replicated(found, info))
                 if found is None and (name := self._class_due(rules, version, place)):
                     leaving.append((version, name))
                 older = 0 if version.is_latest or version.key != place.key else place.older
@@ -260,14 +295,13 @@ class Lifecycle:
         )
 
     async def _move(self, bucket: str, leaving: tuple[ListedVersion, str]) -> None:
-        """Again is harmless. Where the endpoint is down, all that is due stays, and goes another day."""
+        """Again is harmless. Where the endpoint is down, all that is due stays until the next walk."""
         version, name = leaving
         try:
             await self._cold.move(bucket, version.key, version.version_id, name)
-        except ClientError:
-            pass  # it changed since it was listed
         except HoldfastError as error:
-            self._note(f"{bucket}/{version.key}: {error}")
+            if not _has_changed(error):
+                self._fail(f"{bucket}/{version.key}: {error}")
 
     def _due(
         self, rules: tuple[Rule, ...], version: ListedVersion, place: Place, *, lone: bool
@@ -323,15 +357,15 @@ class Lifecycle:
         return _Due(what=what, key=key, version=named, still=still, place=place)
 
     async def _expire(self, bucket: str, due: Sequence[_Due]) -> None:
-        """One key must not hold up the others; tomorrow it is due again."""
+        """One key must not hold up the others; the next walk tries it again."""
         outcomes = await self._objects.expire_all(bucket, due, deadline=self._deadline())
         for one, outcome in zip(due, outcomes, strict=True):
             if outcome is None:
                 self._count(one.what)
             elif isinstance(outcome, Protected):
                 self.status.protected += 1
-            elif not isinstance(outcome, ClientError):  # else it changed since it was listed
-                self._note(f"{bucket}/{one.key}: {outcome}")
+            elif not _has_changed(outcome):
+                self._fail(f"{bucket}/{one.key}: {outcome}")
 
     def _count(self, what: str) -> None:
         self.status.expired += 1
@@ -357,7 +391,7 @@ class Lifecycle:
             except ClientError:
                 pass  # completed or aborted since it was listed
             except HoldfastError as error:  # as with objects
-                self._note(f"{bucket}/{upload.key}: {error}")
+                self._fail(f"{bucket}/{upload.key}: {error}")
             else:
                 self._count("upload")
 
@@ -374,3 +408,17 @@ class Lifecycle:
             due = [upload for upload in page.uploads if is_due(upload)]
             await self._pace.each(due, abort, at_once=LIFECYCLE_AT_ONCE, until=until)
             key, upload_id = page.next_key, page.next_upload_id
+
+
+def _once_replicated(due: _Due, info: BucketInfo) -> _Due:
+    """A resync may mark the version as pending between the listing and its deletion."""
+
+    def still(record: Record, current: bool) -> bool:
+        return due.still(record, current) and not is_unreplicated(record, info.settings)
+
+    return replace(due, still=still)
+
+
+def _has_changed(error: HoldfastError) -> bool:
+    """Returns whether the error only says that the version changed after it was listed."""
+    return isinstance(error, ClientError) and not isinstance(error, DataCorrupt)

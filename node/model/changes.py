@@ -83,5 +83,14 @@ def told(record: Record, destination: str, count: int) -> Record:
     return lacking(record, destination, ())
 
 
+def is_unreplicated(record: Record, settings: Mapping[str, str]) -> bool:
+    """Returns whether a destination of the bucket's enabled rules should have the version, and lacks its data."""
+    if REPLICATION not in settings:
+        return False
+    lacks = {name for name, state in states(record).items() if state is not State.COMPLETED}
+    lacks -= changes_of(record).behind
+    return any(rule.destination in lacks for rule in rules_of(settings[REPLICATION]))
+
+
 def _noted(record: Record, changes: Changes) -> Record:
     return records.replace(record, system={**record.system, _CHANGES: str(changes)})

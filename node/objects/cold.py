@@ -7,7 +7,7 @@ from typing import Protocol
 
 import xxhash
 
-from node.errors import QuorumLost
+from node.errors import DataCorrupt
 from node.limits import COLD_BLOCK_BYTES
 from node.model.cold import Place
 from node.model.objects import MemoryCredit
@@ -39,14 +39,20 @@ class ColdReading:
         while at < self.end:
             number = at // COLD_BLOCK_BYTES
             first = number * COLD_BLOCK_BYTES
-            past = min(first + COLD_BLOCK_BYTES, self.record.size)
-            data = await self._read(self._place, first, past)
-            expected = self._place.sums[number * _SUM_BYTES : (number + 1) * _SUM_BYTES]
-            if len(data) != past - first or xxhash.xxh3_64_digest(data) != expected:
-                raise QuorumLost(f"{self._place.target} has other data than was written there")
-            until = min(past, self.end)
+            data = await self._block(number)
+            until = min(first + len(data), self.end)
             yield memoryview(data)[at - first : until - first]
             at = until
+
+    async def _block(self, number: int) -> bytes:
+        first = number * COLD_BLOCK_BYTES
+        past = min(first + COLD_BLOCK_BYTES, self.record.size)
+        expected = self._place.sums[number * _SUM_BYTES : (number + 1) * _SUM_BYTES]
+        for _ in range(2):  # a block that was damaged in transit is intact the second time
+            data = await self._read(self._place, first, past)
+            if len(data) == past - first and xxhash.xxh3_64_digest(data) == expected:
+                return data
+        raise DataCorrupt(f"{self._place.target} returned other data than was written there")
 
     async def close(self) -> None:
         """Nothing is held there."""

@@ -10,6 +10,7 @@ import pytest
 
 from node.errors import CodedError, NoSuchKey, Unavailable
 from node.features import cold as cold_storage
+from node.features import cold_transfer
 from node.limits import MIB
 from node.model import cold
 from node.model.lifecycle_rules import rules_of
@@ -19,7 +20,7 @@ from node.runtime.http import Answer
 from tests.fakes.cluster_world import simulate_with
 from tests.unit.test_objects_everyday import content
 from tests.unit.test_objects_moving import move
-from tests.unit.test_objects_replication import Mirrored
+from tests.unit.test_objects_replication import TO_COPY, Mirrored
 
 DAY_S, GRACE_S = 400.0, 300.0
 THERE = "archive"
@@ -61,7 +62,7 @@ class Archiving(Mirrored):
 @pytest.fixture(autouse=True)
 def small_and_quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cold_storage, "COLD_GRACE_S", GRACE_S)
-    for module in (cold_storage, cold_reading):
+    for module in (cold_transfer, cold_reading):
         monkeypatch.setattr(module, "COLD_BLOCK_BYTES", BLOCK)
 
 
@@ -163,16 +164,18 @@ class Apart(Archiving):
             kept.pop(url, None)
         elif url not in kept:
             return Answer(404, {}, b"<Code>NoSuchKey</Code>")
-        elif method == "GET":
-            first, last = headers["range"].removeprefix("bytes=").split("-")
-            return Answer(206, {}, kept[url][int(first) : int(last) + 1])
-        elif not self.told:
-            self.told = True
-            asyncio.get_running_loop().call_later(1, self.power_off, 1)
-            self.lose = lambda sender, target, what: (
-                sender == self.names[0] != target and what in ("COMMIT", "FINISH")
-            )
-        return Answer(200, {"content-length": str(len(kept.get(url, b"")))}, b"")
+        else:
+            if not self.told:
+                self.told = True
+                asyncio.get_running_loop().call_later(1, self.power_off, 1)
+                self.lose = lambda sender, target, what: (
+                    sender == self.names[0] != target and what in ("COMMIT", "FINISH")
+                )
+            span = headers["range"].removeprefix("bytes=")
+            first, last = span.split("-")
+            described = {"content-range": f"bytes {span}/{len(kept[url])}"}
+            return Answer(206, described, kept[url][int(first) : int(last) + 1])
+        return Answer(200, {}, b"")
 
 
 @pytest.mark.parametrize("nodes", [2, 4])
@@ -216,7 +219,7 @@ def test_an_endpoint_that_loses_power_before_it_answers_keeps_nothing_for_good()
         await world.begin()
         await world.write("k", LARGE)
         await world.midnight()
-        await world.work()
+        await world.work(1)
         assert cold.storage_class(await world.record()) == "STANDARD"
         assert len(await world.keys(bucket=THERE)) == 1
         for _ in range(2):
@@ -299,6 +302,82 @@ def test_a_restored_object_is_here_for_its_days() -> None:
         record = await world.record()
         assert cold.RESTORE_HEADER not in record.headers and cold.storage_class(record) == "COLD"
         assert await world.get("k") == LARGE
+
+    run(story)
+
+
+def test_an_object_that_is_overwritten_while_its_restored_copy_expires_keeps_its_data() -> None:
+    class Overwriting(Archiving):
+        armed = False
+
+        async def request(self, method: str, url: str, *what: Any, **how: Any) -> Answer:
+            if self.armed and "/holdfast/" in url:
+                self.armed = False
+                await self.write("k", LARGE[::-1], at=2)
+            return await super().request(method, url, *what, **how)
+
+    async def story(world: Overwriting) -> None:
+        await world.begin()
+        await world.write("k", LARGE)
+        await world.midnight()
+        await world.work()
+        until_s = world.clock.now() + 100
+        await world.on(1, lambda o, d: o.restore("bucket", "k", "null", until_s, deadline=d))
+        await world.midnight()
+        world.armed = True
+        await world.spawn(world.node(1).life, world.node(1).engine.cold.turn())
+        assert not world.armed
+        assert await world.get("k") == LARGE[::-1]
+
+    simulate_with(Overwriting, story)
+
+
+def test_a_failed_transition_stays_in_the_status_and_is_tried_again_the_same_day() -> None:
+    async def story(world: Archiving) -> None:
+        await world.begin()
+        await world.write("k", LARGE)
+        await world.midnight()
+        denied = Answer(403, {}, b"<Error><Code>AccessDenied</Code></Error>")
+        world.fault = lambda method, url: denied
+        status = world.node(1).engine.lifecycle.status
+        for _ in range(4):
+            await world.work(1)
+            assert "403 AccessDenied" in status.problem and status.cold_objects == 0
+        world.fault = lambda method, url: None
+        await world.work(4)
+        assert (status.problem, status.cold_objects, status.cold_bytes) == ("", 1, len(LARGE))
+
+    run(story)
+
+
+def test_a_version_does_not_expire_before_it_is_replicated() -> None:
+    expiration = (
+        "<LifecycleConfiguration><Rule><ID>r</ID><Filter/><Status>Enabled</Status>"
+        "<Expiration><Days>1</Days></Expiration><NoncurrentVersionExpiration>"
+        "<NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration></Rule></LifecycleConfiguration>"
+    )
+
+    async def story(world: Archiving) -> None:
+        async def versions(bucket: str) -> list[bool]:
+            page = await world.on(1, lambda o, d: o.list_versions(bucket, deadline=d))
+            return [one.is_marker for one in page.versions]
+
+        await world.make("copy", versioning="Enabled")
+        await world.make(
+            "bucket", versioning="Enabled", lifecycle=expiration, replication=TO_COPY % "copy"
+        )
+        for data in (b"old", b"new"):
+            await world.write("k", data)
+        for _ in range(3):
+            await world.midnight()
+        await world.work()
+        assert await versions("bucket") == [False, False]
+        assert world.node(1).engine.lifecycle.status.protected == 2
+        await world.turns()
+        await world.midnight()
+        await world.work()
+        assert await versions("copy") == [False, False]
+        assert await versions("bucket") == [True, False]
 
     run(story)
 

@@ -18,7 +18,6 @@ from node.errors import (
 from node.limits import SYNC_BUDGET_S
 from node.model import cold
 from node.model.objects import Reading
-from node.objects.cold import ColdReading
 from node.objects.use_cases.parts import Parts
 from node.objects.use_cases.revising import Revisions
 from node.objects.versions import Home
@@ -115,8 +114,8 @@ class ColdCases:
                 if not part.size:
                     parts.append(part)
                     continue
-                reading = ColdReading(
-                    self._parts.cold_data, cold.whole(away), place, begin, begin + part.size
+                reading = await self._parts.reader.stored(
+                    found, begin, begin + part.size, deadline=deadline
                 )
                 one = await self._parts.intake.store(
                     view,
