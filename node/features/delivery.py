@@ -121,6 +121,7 @@ class _Memory:
     seen: frozenset[Name] = frozenset()
     done: set[Name] = field(default_factory=set)  # and still in a document
     rests: dict[Lane, _Rest] = field(default_factory=dict)
+    problems: dict[str, str] = field(default_factory=dict)  # the last failure of each target
     busy: set[Lane] = field(default_factory=set)
     workers: set[asyncio.Future[None]] = field(default_factory=set)
 
@@ -189,6 +190,10 @@ class Delivery:
             self._log.warning("events wait", reason=problem)
         self.status.problem = problem
 
+    def _note_targets(self) -> None:
+        """Reports every failing target, so that one does not hide another."""
+        self._note("; ".join(text for _, text in sorted(self._memory.problems.items())))
+
     async def _work(self) -> None:
         memory = self._memory
         memory.held = await self._look()
@@ -201,8 +206,9 @@ class Delivery:
             lane: rest for lane, rest in memory.rests.items() if len(lane) == 1 or lane in lanes
         }
         self._count()
+        memory.problems = {t: text for t, text in memory.problems.items() if self.status.waiting[t]}
+        self._note_targets()
         if not events:
-            self._note("")
             return
         until = self._clock.monotonic() + EVENTS_TURN_S
         turns = iter(lanes.items())
@@ -229,12 +235,12 @@ class Delivery:
 
     def _count(self) -> None:
         memory = self._memory
-        left = [
-            event
+        left = {  # an event may be queued twice
+            event.name: event
             for held in memory.held.values()
             for event in held.events
             if event.name not in memory.done
-        ]
+        }.values()
         self.status.waiting = Counter(event.target for event in left)
         self._observer.events_waiting(len(left))
         now_s = self._clock.now()
@@ -333,12 +339,14 @@ class Delivery:
                 failing = target if failure.whole else lane
                 memory.rests.setdefault(failing, _Rest()).failed(self._clock.monotonic())
                 self._observer.event_sent("failed")
-                self._note(failure.text)
+                memory.problems[event.target] = failure.text
+                self._note_targets()
                 return
             memory.rests.pop(target, None)
             memory.rests.pop(lane, None)
-            if not memory.rests:
-                self._note("")
+            if not any(other[0] == event.target for other in memory.rests):
+                memory.problems.pop(event.target, None)
+                self._note_targets()
             self._end(memory, event, "delivered")
 
     def _end(self, memory: _Memory, event: Event, outcome: str) -> None:

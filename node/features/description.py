@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
 from datetime import UTC, datetime
 from urllib.parse import urlencode
 from xml.sax.saxutils import escape
@@ -20,6 +21,15 @@ from node.protocol.record import Record
 Canned = Callable[
     [str], str
 ]  # the canned list that is nearest to one as it is kept (node.s3.authorization.acl)
+
+_NO_ACLS = frozenset({"AccessControlListNotSupported", "NotImplemented"})  # only policies apply
+
+
+def unexpired(protection: Protection, now_s: float) -> Protection:
+    """Returns the protection without a retention that has ended: S3 servers refuse a date in the past."""
+    if protection.retains(int(now_s * 1e9)):
+        return protection
+    return replace(protection, mode=None, until_ns=0)
 
 
 def headers_of(record: Record, protection: Protection) -> dict[str, str]:
@@ -67,13 +77,11 @@ class Description:
             try:
                 await self._put(Aspect.ACL, "", {"x-amz-acl": canned(record.system.get(ACL, ""))})
             except CodedError as error:
-                if error.code != "AccessControlListNotSupported":  # else policies alone count there
+                if error.code not in _NO_ACLS:
                     raise
 
     async def _tags(self, tags: Mapping[str, str]) -> None:
-        if not tags:
-            await self._there.call("DELETE", self._key, ((Aspect.TAGS, ""), *self._version))
-            return
+        """An empty set removes the tags without the permission that DeleteObjectTagging needs."""
         listed = "".join(
             f"<Tag><Key>{escape(name)}</Key><Value>{escape(value)}</Value></Tag>"
             for name, value in tags.items()
@@ -89,7 +97,7 @@ class Description:
         try:
             await self._put(Aspect.RETENTION, document)
         except CodedError as error:
-            if error.code != "AccessDenied":
+            if error.code not in ("AccessDenied", "InvalidRequest"):  # AWS's, MinIO's
                 raise
             # One in GOVERNANCE mode was made weaker here, by somebody who might.
             await self._put(
@@ -112,7 +120,8 @@ class Description:
 
 
 def _date(time_ns: int) -> str:
-    return f"{datetime.fromtimestamp(time_ns / 1e9, UTC):%Y-%m-%dT%H:%M:%S}Z"
+    seconds, rest_ns = divmod(time_ns, 1_000_000_000)
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{rest_ns // 1_000_000:03}Z"
 
 
 def text_of(value: str) -> str:

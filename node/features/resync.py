@@ -10,7 +10,7 @@ document, so that another node goes on. It waits while enough is queued, so clie
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from itertools import groupby
 from typing import Protocol
@@ -36,7 +36,7 @@ from node.model.replication import REPLICATION, STAYS, State, Walk, destinations
 from node.objects.service import Objects
 from node.quorum.sets import SYSTEM_BUCKET, Cluster
 
-_PAGE = 1000
+RESYNC_PAGE = 1000
 
 
 class Log(Protocol):
@@ -105,12 +105,8 @@ class Resync:
 
     async def _work(self, until: float) -> bool:
         """-> whether there is more to do at once."""
-        entries, _ = await self._lister.entries(
-            SYSTEM_BUCKET, prefix=PREFIX.encode(), after=b"", limit=_PAGE, deadline=self._deadline()
-        )
         more = False
-        for entry in entries:
-            bucket = entry.key.decode().removeprefix(PREFIX)
+        async for bucket in self._walked_buckets():
             walk = await self._walks.read(bucket, deadline=self._deadline())
             if not walk.is_under_way:
                 if self._clock.now() - walk.finished_s < REPLICATION_WALK_S:
@@ -124,6 +120,19 @@ class Resync:
                 walk = await self._page(info, walk)
             more = more or (walk.is_under_way and self._has_room())
         return more
+
+    async def _walked_buckets(self) -> AsyncIterator[str]:
+        after: bytes | None = b""
+        while after is not None:
+            entries, after = await self._lister.entries(
+                SYSTEM_BUCKET,
+                prefix=PREFIX.encode(),
+                after=after,
+                limit=RESYNC_PAGE,
+                deadline=self._deadline(),
+            )
+            for entry in entries:
+                yield entry.key.decode().removeprefix(PREFIX)
 
     async def _replicated(self, bucket: str) -> BucketInfo | None:
         """None where the bucket or its rules are gone."""
@@ -144,7 +153,7 @@ class Resync:
             info.name,
             after=walk.key,
             after_version=walk.version,
-            limit=_PAGE,
+            limit=RESYNC_PAGE,
             deadline=self._deadline(),
         )
         keys = [list(versions) for _, versions in groupby(page.versions, key=lambda one: one.key)]

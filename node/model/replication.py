@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import lru_cache
+from urllib.parse import parse_qsl, urlencode
 from xml.etree.ElementTree import Element
 
 import msgspec
@@ -33,6 +34,7 @@ REPLICA_HEADER = "x-holdfast-replica"  # of the request that brings a version: i
 LATE = " late"  # behind the version in an event: newer ones may have arrived before
 _ARRIVING = "replica"  # the same in the annotations that a request gives
 _EXACT = " exact"
+_REMOTE_IDS = "replica_ids"  # among a version's annotations: the ids that destinations gave it
 _BUCKET = re.compile(
     r"arn:[a-z-]+:s3:([A-Za-z0-9_-]{0,80}):[0-9]*:([a-z0-9][a-z0-9.-]{1,61}[a-z0-9])"
 )
@@ -256,6 +258,18 @@ def marked(record: Record, changes: Mapping[str, State]) -> Record:
     """The record with other states of some destinations."""
     text = " ".join(f"{name}={state}" for name, state in (states(record) | dict(changes)).items())
     return records.replace(record, system={**record.system, REPLICATION: text})
+
+
+def remote_ids(record: Record) -> dict[str, str]:
+    """Returns the version's id at each destination that assigned one of its own."""
+    return dict(parse_qsl(record.system.get(_REMOTE_IDS, "")))
+
+
+def with_remote_id(record: Record, destination: str, version_id: str) -> Record:
+    if not version_id:
+        return record
+    text = urlencode(remote_ids(record) | {destination: version_id})
+    return records.replace(record, system={**record.system, _REMOTE_IDS: text})
 
 
 def begun(record: Record, settings: Mapping[str, str], key: str) -> Record:

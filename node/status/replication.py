@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from node.console import models
 from node.errors import CodedError
-from node.model.replication import REPLICATION, rules_of
+from node.model.replication import LATE, REPLICATION, rules_of
 
 if TYPE_CHECKING:
     from node.status.parts import Engine
@@ -26,9 +26,12 @@ async def replication(
     now_s = engine.cluster.clock.now()
     destinations = []
     for name in sorted(names | {event.target for event in events}):
-        times = [event.time_s for event in events if event.target == name]
+        waiting = [event for event in events if event.target == name]
+        # A resync, or a change of its tags, queues a version again.
+        versions = {(event.key, event.record.removesuffix(LATE)) for event in waiting}
+        times = [event.time_s for event in waiting]
         oldest_s = max(now_s - min(times), 0.0) if times else None
-        destinations.append(models.Destination(name=name, waiting=len(times), oldest_s=oldest_s))
+        destinations.append(models.Destination(name=name, waiting=len(versions), oldest_s=oldest_s))
     walk = await engine.walks.read(bucket, deadline=deadline)
     return models.Replication(
         bucket=bucket,

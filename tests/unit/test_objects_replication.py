@@ -401,15 +401,17 @@ def test_endpoints_of_others_never_get_an_older_version_behind_a_newer_one() -> 
         await bucket(world, "here")
         await bucket(world, "there")
         old = await put(world, "k", b"old")
-        await put(world, "k", b"new")
-        await put(world, "alone")
+        both = [await put(world, "both", data) for data in (b"old", b"new")]
         await rules(world, to="there")
         world.fault = of_others
+        await put(world, "k", b"new")
+        await world.turns()
         await world.on(3, lambda o, d: o.resync("here", deadline=d))
         await walked(world)
         assert await state(world, "k", old.version_id) == "FAILED"
-        assert await state(world, "k") == await state(world, "alone") == "COMPLETED"
-        assert len(await versions(world, "there")) == 2
+        assert await state(world, "k") == "COMPLETED"
+        assert [await state(world, "both", one.version_id) for one in both] == ["COMPLETED"] * 2
+        assert len(await versions(world, "there")) == 3
 
     run(story)
 
@@ -421,8 +423,9 @@ def test_a_holdfast_behind_a_proxy_gets_older_versions_as_well() -> None:
         await bucket(world, "here")
         await bucket(world, "there")
         old = await put(world, "k", b"old")
-        await put(world, "k", b"new")
         await rules(world, to="there")
+        await put(world, "k", b"new")
+        await world.turns()
         busy = [Answer(503, {"server": "nginx"}, b"<html>")] * 2
 
         def proxy(method: str, url: str) -> Answer | None:
@@ -474,5 +477,67 @@ def test_a_version_that_is_refused_for_days_has_failed(monkeypatch: pytest.Monke
         await asyncio.sleep(31)
         await world.turns()
         assert await state(world, "bad") == "FAILED"
+
+    run(story)
+
+
+def test_a_version_that_is_queued_twice_counts_once() -> None:
+    async def story(world: Mirrored) -> None:
+        await bucket(world, "here", to="there")
+        world.fault = lambda method, url: Answer(503, {}, b"")
+        for data in (b"1", b"2"):
+            await put(world, "k", data)
+        assert (await walked(world)).lined_up == 2
+        told = await world.on(
+            2, lambda _, d: replication(world.node(2).engine, "here", "", deadline=d)
+        )
+        assert [one.waiting for one in told.destinations] == [2]
+        assert world.node(1).engine.replication.status.waiting.total() == 2
+
+    run(story)
+
+
+def test_every_failing_target_is_reported_with_its_own_error() -> None:
+    """Also after its circuit breaker has opened."""
+
+    async def story(world: Mirrored) -> None:
+        codes = {"one": "ExpiredToken", "two": "PermanentRedirect"}
+        for name in codes:
+            await bucket(world, f"to-{name}", to=name)
+            await bucket(world, name)
+            for number in range(12):
+                await put(world, f"k{number}", to=f"to-{name}")
+
+        def fault(method: str, url: str) -> Answer | None:
+            code = codes.get(httpx.URL(url).path.split("/")[1])
+            return Answer(400, {}, f"<Error><Code>{code}</Code></Error>".encode()) if code else None
+
+        world.fault = fault
+        for _ in range(10):
+            await world.turns()
+            problem = world.node(1).engine.replication.status.problem
+            assert "one answered 400 ExpiredToken" in problem, problem
+            assert "two answered 400 PermanentRedirect" in problem, problem
+        del codes["one"]
+        await asyncio.sleep(limits.EVENTS_REST_MOST_S)
+        await world.turns(10)
+        problem = world.node(1).engine.replication.status.problem
+        assert "ExpiredToken" not in problem and "PermanentRedirect" in problem
+
+    run(story)
+
+
+def test_a_resync_reaches_buckets_beyond_the_first_page(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.features.resync.RESYNC_PAGE", 1)
+
+    async def story(world: Mirrored) -> None:
+        await bucket(world, "there")
+        await bucket(world, "first", to="there")
+        await bucket(world, "here")
+        await put(world, "k")
+        await rules(world, to="there")
+        await world.on(3, lambda o, d: o.resync("here", deadline=d))
+        assert (await walked(world)).finished_s
+        assert await state(world, "k") == "COMPLETED"
 
     run(story)
