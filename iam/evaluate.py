@@ -223,7 +223,7 @@ def evaluate(policies: Iterable[Document | CompiledPolicy], request: Request) ->
 
 def by_permissions(request: Request, decide: Callable[[Request], Decision]) -> Decision:
     """Decide a request once for each permission that MinIO requires for it, and combine the results."""
-    refusals = []
+    refusals: list[Decision] = []
     for permissions in required(request):
         found = {decide(replace(request, permission=each)) for each in permissions}
         if found == {Decision.ALLOW}:

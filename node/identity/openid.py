@@ -261,7 +261,7 @@ def _values(what: str, claim: object) -> tuple[str, ...]:
     """Returns every value of a claim. Refuses the token rather than drop one: a Deny may name it."""
     if claim is None:
         return ()
-    values = claim if isinstance(claim, list) else [claim]
+    values: list[Any] = claim if isinstance(claim, list) else [claim]
     if len(values) > limits.OPENID_CLAIM_VALUES:
         raise _invalid(
             f"its {what} has {len(values)} values, and the limit is {limits.OPENID_CLAIM_VALUES}"
