@@ -29,6 +29,8 @@ from node.shards.reader import MemoryReading, ObjectReading
 from node.shards.streams import ShardSources
 from node.shards.writer import Intake, Stored
 
+_UPLOAD_PARTS = records.catalog_key(records.SYSTEM_BUCKET, "part/")
+
 
 @dataclass(slots=True)
 class _Copy:
@@ -133,6 +135,8 @@ class Migrator:
         """Each part of the version, durable in `home` or ready to travel with the commit."""
         record, copy = found.record, _Copy()
         assert record is not None
+        # The completed object will refer to the shard files of an upload's part, however small it is.
+        may_inline = len(record.parts) == 1 and not found.key.startswith(_UPLOAD_PARTS)
         begin = 0
         sealed = SEALS in record.system
         try:
@@ -155,7 +159,7 @@ class Migrator:
                         turned,
                         ReadingBody(reading),
                         number=part.number,
-                        may_inline=len(record.parts) == 1,
+                        may_inline=may_inline,
                         budget_s=SYNC_BUDGET_S,
                     )
                 finally:
