@@ -73,17 +73,20 @@ def _import(
     ],
     dry_run: DryRun = False,
     partial: Partial = False,
+    all_locked: Annotated[
+        bool,
+        typer.Option(
+            "--all-locked", help="Trust an archive that marks every bucket as versioned and locked."
+        ),
+    ] = False,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
     """Make the buckets of a MinIO with its settings, or give these to the buckets that are here."""
-    typer.echo(
-        "Versions and object lock: MinIO writes them as on for every bucket. Only suspended versions and default "
-        "retentions are taken; set the others yourself."
-    )
     take_in(
         "/buckets/import",
         archive,
+        (("all_locked", "true"),) if all_locked else (),
         dry_run=dry_run,
         partial=partial,
         endpoint=endpoint,

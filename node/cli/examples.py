@@ -74,7 +74,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "migrate plan": ("holdfast migrate plan minio", "holdfast migrate plan minio photos docs"),
     "migrate start": (
         "holdfast migrate start minio photos docs",
-        "holdfast migrate start minio photos --into pictures --accept",
+        "holdfast migrate start minio photos --into pictures --accept-loss replication",
     ),
     "migrate status": ("holdfast migrate status", "holdfast migrate status photos --json"),
     "migrate pause": ("holdfast migrate pause photos",),
@@ -83,6 +83,11 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "migrate verify": (
         "holdfast migrate verify photos",
         "holdfast migrate verify photos --content",
+        "holdfast migrate verify photos --source minio",
+    ),
+    "migrate repair": (
+        "holdfast migrate repair photos",
+        "holdfast migrate repair photos --prefix 2024/",
     ),
     "migrate back": ("holdfast migrate back photos",),
     "migrate finish": ("holdfast migrate finish photos",),

@@ -8,6 +8,7 @@ from urllib.parse import quote
 
 import typer
 from rich.console import Console
+from rich.markup import escape
 
 from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json
 from node.cli.client import RequestFailed
@@ -29,10 +30,11 @@ AcceptLoss = Annotated[
     typer.Option(
         "--accept-loss",
         metavar="NAME",
-        help="Accept that this setting is not carried over, as `plan` names it. May be repeated.",
+        help="Accept that this setting is not carried over, as `plan` or `verify` names it. May be repeated.",
     ),
 ]
 _NAMED_SHOWN = 20
+_FIRST_POLL_S = 0.1
 
 
 def migrate_app() -> typer.Typer:
@@ -41,7 +43,7 @@ def migrate_app() -> typer.Typer:
         pretty_exceptions_enable=False,
         no_args_is_help=True,
     )
-    for command in (plan, start, status, pause, resume, switch, verify, back, finish):
+    for command in (plan, start, status, pause, resume, switch, verify, repair, back, finish):
         app.command()(command)
     return app
 
@@ -179,12 +181,14 @@ def status(
         if row["waits"]:
             terminal.print(f"{row['bucket']} waits: {row['waits']}", markup=False)
     if bucket:
-        _show_reports(answer, terminal)
+        _show_reports(bucket, answer["reports"], terminal)
 
 
 def _state(row: dict[str, Any]) -> str:
     if row["state"] == "working":
         return f"{row['task']}, {len(row['nodes'])} nodes"
+    if row.get("recheck") and row["state"] == "resting":
+        return "rechecked"
     return "all is here" if row["state"] == "resting" and row["whole"] else str(row["state"])
 
 
@@ -199,8 +203,8 @@ def _progress(row: dict[str, Any]) -> tuple[str, str, str, str]:
     )
 
 
-def _show_reports(row: dict[str, Any], terminal: Console) -> None:
-    for task, report in sorted(row["reports"].items(), key=lambda one: one[1]["finished_s"]):
+def _show_reports(bucket: str, reports: dict[str, Any], terminal: Console) -> None:
+    for task, report in sorted(reports.items(), key=lambda one: one[1]["finished_s"]):
         counts = ", ".join(
             f"{report[name]:,} {text}"
             for name, text in (
@@ -218,10 +222,30 @@ def _show_reports(row: dict[str, Any], terminal: Console) -> None:
             + (f": {counts}" if counts else ": all as it is there"),
             markup=False,
         )
-        for line in report["named"][:_NAMED_SHOWN]:
+        if task in ("verify", "content"):
+            terminal.print(f"  {_totals(report.get('totals'))}", markup=False)
+        named = report["named"]
+        for line in named[:_NAMED_SHOWN]:
             terminal.print(f"  {line}", markup=False)
-        if len(report["named"]) > _NAMED_SHOWN:
-            terminal.print("  ... --json shows more")
+        if more := len(named[_NAMED_SHOWN:]) + report.get("unnamed", 0):
+            listed = f"the first {len(named):,}" if report.get("unnamed") else "all"
+            terminal.print(
+                f"  and {more:,} more; `holdfast migrate status {bucket} --json` lists {listed}",
+                markup=False,
+            )
+
+
+def _totals(totals: dict[str, int] | None) -> str:
+    if totals is None:
+        return "not cross-checked: a node of an earlier version took part"
+    versions, objects, copied, superseded = (
+        f"{totals[name]:,} ({totals[f'{name}_bytes']:,} bytes)"
+        for name in ("versions", "objects", "copied", "superseded")
+    )
+    return (
+        f"cross-check: versions at the source {versions}, of them current objects {objects}; "
+        f"copied {copied}, replaced or deleted by clients here {superseded}"
+    )
 
 
 def pause(bucket: Bucket, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
@@ -251,40 +275,83 @@ def verify(
     content: Annotated[
         bool, typer.Option("--content", help="Read all data on both sides, too.")
     ] = False,
+    accept_loss: AcceptLoss = None,
+    source: Annotated[
+        str,
+        typer.Option(
+            metavar="NAME[/BUCKET]", help="The source of a bucket whose migration has ended."
+        ),
+    ] = "",
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Compare every version on both sides and name each difference. Exit code 1 where there is one."""
-    report = _round(bucket, "content" if content else "verify", endpoint, console)
+    """Compare the settings and every version on both sides. Exit code 1 if there is a difference."""
+    target, _, name = source.partition("/")
+    options = {"accept_losses": _loss_names(accept_loss), "target": target, "source_bucket": name}
+    report = _round(bucket, "content" if content else "verify", endpoint, console, options)
     raise typer.Exit(1 if report["different"] or report["failed"] else 0)
 
 
-def back(bucket: Bucket, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
-    """Bring what applications wrote and deleted here to the source, so that they can go back there.
+def repair(
+    bucket: Bucket,
+    prefix: Annotated[str, typer.Option(help="Repair only the keys with this prefix.")] = "",
+    endpoint: Endpoint = None,
+    console: ConsoleOption = None,
+) -> None:
+    """Copy the versions that `verify` found missing, and correct the copies that differ from the source.
 
-    The copying is paused then.
+    After `finish`, this also restores versions that clients have deleted here.
     """
-    report = _round(bucket, "back", endpoint, console)
+    report = _round(bucket, "repair", endpoint, console, {"prefix": prefix})
     raise typer.Exit(1 if report["failed"] else 0)
 
 
-def _round(bucket: str, task: str, endpoint: str | None, console: str | None) -> dict[str, Any]:
-    """Asks for it and waits until it is done. Interrupted, it goes on: `migrate status` shows it."""
-    before = ask("GET", _path(bucket), endpoint=endpoint, console=console)["reports"].get(task)
-    row = ask("POST", _path(bucket, f"/tasks/{task}"), endpoint=endpoint, console=console)
+def back(
+    bucket: Bucket,
+    accept_loss: AcceptLoss = None,
+    endpoint: Endpoint = None,
+    console: ConsoleOption = None,
+) -> None:
+    """Apply to the source what applications did here, so that they can return to it, and pause the copying.
+
+    Exit code 1 if a change could not be applied.
+    """
+    report = _round(bucket, "back", endpoint, console, {"accept_losses": _loss_names(accept_loss)})
+    raise typer.Exit(1 if report["failed"] else 0)
+
+
+def _round(
+    bucket: str,
+    task: str,
+    endpoint: str | None,
+    console: str | None,
+    options: dict[str, Any] | None = None,
+) -> dict[str, Any]:
+    """Requests the task and waits for its report. The task continues if this command is interrupted."""
+    row = ask("POST", _path(bucket, f"/tasks/{task}"), options, endpoint=endpoint, console=console)
+    before = row["reports"].get(task)
+
+    def is_pending() -> bool:
+        """A run that began before this request ends first, and its report is not the answer."""
+        is_running = row["task"] == task and row["state"] in ("working", "waiting")
+        return task in row["wanted"] or is_running or row["reports"].get(task) == before
+
     terminal, clock = Console(stderr=True), SystemClock()
-    well_at = clock.monotonic()
+    well_at, pause_s = clock.monotonic(), _FIRST_POLL_S
     with terminal.status("", spinner="line") as line:
-        while row["reports"].get(task) == before:
-            line.update(f"{row['task']}: {', '.join(_progress(row))} {row['waits']}")
-            asyncio.run(clock.sleep(MIGRATION_POLL_S))
+        while is_pending():
+            line.update(escape(f"{row['task']}: {', '.join(_progress(row))} {row['waits']}"))
+            asyncio.run(clock.sleep(pause_s))
+            pause_s = min(pause_s * 1.5, MIGRATION_POLL_S)
             row = ask("GET", _path(bucket), endpoint=endpoint, console=console)
+            if row["state"] == "paused" and is_pending():
+                raise RequestFailed(f"{bucket} was paused; `holdfast migrate resume` continues")
             if not row["waits"]:
                 well_at = clock.monotonic()
             elif clock.monotonic() - well_at > MIGRATION_PATIENCE_S:
                 raise RequestFailed(f"{bucket} waits: {row['waits']}; it goes on when that ends")
     report: dict[str, Any] = row["reports"][task]
-    _show_reports({"reports": {task: report}}, screen())
+    _show_reports(bucket, {task: report}, screen())
     return report
 
 

@@ -15,6 +15,9 @@ import msgspec
 from node.limits import MIGRATION_MARKS, MIGRATION_NAMED, MIGRATION_REST_S
 
 MIGRATION = "migration"  # the bucket's setting while it migrates: TARGET/BUCKET
+ATTRIBUTES = "attributes"  # the name of a loss: attributes of single versions that cannot be kept
+# Both bounds of the range that stands for the cross-check. An older node that takes it finds no keys in it.
+_NO_KEYS = "\U0010ffff"
 
 
 class Task(StrEnum):
@@ -25,6 +28,11 @@ class Task(StrEnum):
     VERIFY = "verify"  # compare all versions by what both sides list
     CONTENT = "content"  # and by their data and all that belongs to it
     BACK = "back"  # bring there what clients did here
+    REPAIR = "repair"  # copy, and correct the copies that differ; needs feature level 4
+
+
+COMPARISONS = (Task.VERIFY, Task.CONTENT)
+COPYING = (Task.COPY, Task.SWITCH, Task.REPAIR)
 
 
 class Tally(msgspec.Struct, frozen=True):
@@ -52,6 +60,10 @@ class KeyRange(msgspec.Struct, frozen=True):
     after: str
     until: str
 
+    @property
+    def is_cross_check(self) -> bool:
+        return self.after == self.until == _NO_KEYS
+
 
 class Mark(msgspec.Struct, frozen=True):
     """How far a task was at some time. The rate follows from two of them."""
@@ -61,13 +73,43 @@ class Mark(msgspec.Struct, frozen=True):
     size_bytes: int
 
 
+class Totals(msgspec.Struct, frozen=True):
+    """What the cross-check counted.
+
+    The source lists `versions`, and `objects` as current. Of the versions, `copied` are here, and clients here have
+    replaced or deleted `superseded`.
+    """
+
+    versions: int = 0
+    versions_bytes: int = 0
+    objects: int = 0
+    objects_bytes: int = 0
+    copied: int = 0
+    copied_bytes: int = 0
+    superseded: int = 0
+    superseded_bytes: int = 0
+
+
+class CrossChecked(msgspec.Struct, frozen=True):
+    """The result of node.migration.cross_check. `findings` are by key; `unnamed` counts further ones."""
+
+    totals: Totals
+    findings: dict[str, str] = {}
+    unnamed: int = 0
+
+
 class Report(msgspec.Struct, frozen=True):
-    """A task that is done. `named`: the first of what failed or is different."""
+    """A finished task. `named` holds the first failures and differences, and `unnamed` counts the others.
+
+    `totals` is None unless the task was a complete comparison: with the cross-check, and of the settings too.
+    """
 
     begun_s: float
     finished_s: float
     tally: Tally
     named: tuple[str, ...] = ()
+    unnamed: int = 0
+    totals: Totals | None = None
 
 
 class Ahead(msgspec.Struct, frozen=True):
@@ -83,6 +125,9 @@ class Job(msgspec.Struct, frozen=True):
 
     `waits`: why there is no progress. Times are of the wall clock. `whole`: all that there was has come, and clients
     have not gone back to the source since. `ends`: only what is left of the migration itself has to be cleared away.
+
+    A node below feature level 4 drops the fields after `ends` when it changes the document. A comparison then has no
+    totals, and accepted losses are reported again. `recheck` and `prefix` are set only at level 4.
     """
 
     bucket: str
@@ -106,6 +151,15 @@ class Job(msgspec.Struct, frozen=True):
     whole: bool = False
     waits: str = ""
     ends: bool = False
+    unnamed: int = 0
+    accepted: tuple[str, ...] = ()  # the names of losses
+    of_minio: bool = False
+    settings: tuple[str, ...] | None = None  # those that differed when a task was last requested
+    cross_checked: CrossChecked | None = None
+    changed_s: float = 0.0  # when a task last found or made a change that no comparison has seen
+    retried: bool = False  # the current round was put in front of a comparison
+    recheck: bool = False  # the migration had ended: nothing is copied or read through unasked
+    prefix: str = ""  # limits the repair task
 
     @property
     def place(self) -> str:
@@ -120,21 +174,41 @@ class Job(msgspec.Struct, frozen=True):
 _with = msgspec.structs.replace
 
 
+def line(key: str, version: str, what: str) -> str:
+    """Returns the line of a report about a key, or about one of its versions."""
+    return f"{key} (version {version}): {what}" if version not in ("", "null") else f"{key}: {what}"
+
+
 def begun(job: Job, now_s: float) -> Job:
     """The next task, if it is time for one."""
-    if not job.is_resting or (not job.wanted and now_s < job.next_s):
+    if not job.is_resting or (not job.wanted and (job.recheck or now_s < job.next_s)):
         return job
+    if _should_copy_first(job):
+        job = _with(job, wanted=(Task.COPY, *job.wanted), retried=True)
+    elif job.retried:
+        job = _with(job, retried=False)
     task = job.wanted[0] if job.wanted else Task.COPY
+    cross_check = KeyRange(job.numbers, "", _NO_KEYS, _NO_KEYS)  # any node inherits it
     return _with(
         job,
         task=task,
         task_begun_s=now_s,
         wanted=job.wanted[1:],
         cursor="",
+        numbers=job.numbers + 1,
+        ranges=(cross_check,) if task in COMPARISONS else (),
+        cross_checked=None,
         tally=Tally(),
         named=(),
+        unnamed=0,
         marks=(Mark(now_s, 0, 0),),
     )
+
+
+def _should_copy_first(job: Job) -> bool:
+    """A comparison would report as missing what the last round left for the next, so that one runs before it."""
+    is_comparison = bool(job.wanted) and job.wanted[0] in COMPARISONS
+    return is_comparison and job.task is Task.COPY and bool(job.tally.failed) and not job.retried
 
 
 def taken(job: Job, node: str, until: str | None) -> tuple[Job, KeyRange]:
@@ -156,7 +230,12 @@ def inherited(job: Job, node: str, alive: Collection[str]) -> tuple[Job, KeyRang
 
 
 def given_back(
-    job: Job, key_range: KeyRange, tally: Tally, named: Collection[str], now_s: float
+    job: Job,
+    key_range: KeyRange,
+    tally: Tally,
+    named: Collection[str],
+    now_s: float,
+    cross_checked: CrossChecked | None = None,
 ) -> Job:
     """The range is done. Somebody else may have been faster: then nothing changes."""
     left = tuple(each for each in job.ranges if each.number != key_range.number)
@@ -169,6 +248,8 @@ def given_back(
         ranges=left,
         tally=tally,
         named=(*job.named, *named)[:MIGRATION_NAMED],
+        unnamed=job.unnamed + max(0, len(job.named) + len(named) - MIGRATION_NAMED),
+        cross_checked=cross_checked or job.cross_checked,
         marks=(*job.marks[-MIGRATION_MARKS:], mark),
         waits="",
     )
@@ -176,11 +257,13 @@ def given_back(
 
 
 def _ended(job: Job, now_s: float) -> Job:
-    report = Report(job.task_begun_s, now_s, job.tally, job.named)
+    report = _report(job, now_s)
     copies = job.task in (Task.COPY, Task.SWITCH)
     return _with(
         job,
         reports={**job.reports, job.task.value: report},
+        cross_checked=None,
+        changed_s=now_s if job.task is Task.BACK or _has_changed(job) else job.changed_s,
         next_s=now_s + max(MIGRATION_REST_S, now_s - job.task_begun_s),
         # After the way back clients write there again: what they do is read through until it was copied.
         whole=job.task is not Task.BACK and (job.whole or (copies and not job.tally.failed)),
@@ -188,22 +271,63 @@ def _ended(job: Job, now_s: float) -> Job:
     )
 
 
+def _has_changed(job: Job) -> bool:
+    """Returns whether the current task has copied a version, or has found one that it could not copy."""
+    return job.task in COPYING and bool(job.tally.copied or job.tally.failed)
+
+
+def _report(job: Job, now_s: float) -> Report:
+    """Adds what concerns the bucket as a whole, in front of the lines about single versions."""
+    first = [*(job.settings or ())] if job.task in (*COMPARISONS, Task.BACK) else []
+    checked, uncounted = job.cross_checked, 0
+    # While the list of the first route is cut, it is unknown which findings it shares.
+    if checked is not None and not job.unnamed:
+        known = "".join(f"\0{text}" for text in job.named)
+        first += [
+            line(key, "", what)
+            for key, what in checked.findings.items()
+            if f"\0{key}: " not in known and f"\0{key} (version " not in known
+        ]
+        uncounted = checked.unnamed
+    count = len(first) + uncounted
+    more = Tally(failed=count) if job.task is Task.BACK else Tally(different=count)
+    named = (*first, *job.named)
+    return Report(
+        job.task_begun_s,
+        now_s,
+        job.tally + more,
+        named[:MIGRATION_NAMED],
+        job.unnamed + uncounted + len(named[MIGRATION_NAMED:]),
+        checked.totals if checked is not None and job.settings is not None else None,
+    )
+
+
 def asked(job: Job, task: Task) -> Job:
-    """It comes when the one under way is done; asked for twice it comes once."""
-    return job if task in job.wanted else _with(job, wanted=(*job.wanted, task), paused=False)
+    """Queues the task behind the current one, unless it is queued already."""
+    wanted = job.wanted if task in job.wanted else (*job.wanted, task)
+    return _with(job, wanted=wanted, paused=False)
 
 
-def clean(job: Job) -> str:
-    """Why the bucket is not proven to be whole; "": it is."""
-    reports = [job.reports[e] for e in (Task.VERIFY, Task.CONTENT) if e in job.reports]
+def clean(job: Job, *, complete: bool = False) -> str:
+    """Returns why the bucket is not proven to match its source, or "".
+
+    `complete` demands a comparison with totals, which only nodes of feature level 4 make.
+    """
+    reports = {task: job.reports[task] for task in COMPARISONS if task in job.reports}
     if not reports:
         return "nothing was compared yet"
-    last = max(reports, key=lambda report: report.finished_s)
-    if last.tally.different or last.tally.failed:
-        return f"{last.tally.different + last.tally.failed} versions are different"
-    moved = [job.reports[e] for e in (Task.COPY, Task.SWITCH) if e in job.reports]
-    if any(r.finished_s > last.begun_s and r.tally.copied for r in moved):
-        return "versions have come since the last comparison"
+    last = max(reports.values(), key=lambda report: report.finished_s)
+    if count := last.tally.different + last.tally.failed:
+        return f"the last comparison found {count} difference{'s' if count > 1 else ''}"
+    content = reports.get(Task.CONTENT, last).tally
+    if content.different or content.failed:
+        return "the last comparison with --content found differences, and only another one can clear them"
+    moved = [job.reports[task] for task in COPYING if task in job.reports]
+    changed_s = max([job.changed_s, *(r.finished_s for r in moved if r.tally.copied)])
+    if changed_s > last.begun_s or (not job.is_resting and _has_changed(job)):
+        return "the source or the copy has changed since the last comparison"
+    if complete and last.totals is None:
+        return "a node of an earlier version took part in the last comparison"
     return ""
 
 

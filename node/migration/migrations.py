@@ -8,33 +8,46 @@ from dataclasses import dataclass
 
 import msgspec
 
-from iam.errors import NodesTooOld
+from iam.errors import AuthError, NodesTooOld
 from node.buckets.documents import DocumentConflict
-from node.config.levels import MIGRATIONS
+from node.config.levels import MIGRATIONS, RECHECKS
 from node.console import models
-from node.console.models.migrations import MigrationLoss
-from node.errors import BucketAlreadyExists, ClientError, CodedError, HoldfastError, NoSuchBucket
+from node.console.models.migrations import MigrationLoss, MigrationTask, MigrationTotals
+from node.errors import (
+    BucketAlreadyExists,
+    ClientError,
+    CodedError,
+    HoldfastError,
+    NoSuchBucket,
+    TargetDown,
+    TargetFailed,
+)
 from node.features.remote import refusal
 from node.http.asgi import Scope
 from node.identity.callers import Caller
+from node.limits import MIB, MIGRATION_SOURCE_BUCKETS
 from node.migration import job as jobs
-from node.migration.job import MIGRATION, Job, Report, Task
+from node.migration.copier import CreateKey
+from node.migration.job import ATTRIBUTES, COMPARISONS, MIGRATION, Job, Report, Task
 from node.migration.job_store import JobStore
-from node.migration.settings import Drafted, drafted, is_minio, is_versioned
+from node.migration.settings import Drafted, differences, drafted, is_minio, is_versioned
 from node.migration.source import Source, Sources
 from node.migration.source_listing import document
 from node.model.names import check_bucket_name
 from node.model.versions import VERSIONING
 from node.objects.service import Objects
 from node.runtime.ports import Clock
-from node.s3.foreign_settings import CRITICAL, LOSS_NAMES
+from node.s3.foreign_settings import CRITICAL, LOSS_NAMES, Loss
 from node.s3.shapes import Services
+
+_with = msgspec.structs.replace
 
 
 @dataclass(frozen=True, slots=True)
 class _Plan:
     source: Source
     drafted: Drafted
+    of_minio: bool
 
 
 class Migrations:
@@ -48,8 +61,13 @@ class Migrations:
         services: Services,
         below: Callable[[int], tuple[str, ...]],
         clock: Clock,
+        *,
+        create_key: CreateKey,
+        wake: Callable[[], None],
     ) -> None:
-        """`below(level)` names the nodes that do not support a feature level."""
+        """`below(level)` names the nodes that lack a feature level. `wake` tells this node's worker of new work."""
+        self._create_key = create_key
+        self._wake = wake
         self._objects = objects
         self._job_store = job_store
         self._sources = sources
@@ -60,11 +78,25 @@ class Migrations:
     # ---- before it begins -----------------------------------------------------------------------
     async def buckets_there(self, target: str) -> tuple[str, ...]:
         source = self._sources.named(target)
-        answer = await source.bucket.ask("GET", "")
-        if answer.status != 200:
-            raise CodedError("SourceRefuses", f"{target} {refusal(answer)}")
-        names = document(answer.body).iterfind("{*}Buckets/{*}Bucket/{*}Name")
-        return tuple(sorted(name.text or "" for name in names))
+        names: list[str] = []
+        token = ""
+        while True:
+            query = (("continuation-token", token),) if token else ()
+            answer = await source.bucket.ask("GET", "", query, max_bytes=16 * MIB)
+            if answer.status != 200:
+                raise CodedError("SourceRefuses", f"{target} {refusal(answer)}")
+            root = document(answer.body)
+            page = [name.text or "" for name in root.iterfind("{*}Buckets/{*}Bucket/{*}Name")]
+            names += page
+            token = root.findtext("{*}ContinuationToken", "")
+            if not token:
+                return tuple(sorted(names))
+            if not page or len(names) > MIGRATION_SOURCE_BUCKETS:
+                raise CodedError(
+                    "SourceRefuses",
+                    f"the list of buckets at {target} does not end within {MIGRATION_SOURCE_BUCKETS:,} entries: "
+                    "name the buckets",
+                )
 
     async def plan(
         self, scope: Scope, caller: Caller, wanted: models.NewMigration, *, deadline: float
@@ -85,26 +117,25 @@ class Migrations:
     async def _plan(
         self, scope: Scope, caller: Caller, wanted: models.NewMigration, deadline: float
     ) -> _Plan:
-        if nodes := self._below(
-            MIGRATIONS
-        ):  # an older node would tell clients that nothing is there
-            raise NodesTooOld(MIGRATIONS, nodes)
+        self._require(MIGRATIONS)  # an older node would tell clients that nothing is there
         into = wanted.into or wanted.bucket
         check_bucket_name(into)
         await self._check_free(into, f"{wanted.target}/{wanted.bucket}", caller, deadline)
-        versioned = await is_versioned(self._sources.named(wanted.target, wanted.bucket))
-        source = self._sources.named(wanted.target, wanted.bucket, versioned=versioned)
-        await _check_rights(source)
+        plan = await self._read(scope, caller, wanted.target, (wanted.bucket, into), deadline)
+        await _check_rights(plan.source)
+        return plan
+
+    async def _read(
+        self, scope: Scope, caller: Caller, target: str, names: tuple[str, str], deadline: float
+    ) -> _Plan:
+        """Reads the source's settings. `names` are those of the bucket at the source and here."""
+        versioned = await is_versioned(self._sources.named(target, names[0]))
+        source = self._sources.named(target, names[0], versioned=versioned)
+        of_minio = await is_minio(source)
         found = await drafted(
-            source,
-            self._services,
-            scope,
-            caller,
-            (wanted.bucket, into),
-            of_minio=await is_minio(source),
-            deadline=deadline,
+            source, self._services, scope, caller, names, of_minio=of_minio, deadline=deadline
         )
-        return _Plan(source, found)
+        return _Plan(source, found, of_minio)
 
     async def _check_free(self, into: str, place: str, caller: Caller, deadline: float) -> None:
         """Free, or made by this very migration when its node lost power."""
@@ -121,13 +152,17 @@ class Migrations:
         """All that can be wrong is found before anything is made."""
         into = wanted.into or wanted.bucket
         plan = await self._plan(scope, caller, wanted, deadline)
-        _accepted(plan, wanted)
+        accepted = _accepted(plan, wanted)
+        if plan.drafted.master_key:
+            await self._create_key(plan.drafted.master_key, deadline)
         job = Job(
             bucket=into,
             target=wanted.target,
             source=wanted.bucket,
             versioned=plan.source.versioned and VERSIONING in plan.drafted.settings,
             begun_s=self._clock.now(),
+            accepted=accepted,
+            of_minio=plan.of_minio,
         )
         # The job first: whoever finds the bucket knows by it that what is not here may be there.
         job = await self._begun(job, deadline)
@@ -143,7 +178,8 @@ class Migrations:
                 with suppress(HoldfastError):  # else the nodes forget it in a while
                     await self._job_store.forget(into, deadline=deadline)
                 raise
-        return _shown(job)
+        self._wake()
+        return self._shown(job)
 
     async def _begun(self, job: Job, deadline: float) -> Job:
         """The same command again goes on with what the first one began."""
@@ -151,7 +187,7 @@ class Migrations:
             await self._job_store.begin(job, deadline=deadline)
         except DocumentConflict:
             there = await self._job_store.read(job.bucket, deadline=deadline)
-            if there is None or there.place != job.place or there.ends:
+            if there is None or there.place != job.place or there.ends or there.recheck:
                 raise _taken(job.bucket) from None
             return there
         return job
@@ -160,49 +196,137 @@ class Migrations:
     async def migrations(self, *, deadline: float) -> tuple[models.Migration, ...]:
         names = await self._job_store.buckets(deadline=deadline)
         found = [await self._job_store.read(name, deadline=deadline) for name in names]
-        return tuple(_shown(job) for job in found if job is not None)
+        return tuple(self._shown(job) for job in found if job is not None)
 
     async def migration(self, bucket: str, *, deadline: float) -> models.Migration:
         job = await self._job_store.read(bucket, deadline=deadline)
         if job is None:
             raise _none(bucket)
-        return _shown(job)
+        return self._shown(job)
 
     async def pause(self, bucket: str, paused: bool, *, deadline: float) -> models.Migration:
-        job = await self._job_store.change(
-            bucket, lambda job: msgspec.structs.replace(job, paused=paused), deadline=deadline
-        )
-        if job is None:
-            raise _none(bucket)
-        return _shown(job)
+        return await self._change(bucket, lambda job: _with(job, paused=paused), deadline)
 
-    async def ask(self, bucket: str, task: str, *, deadline: float) -> models.Migration:
-        """Has the nodes go through the bucket for something; answers at once."""
+    async def ask(
+        self,
+        scope: Scope,
+        caller: Caller,
+        bucket: str,
+        task: str,
+        wanted: MigrationTask,
+        *,
+        deadline: float,
+    ) -> models.Migration:
+        """Requests a pass over the bucket and returns without waiting for it.
+
+        The bucket's settings are compared here, because that needs the caller's permissions.
+        """
         if task not in (*Task,):
-            raise CodedError("InvalidRequest", f"{task} is none of {', '.join(Task)}")
-        job = await self._job_store.change(
-            bucket, lambda job: jobs.asked(job, Task(task)), deadline=deadline
-        )
+            raise CodedError("InvalidRequest", f"{task[:100]} is none of {', '.join(Task)}")
+        work = Task(task)
+        _check_loss_names(wanted.accept_losses)
+        if work is Task.REPAIR:
+            self._require(RECHECKS)  # an older node could not read the document
+        job = await self._job_store.read(bucket, deadline=deadline)
+        if job is None and wanted.target and work in COMPARISONS:
+            job = await self._begin_recheck(caller, bucket, wanted, deadline)
         if job is None:
             raise _none(bucket)
-        return _shown(job)
+        _check_task(job, work, wanted)
+        plan, differing = None, None
+        if work not in (Task.COPY, Task.SWITCH):
+            plan, differing = await self._compare_settings(scope, caller, job, deadline)
+        info = await self._objects.head_bucket(bucket, deadline=deadline)
+
+        def request(now: Job) -> Job:
+            _check_task(now, work, wanted)
+            accepted = tuple(dict.fromkeys((*now.accepted, *wanted.accept_losses)))
+            now = _with(now, accepted=accepted)
+            if differing is not None:
+                lines = tuple(_line(loss) for loss in differing if loss.name not in accepted)
+                now = _with(now, settings=lines)
+            if plan is not None:  # versioning may have been enabled on both sides since the start
+                has_versions = plan.source.versioned and VERSIONING in info.settings
+                now = _with(now, versioned=now.versioned or has_versions, of_minio=plan.of_minio)
+            if work is Task.REPAIR:
+                now = _with(now, prefix=wanted.prefix)
+            return jobs.asked(now, work)
+
+        return await self._change(bucket, request, deadline)
+
+    async def _compare_settings(
+        self, scope: Scope, caller: Caller, job: Job, deadline: float
+    ) -> tuple[_Plan | None, list[Loss]]:
+        """A failure counts as a difference that cannot be accepted, and does not stop the rest of the task."""
+        try:
+            plan = await self._read(scope, caller, job.target, (job.source, job.bucket), deadline)
+        except (AuthError, ClientError, TargetDown, TargetFailed) as error:
+            return None, [Loss("", "settings", f"cannot be compared: {error}")]
+        info = await self._objects.head_bucket(job.bucket, deadline=deadline)
+        return plan, differences(plan.drafted, info.settings)
+
+    async def _begin_recheck(
+        self, caller: Caller, bucket: str, wanted: MigrationTask, deadline: float
+    ) -> Job:
+        """Creates the record for comparing a bucket whose migration has ended. The bucket itself is not changed."""
+        self._require(RECHECKS)  # an older node would not know that it must not copy
+        check_bucket_name(bucket)
+        info = await self._objects.head_bucket(bucket, deadline=deadline)
+        if info.owner != caller.owner:
+            raise AuthError("AccessDenied", f"Access Denied: {bucket} has another owner")
+        if MIGRATION in info.settings:
+            raise CodedError(
+                "OperationAborted", f"The start of {bucket} was cut short: start it again."
+            )
+        name = wanted.source_bucket or bucket
+        versioned = await is_versioned(self._sources.named(wanted.target, name))
+        await _check_rights(self._sources.named(wanted.target, name, versioned=versioned))
+        job = Job(
+            bucket=bucket,
+            target=wanted.target,
+            source=name,
+            versioned=versioned,
+            begun_s=max(self._clock.now(), info.created_s),
+            wanted=(),
+            recheck=True,
+        )
+        with suppress(DocumentConflict):  # the same request at another node
+            await self._job_store.begin(job, deadline=deadline)
+        return job
 
     async def finish(self, bucket: str, force: bool, *, deadline: float) -> models.Migration:
         """The bucket is one like any other then. PreconditionFailed where it is not proven to be whole."""
 
         def end(job: Job) -> Job:
-            if not force and (why := jobs.clean(job)):
+            if not force and (why := self._unproven(job)):
                 raise CodedError(
                     "NotProven",
                     f"{bucket} is not proven to be whole: {why}. `holdfast migrate verify {bucket}` compares "
                     "it, --force finishes as it is.",
                 )
-            return msgspec.structs.replace(job, ends=True)
+            return _with(job, ends=True)
 
-        job = await self._job_store.change(bucket, end, deadline=deadline)
+        return await self._change(bucket, end, deadline)
+
+    async def _change(
+        self, bucket: str, change: Callable[[Job], Job], deadline: float
+    ) -> models.Migration:
+        job = await self._job_store.change(bucket, change, deadline=deadline)
         if job is None:
             raise _none(bucket)
-        return _shown(job)
+        self._wake()
+        return self._shown(job)
+
+    def _require(self, level: int) -> None:
+        if nodes := self._below(level):
+            raise NodesTooOld(level, nodes)
+
+    def _unproven(self, job: Job) -> str:
+        """Ending a recheck changes nothing for clients, so it needs no proof."""
+        return "" if job.recheck else jobs.clean(job, complete=not self._below(RECHECKS))
+
+    def _shown(self, job: Job) -> models.Migration:
+        return _view(job, self._unproven(job))
 
 
 def _accepted(plan: _Plan, wanted: models.NewMigration) -> tuple[str, ...]:
@@ -214,21 +338,47 @@ def _accepted(plan: _Plan, wanted: models.NewMigration) -> tuple[str, ...]:
         if loss.name not in wanted.accept_losses and (loss.name in CRITICAL or not wanted.accept)
     ]
     if refused:
-        names = ", ".join(dict.fromkeys(loss.name for loss in refused))
+        missing = ", ".join(dict.fromkeys(loss.name for loss in refused))
         raise CodedError(
             "NotAllCarried",
             f"{plan.source.name} has settings that cannot be carried over: {'; '.join(map(str, refused))}. "
-            f"To start anyway, accept these losses by name: {names}.",
+            f"To start anyway, accept these losses by name: {missing}.",
         )
-    return tuple(dict.fromkeys(loss.name for loss in plan.drafted.losses))
+    names = [loss.name for loss in plan.drafted.losses]
+    return tuple(dict.fromkeys(names + [ATTRIBUTES] * (ATTRIBUTES in wanted.accept_losses)))
+
+
+def _line(loss: Loss) -> str:
+    return f"bucket {loss}" + (f" (--accept-loss {loss.name})" if loss.name else "")
+
+
+def _check_task(job: Job, task: Task, wanted: MigrationTask) -> None:
+    """Raises CodedError if the request does not fit the migration."""
+    place = f"{wanted.target}/{wanted.source_bucket or job.bucket}"
+    is_repairing = Task.REPAIR in job.wanted or (job.task is Task.REPAIR and not job.is_resting)
+    refusals = {
+        "its migration is being finished": job.ends,
+        f"its source is {job.place}": wanted.target and place != job.place,
+        "its migration has ended, so it can only be verified and repaired": (
+            job.recheck and task not in (*COMPARISONS, Task.REPAIR)
+        ),
+        "only a repair takes a prefix": wanted.prefix and task is not Task.REPAIR,
+        "a repair with another prefix is under way": (
+            task is Task.REPAIR and is_repairing and wanted.prefix != job.prefix
+        ),
+    }
+    for reason, applies in refusals.items():
+        if applies:
+            raise CodedError("OperationAborted", f"{job.bucket}: {reason}.")
 
 
 def _check_loss_names(names: tuple[str, ...]) -> None:
+    known = (*LOSS_NAMES, ATTRIBUTES)
     for name in names:
-        if name not in LOSS_NAMES:
+        if name not in known:
             raise CodedError(
                 "InvalidArgument",
-                f"There is no loss named {name[:100]!r}. The names are: {', '.join(LOSS_NAMES)}.",
+                f"There is no loss named {name[:100]!r}. The names are: {', '.join(known)}.",
             )
 
 
@@ -253,7 +403,11 @@ async def _check_rights(source: Source) -> None:
 
 
 def _none(bucket: str) -> CodedError:
-    return CodedError("NoSuchMigration", f"{bucket} is not being migrated")
+    return CodedError(
+        "NoSuchMigration",
+        f"{bucket} is not being migrated. `holdfast migrate verify {bucket} --source NAME` compares a bucket "
+        "whose migration has ended.",
+    )
 
 
 def _taken(bucket: str) -> CodedError:
@@ -264,7 +418,7 @@ def _taken(bucket: str) -> CodedError:
     )
 
 
-def _shown(job: Job) -> models.Migration:
+def _view(job: Job, unproven: str) -> models.Migration:
     versions_per_s, bytes_per_s = jobs.rate(job)
     return models.Migration(
         bucket=job.bucket,
@@ -275,7 +429,9 @@ def _shown(job: Job) -> models.Migration:
         wanted=job.wanted,
         whole=job.whole,
         waits=job.waits,
-        unproven=jobs.clean(job),
+        unproven=unproven,
+        accepted=job.accepted,
+        recheck=job.recheck,
         versions=job.tally.versions,
         size_bytes=job.tally.size_bytes,
         expected_versions=job.ahead.versions,
@@ -284,7 +440,7 @@ def _shown(job: Job) -> models.Migration:
         versions_per_s=versions_per_s,
         bytes_per_s=bytes_per_s,
         left_s=jobs.left_s(job),
-        nodes=tuple(sorted({key_range.node for key_range in job.ranges})),
+        nodes=tuple(sorted({key_range.node for key_range in job.ranges} - {""})),
         reports={name: _report(one) for name, one in job.reports.items()},
     )
 
@@ -304,5 +460,9 @@ def _report(one: Report) -> models.MigrationReport:
         begun_s=one.begun_s,
         finished_s=one.finished_s,
         named=one.named,
+        unnamed=one.unnamed,
+        totals=None
+        if one.totals is None
+        else MigrationTotals(**msgspec.structs.asdict(one.totals)),
         **msgspec.structs.asdict(one.tally),
     )

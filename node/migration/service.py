@@ -6,14 +6,17 @@ from node.buckets.documents import Documents
 from node.buckets.pace import Pace
 from node.features.remote import Endpoints
 from node.migration.cleanup import Cleanup
-from node.migration.copier import Copier
+from node.migration.copier import Copier, CreateKey
+from node.migration.cross_check import CrossCheck
 from node.migration.fetcher import Fetcher
 from node.migration.importer import Importer
 from node.migration.job_store import JobStore
 from node.migration.key_scanner import KeyScanner
 from node.migration.read_through import ReadThrough
 from node.migration.source import Sources
-from node.migration.tasks import TaskRunner, WriteBack
+from node.migration.tasks import TaskRunner
+from node.migration.verifier import Verifier
+from node.migration.way_back import WayBack, WriteBack
 from node.migration.worker import Log, Worker
 from node.objects.service import Objects
 from node.objects.use_cases.parts import Parts
@@ -31,12 +34,14 @@ class MigrationService:
         endpoints: Endpoints,
         pace: Pace,
         log: Log,
+        create_key: CreateKey,
     ) -> None:
         clock = parts.cluster.clock
+        self.create_key = create_key
         self.sources = Sources(endpoints, clock)
         self.job_store = JobStore(documents, parts.lister)
         self.importer = Importer(parts)
-        copier = Copier(self.importer, parts.uploads, clock)
+        copier = Copier(objects, self.importer, parts.uploads, create_key, clock)
         scanner = KeyScanner(objects, self.job_store, clock)
         fetcher = Fetcher(
             parts.cluster, parts.buckets, self.job_store, self.sources, scanner, copier
@@ -48,7 +53,15 @@ class MigrationService:
             self.job_store,
             self.sources,
             scanner,
-            TaskRunner(objects, copier, write_back, clock),
+            TaskRunner(
+                objects,
+                scanner,
+                copier,
+                Verifier(objects, self.job_store, clock),
+                WayBack(objects, self.job_store, write_back, clock),
+                clock,
+            ),
+            CrossCheck(objects, self.job_store, clock),
             Cleanup(objects, self.job_store, parts.lister, clock),
             pace,
             log,

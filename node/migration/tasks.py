@@ -1,95 +1,105 @@
-"""What is done with each key of a bucket that migrates: copy it, compare it, copy it back."""
+"""What each task does with one key of a migrating bucket: copy it, repair it, compare it or copy it back."""
 
 from __future__ import annotations
 
-import hashlib
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import replace
 
-from node.errors import ClientError, HoldfastError
-from node.features.remote import RemoteBucket
+from node.errors import ClientError, CodedError, HoldfastError
 from node.limits import MIGRATION_DEADLINE_S
-from node.migration.cleanup import drop_marker
-from node.migration.copier import Copier
-from node.migration.importer import origin_of, returned
-from node.migration.job import Tally, Task
+from node.migration import comparison
+from node.migration.copier import Copied, Copier
+from node.migration.existence import source_has
+from node.migration.importer import RETURNED, RETURNED_ID, origin_of, source_version_of
+from node.migration.job import Job, Task
 from node.migration.key_diff import KeyDiff, VersionState
+from node.migration.key_scanner import KeyScanner
+from node.migration.outcome import Outcome
 from node.migration.source import Changed, Source
 from node.migration.source_versions import SourceVersion
-from node.model.listings import ListedVersion
-from node.model.objects import Reading
-from node.model.protection import at_birth
-from node.model.versions import VERSIONING, public_id
+from node.migration.verifier import Verifier, is_copy, stored_differences
+from node.migration.way_back import WayBack
+from node.model.objects import Aspect
+from node.model.protection import Protection, at_birth
+from node.model.versions import NULL, SOURCE_ID, VERSIONING, public_id
 from node.objects.service import Objects
-from node.protocol.record import Kind, Record
+from node.protocol import record as records
+from node.protocol.record import Record
 from node.runtime.ports import Clock
 
-# Writes the version of a key that clients get here to the bucket there; -> the ETag that it has there.
-WriteBack = Callable[[RemoteBucket, str, str, Record], Awaitable[str]]
-
-
-class Outcome:
-    """Of one key: counts, and what has to be named."""
-
-    def __init__(self, key: str) -> None:
-        self.tally = Tally()
-        self.named: list[str] = []
-        self._key = key
-
-    def add(self, **counts: int) -> None:
-        self.tally += Tally(**counts)
-
-    def name(self, version: str, what: str, **counts: int) -> None:
-        of = f" (version {version})" if version and version != "null" else ""
-        self.named.append(f"{self._key}{of}: {what}")
-        self.add(**counts)
+_Work = Callable[[Job, Source, KeyDiff, Outcome], Awaitable[None]]
 
 
 class TaskRunner:
-    """`run` raises Unavailable where all would fail now; what is wrong with one version is in the outcome."""
+    """`run` raises Unavailable if every key would fail now. A problem with one version is part of the outcome."""
 
     def __init__(
-        self, objects: Objects, copier: Copier, write_back: WriteBack, clock: Clock
+        self,
+        objects: Objects,
+        scanner: KeyScanner,
+        copier: Copier,
+        verifier: Verifier,
+        way_back: WayBack,
+        clock: Clock,
     ) -> None:
         self._objects = objects
+        self._scanner = scanner
         self._copier = copier
-        self._write_back = write_back
+        self._verifier = verifier
         self._clock = clock
+        self._work: dict[Task, _Work] = {
+            Task.COPY: self._copy,
+            Task.SWITCH: self._switch,
+            Task.VERIFY: verifier.run,
+            Task.CONTENT: verifier.run,
+            Task.BACK: way_back.run,
+            Task.REPAIR: self._repair,
+        }
 
     def _deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def run(self, task: Task, source: Source, bucket: str, diff: KeyDiff) -> Outcome:
+    async def run(self, job: Job, source: Source, diff: KeyDiff) -> Outcome:
         outcome = Outcome(diff.key)
-        work: Mapping[Task, Callable[[], Awaitable[None]]] = {
-            Task.COPY: lambda: self._copy(source, bucket, diff, outcome),
-            Task.SWITCH: lambda: self._switch(source, bucket, diff, outcome),
-            Task.VERIFY: lambda: self._compare(source, bucket, diff, outcome, content=False),
-            Task.CONTENT: lambda: self._compare(source, bucket, diff, outcome, content=True),
-            Task.BACK: lambda: self._back(source, bucket, diff, outcome),
-        }
-        await work[task]()
+        if job.task is not Task.REPAIR or diff.key.startswith(job.prefix):
+            await self._work[job.task](job, source, diff, outcome)
+        if job.of_minio and job.task in (Task.VERIFY, Task.CONTENT, Task.REPAIR) and diff.source:
+            await self._run_below(job, source, diff.key, outcome)
         return outcome
 
-    # ---- copying --------------------------------------------------------------------------------
-    async def _copy(self, source: Source, bucket: str, diff: KeyDiff, outcome: Outcome) -> None:
-        """The newest first: clients get the right one soonest, and older ones find their place behind it.
+    async def _run_below(self, job: Job, source: Source, key: str, outcome: Outcome) -> None:
+        """MinIO omits `a/b` from its listings while an object `a` exists, unless the prefix is `a/`."""
+        after: str | None = None if key.endswith("/") else ""
+        while after is not None:
+            page = await source.page(after, prefix=f"{key}/")
+            for hidden, versions in page.keys.items():
+                diff = replace(await self._scanner.diff(source, job, hidden), source=versions)
+                if not any(origin_of(one.record) for one in diff.local):  # else the scanner has it
+                    below = await self.run(job, source, diff)
+                    outcome.tally += below.tally
+                    outcome.named += below.named
+            after = page.after
 
-        Where that one cannot be copied, no older one is: it would be taken for the current version.
+    # ---- copying --------------------------------------------------------------------------------
+    async def _copy(self, job: Job, source: Source, diff: KeyDiff, outcome: Outcome) -> None:
+        """Copies the newest version first, so that clients get the right one soonest.
+
+        If that one cannot be copied, no older one is: clients would take it for the current version.
         """
         covered, held_up = bool(diff.local), False
-        for one, state, record in diff.states():
+        for one, state, _record in diff.states():
             outcome.add(versions=1, size_bytes=one.size)
             if held_up:
                 outcome.name(one.version, "waits for the version after it", failed=1)
                 continue
             failed = outcome.tally.failed
             try:
-                if state is VersionState.CHANGED and record is not None and source.versioned:
-                    await self._drop(bucket, diff.key, record)
+                if state is VersionState.CHANGED and source.versioned:
+                    await self._drop_null(job, source, diff, one)
                 if state in (VersionState.MISSING, VersionState.CHANGED):
-                    copied = await self._copier.copy(source, bucket, one)
+                    _count(outcome, one, await self._copier.copy(source, job.bucket, one))
                     covered = True
-                    outcome.add(copied=1, copied_bytes=copied.size, etags=not copied.etag)
             except Changed:
                 outcome.name(one.version, "changes there; the next round looks again", failed=1)
             except ClientError as error:
@@ -97,139 +107,118 @@ class TaskRunner:
                     outcome.name(one.version, str(error), failed=1)
             held_up = not covered and outcome.tally.failed > failed
 
-    async def _switch(self, source: Source, bucket: str, diff: KeyDiff, outcome: Outcome) -> None:
-        await self._copy(source, bucket, diff, outcome)
+    async def _drop_null(self, job: Job, source: Source, diff: KeyDiff, new: SourceVersion) -> None:
+        """Makes room for the source's new null version, once the source confirms that it has replaced the old one."""
+        if not new.is_marker:
+            await source.describe(new)  # raises Changed unless it has the listed ETag
+        elif await source_has(source, diff.key, "") and new is diff.source[0]:
+            raise Changed()
+        for one in diff.local:
+            if one.version_id == NULL:
+                await self._drop(job.bucket, diff.key, one.record)
+
+    async def _switch(self, job: Job, source: Source, diff: KeyDiff, outcome: Outcome) -> None:
+        await self._copy(job, source, diff, outcome)
         for one in diff.deleted_at_source():
             try:
-                await self._drop(bucket, diff.key, one.record)
+                if await _still_has(source, diff.key, one.record):
+                    what = "is kept: the source does not list it, but still serves it"
+                    outcome.name(one.version_id, what, failed=1)
+                    continue
+                await self._drop(job.bucket, diff.key, one.record)
                 outcome.add(dropped=1)
-            except ClientError as error:  # retained here until a date that it no longer has there
+            except ClientError as error:  # such as a retention that it no longer has there
                 outcome.name(one.version_id, f"cannot be deleted: {error}", failed=1)
 
     async def _drop(self, bucket: str, key: str, record: Record) -> None:
+        """Deletes this very copy. Raises PreconditionFailed if it was replaced or changed meanwhile."""
         info = await self._objects.head_bucket(bucket, deadline=self._deadline())
         version = public_id(record) if VERSIONING in info.settings else ""
+        origin = origin_of(record)
         await self._objects.expire(
             bucket,
             key,
             version,
-            lambda there, _: origin_of(there) is not None,
+            lambda there, _: origin is not None and origin_of(there) == origin,
             deadline=self._deadline(),
         )
 
-    # ---- comparing ------------------------------------------------------------------------------
-    async def _compare(
-        self, source: Source, bucket: str, diff: KeyDiff, outcome: Outcome, *, content: bool
-    ) -> None:
-        order: list[str] = []
+    # ---- repairing ------------------------------------------------------------------------------
+    async def _repair(self, job: Job, source: Source, diff: KeyDiff, outcome: Outcome) -> None:
+        """Copies what is missing, and corrects the copies that differ from the source."""
+        await self._copy(job, source, diff, outcome)
         for one, state, record in diff.states():
-            outcome.add(versions=1, size_bytes=one.size)
-            if state is VersionState.MISSING:
-                outcome.name(one.version, "is not here", different=1)
-            elif state is VersionState.CHANGED:
-                outcome.name(one.version, "is another one there by now", different=1)
-            elif state is VersionState.PRESENT and record is not None:
-                order += [record.version_id] if record.version_id else []
-                if found := _difference(one, record):
-                    outcome.name(one.version, found, different=1)
-                elif content and not one.is_marker:
-                    await self._compare_content(source, bucket, one, record, outcome)
-                outcome.add(etags=record.etag != one.etag)
-        for gone in diff.deleted_at_source():
-            outcome.name(gone.version_id, "is here and no more there", different=1)
-        if order != sorted(order):
-            outcome.name("", "its versions have another order", different=1)
+            if record is None or one.is_marker or not is_copy(one, state, record):
+                continue
+            try:
+                there = await source.describe(one)
+                copied = None
+                if RETURNED not in record.system and stored_differences(there, record):
+                    copied = await self._copier.repair(source, job.bucket, one, record)
+                if copied is not None:
+                    _count(outcome, one, copied)
+                # After a migration has ended, nothing records which side changed these.
+                if not job.recheck and await self._follow(job, one.key, there, record):
+                    outcome.add(copied=copied is None)
+            except ClientError as error:
+                outcome.name(one.version, f"cannot be repaired: {error}", failed=1)
 
-    async def _compare_content(
-        self, source: Source, bucket: str, one: SourceVersion, record: Record, outcome: Outcome
-    ) -> None:
-        try:
-            there = await source.open(one)
-            here = await self._objects.get(
-                bucket, one.key, version=public_id(record), deadline=self._deadline()
+    async def _follow(self, job: Job, key: str, there: Record, record: Record) -> bool:
+        """Applies the tags and the protection that changed at the source. Returns whether there were any."""
+        bucket, version, theirs = job.bucket, public_id(record), at_birth(there)
+
+        def retag(now: Record) -> Record:
+            return records.replace(now, tags=there.tags) if origin_of(now) is not None else now
+
+        def protect(now: Protection) -> Protection:
+            now_ns = int(self._clock.now() * 1e9)
+            retained = now.retained(theirs.mode, theirs.until_ns, now_ns, bypass=True)
+            return replace(retained, legal_hold=theirs.legal_hold)
+
+        has_tags = origin_of(record) is not None and there.tags != record.tags
+        if has_tags:
+            await self._objects.revise(
+                bucket, key, retag, version=version, deadline=self._deadline()
             )
-            same = await _digest(there) == await _digest(here)
-            protection = await self._objects.protection(
-                bucket, one.key, here.record, deadline=self._deadline()
-            )
-        except ClientError as error:
-            outcome.name(one.version, f"cannot be compared: {error}", failed=1)
-            return
-        pairs = {
-            "data": (same, True),
-            "headers": (there.record.headers, here.record.headers),
-            "metadata": (there.record.metadata, here.record.metadata),
-            "tags": (there.record.tags, here.record.tags),
-            "retention or legal hold": (at_birth(there.record), protection),
-        }
-        if names := [name for name, (mine, other) in pairs.items() if mine != other]:
-            outcome.name(one.version, f"has other {', '.join(names)}", different=1)
-
-    # ---- the way back ---------------------------------------------------------------------------
-    async def _back(self, source: Source, bucket: str, diff: KeyDiff, outcome: Outcome) -> None:
-        """What clients get here, they get there."""
-        if not diff.local or origin_of(diff.local[0].record) is not None:
-            return
-        record, (there, mine) = diff.local[0].record, diff.current()
-        outcome.add(versions=1, size_bytes=mine.size if mine else 0)
-        etag = mine.etag if mine else ""
-        try:
-            if not _alike(there, mine):
-                etag = await self._write_back(source.way_back, bucket, diff.key, record)
-                outcome.add(copied=1, copied_bytes=mine.size if mine else 0)
-            await self._note_returned(source, bucket, diff.key, record, etag)
-        except ClientError as error:
-            outcome.name("", f"is refused there: {error}", failed=1)
-
-    async def _note_returned(
-        self, source: Source, bucket: str, key: str, record: Record, etag: str
-    ) -> None:
-        """From now on this version is a copy of the one there, so what clients do there counts again."""
-        versions = await source.key(key)
-        if record.kind == Kind.MARKER and not source.versioned:
-            if not versions:
-                await drop_marker(self._objects, bucket, key, self._deadline())
-            return
-        wanted = (etag, record.kind == Kind.MARKER)
-        found = next((one for one in versions if (one.etag, one.is_marker) == wanted), None)
-        if found is None:  # somebody has deleted it there since
-            return
-
-        def note(now: Record) -> Record:
-            same = (now.kind, now.mtime_ns, now.etag) == (record.kind, record.mtime_ns, record.etag)
-            return returned(now, found) if same else now
-
-        await self._objects.replicated(
-            bucket, key, public_id(record), note, deadline=self._deadline()
+        if not await self._verifier.protection_changed_there(job, key, there, record):
+            return has_tags
+        await self._objects.protect(
+            bucket,
+            key,
+            protect,
+            aspect=Aspect.RETENTION,
+            version=version,
+            deadline=self._deadline(),
         )
+        note = comparison.agreeing_on(theirs)
+        await self._objects.replicated(bucket, key, version, note, deadline=self._deadline())
+        return True
 
 
-def _alike(there: SourceVersion | None, here: ListedVersion | None) -> bool:
-    if there is None or here is None:
-        return there is None and here is None
-    return (there.etag, there.size) == (here.etag, here.size)
+def _count(outcome: Outcome, one: SourceVersion, copied: Copied) -> None:
+    outcome.add(copied=1, copied_bytes=copied.size, etags=not copied.etag)
+    if copied.lost:
+        outcome.name(one.version, "; ".join(copied.lost))
 
 
-def _difference(one: SourceVersion, record: Record) -> str:
-    """What the listings say."""
-    if (record.kind == Kind.MARKER) != one.is_marker:
-        return "is a delete marker on one side only"
-    if record.size != one.size:
-        return f"has {record.size} bytes here and {one.size} there"
+async def _still_has(source: Source, key: str, record: Record) -> bool:
+    """Asks the source for the original of a copy. Raises CodedError if the answer leaves that open."""
     origin = origin_of(record)
-    if origin is not None and origin.mtime_ns != one.mtime_ns:
-        return "has another time"
-    return ""
-
-
-async def _digest(reading: Reading) -> str:
-    digest = hashlib.sha256()
-    try:
-        async for chunk in reading.chunks():
-            digest.update(chunk)
-    finally:
-        await reading.close()
-    return digest.hexdigest()
+    assert origin is not None
+    if not source.versioned:
+        return await source_has(source, key, "")
+    source_id = source_version_of(record) or NULL
+    is_known = (
+        RETURNED_ID in record.system if RETURNED in record.system else record.system.get(SOURCE_ID)
+    )
+    if is_known or source_id == NULL:
+        return await source_has(source, key, source_id)
+    # A copy by an earlier version keeps only a mark. That gives the id at MinIO or Holdfast, but not at other servers.
+    for version in (source_id, public_id(record)):
+        with suppress(CodedError):
+            if await source_has(source, key, version):
+                return True
+    return any(one.mark == origin.mark for one in await source.key(key))
 
 
 def reason_of(error: HoldfastError) -> str:

@@ -16,7 +16,7 @@ from typing import Protocol
 import msgspec
 
 from node.buckets.pace import Pace
-from node.errors import HoldfastError, NoSuchBucket, TargetFailed
+from node.errors import CodedError, HoldfastError, NoSuchBucket, TargetFailed
 from node.limits import (
     MIGRATION_AHEAD_PAGES,
     MIGRATION_AT_ONCE,
@@ -29,12 +29,14 @@ from node.limits import (
 )
 from node.migration import job as jobs
 from node.migration.cleanup import Cleanup
-from node.migration.job import MIGRATION, Ahead, Job, KeyRange, Tally, Task
+from node.migration.cross_check import CrossCheck, Walk
+from node.migration.job import COPYING, MIGRATION, Ahead, Job, KeyRange, Tally, Task
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff
 from node.migration.key_scanner import KeyScanner
 from node.migration.source import Source, Sources
 from node.migration.tasks import TaskRunner, reason_of
+from node.model.versions import VERSIONING
 from node.objects.service import Objects
 from node.quorum.sets import Cluster
 
@@ -60,6 +62,7 @@ class _Progress:
     done: set[str] = field(default_factory=set)
     tally: Tally = field(default_factory=Tally)
     named: list[str] = field(default_factory=list)
+    walk: Walk | None = None  # of the cross-check
 
 
 class Worker:
@@ -73,6 +76,7 @@ class Worker:
         sources: Sources,
         scanner: KeyScanner,
         tasks: TaskRunner,
+        cross_check: CrossCheck,
         cleanup: Cleanup,
         pace: Pace,
         log: Log,
@@ -84,6 +88,7 @@ class Worker:
         self._sources = sources
         self._scanner = scanner
         self._tasks = tasks
+        self._cross_check = cross_check
         self._cleanup = cleanup
         self._pace = pace
         self._log = log
@@ -93,6 +98,11 @@ class Worker:
 
     def _deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
+
+    def wake(self) -> None:
+        """Makes the next turn look for work, which an operator has just requested at this node."""
+        self._looks_at = 0.0
+        self._asks_at.clear()
 
     async def turn(self) -> None:
         """Begins ranges for MIGRATION_TURN_S at the most. Where there are none it looks now and then."""
@@ -140,10 +150,19 @@ class Worker:
         """A start writes the job first. One that was cut short before it made the bucket leaves nothing behind."""
         try:
             info = await self._objects.head_bucket(job.bucket, deadline=self._deadline())
-            if info.settings.get(MIGRATION) == job.place:
-                return True
         except NoSuchBucket:
-            pass
+            info = None
+        if info is not None and (
+            info.created_s <= job.begun_s
+            if job.recheck
+            else info.settings.get(MIGRATION) == job.place
+        ):
+            if job.versioned and job.task in COPYING and VERSIONING not in info.settings:
+                raise CodedError(
+                    "InvalidBucketState",
+                    f"{job.place} has versions and {job.bucket} cannot hold them: enable versioning here",
+                )
+            return True
         if self._clock.now() > job.begun_s + MIGRATION_BEGIN_S:
             await self._job_store.forget(job.bucket, deadline=self._deadline())
             self._log.warning("a migration that never began is forgotten", bucket=job.bucket)
@@ -167,15 +186,22 @@ class Worker:
         me, alive = self._cluster.me, {self._cluster.me, *self._cluster.membership.alive()}
         found: list[KeyRange] = []
 
+        def is_current(now: Job) -> bool:
+            """Other nodes may have finished the task and begun the next while this one waited for the source."""
+            return not now.paused and (now.begun_s, now.task_begun_s) == (
+                job.begun_s,
+                job.task_begun_s,
+            )
+
         def inherit(now: Job) -> Job | None:
             found.clear()
-            if now.paused or (taken := jobs.inherited(now, me, alive)) is None:
+            if not is_current(now) or (taken := jobs.inherited(now, me, alive)) is None:
                 return None
             found.append(taken[1])
             return taken[0]
 
         there = await self._job_store.change(job.bucket, inherit, deadline=self._deadline())
-        while not found and there is not None and there.cursor is not None and not there.paused:
+        while not found and there is not None and there.cursor is not None and is_current(there):
             after = there.cursor
             page = await source.page(after, limit=MIGRATION_BATCH)
             if not after and not page.keys and page.after is None:
@@ -183,7 +209,7 @@ class Worker:
 
             def take(now: Job, after: str = after, until: str | None = page.after) -> Job | None:
                 found.clear()
-                if now.cursor != after or now.task_begun_s != job.task_begun_s:
+                if now.cursor != after or not is_current(now):
                     return None  # another node was faster
                 taken, key_range = jobs.taken(now, me, until)
                 found.append(key_range)
@@ -197,12 +223,23 @@ class Worker:
         if progress is None or (progress.begun_s, progress.key_range) != (job.begun_s, key_range):
             progress = _Progress(job.begun_s, key_range, key_range.after)
             self._progress[job.bucket] = progress
-        if not progress.is_whole:
+        checked = None
+        if key_range.is_cross_check:
+            progress.walk = progress.walk or Walk.of(job)
+            if progress.walk.result is None:
+                began = self._clock.monotonic()
+                await self._cross_check.advance(job, source.bucket, progress.walk)
+                await self._pace.rest(self._clock.monotonic() - began)
+            if (checked := progress.walk.result) is None:
+                return  # the range stays with this node, whose next step takes the next page
+        elif not progress.is_whole:
             await self._go_through(job, source, progress)
         now_s = self._clock.now()
         await self._job_store.change(
             job.bucket,
-            lambda now: jobs.given_back(now, key_range, progress.tally, progress.named, now_s),
+            lambda now: jobs.given_back(
+                now, key_range, progress.tally, progress.named, now_s, checked
+            ),
             deadline=self._deadline(),
         )
         del self._progress[job.bucket]
@@ -215,7 +252,7 @@ class Worker:
             if self._clock.monotonic() >= looks_at:
                 looks_at = self._clock.monotonic() + MIGRATION_LOOK_S
                 await self._check(job)
-            outcome = await self._tasks.run(job.task, source, job.bucket, diff)
+            outcome = await self._tasks.run(job, source, diff)
             progress.tally += outcome.tally
             progress.named.extend(outcome.named)
             progress.done.add(diff.key)

@@ -1,15 +1,11 @@
-"""Settings of buckets from the archive that `mc admin cluster bucket export` writes.
+"""Imports bucket settings from the archive that `mc admin cluster bucket export` writes.
 
-Each is the S3 call that it would be: judged and carried out by the same code, first on drafts of the buckets. So all
-that is wrong is known before anything changes, and then each bucket changes once.
-
-MinIO writes versions and object lock as "Enabled" for every bucket, also where they are off. Only what says more is
-taken: suspended versions, and a default retention, which needs both.
+Each setting is applied as the S3 call that it corresponds to, first to a draft of its bucket. So every problem is known
+before anything changes, and each bucket then changes once.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
@@ -23,26 +19,31 @@ from node.errors import ClientError, CodedError, NoSuchBucket
 from node.http.asgi import Scope
 from node.identity.callers import Caller
 from node.model.archives import InvalidArchive, unpack
+from node.model.bucket_import import ImportOptions
 from node.model.buckets import NO_SETTINGS, BucketInfo, Quota
+from node.model.encryption import DEFAULT_ENCRYPTION
+from node.model.protection import OBJECT_LOCK
 from node.objects.api import ObjectStore
+from node.s3 import foreign_settings as foreign
+from node.s3.foreign_settings import Loss, Setting
 
-# In the order in which they depend on each other: the file, the S3 operation, and what people call it.
+_VERSIONING, _LOCK = "versioning.xml", "object-lock.xml"
+# The file, its setting and its title, in the order in which they depend on each other.
 _SETTINGS = (
-    ("versioning.xml", "PutBucketVersioning", "versions"),
-    ("object-lock.xml", "PutObjectLockConfiguration", "object lock"),
-    ("public-access-block.xml", "PutPublicAccessBlock", "public access block"),
-    ("policy.json", "PutBucketPolicy", "policy"),
-    ("lifecycle.xml", "PutBucketLifecycleConfiguration", "lifecycle rules"),
-    ("tagging.xml", "PutBucketTagging", "tags"),
-    ("bucket-encryption.xml", "PutBucketEncryption", "encryption"),
-    ("cors.xml", "PutBucketCors", "CORS rules"),
-    ("notification.xml", "PutBucketNotificationConfiguration", "notifications"),
+    (_VERSIONING, foreign.VERSIONING, "versions"),
+    (_LOCK, foreign.OBJECT_LOCK, "object lock"),
+    ("public-access-block.xml", foreign.PUBLIC_ACCESS_BLOCK, "public access block"),
+    ("policy.json", foreign.POLICY, "policy"),
+    ("lifecycle.xml", foreign.LIFECYCLE, "lifecycle rules"),
+    ("tagging.xml", foreign.TAGS, "tags"),
+    ("bucket-encryption.xml", foreign.ENCRYPTION, "encryption"),
+    ("cors.xml", foreign.CORS, "CORS rules"),
+    ("notification.xml", foreign.NOTIFICATIONS, "notifications"),
 )
 _QUOTA, _REPLICATION, _TARGETS = "quota.json", "replication.xml", "bucket-targets.json"
 _KNOWN = frozenset({name for name, *_ in _SETTINGS} | {_QUOTA, _REPLICATION, _TARGETS})
 _OF_OBJECTS = "bucket-acl.json"  # RustFS writes one for each bucket, also where nothing is set
-_THEIR_OWN = re.compile(r"<ExpiryUpdatedAt>[^<]*</ExpiryUpdatedAt>")
-_SAYS_NOTHING = re.compile(r"<NotificationConfiguration[^>]*(/>|>\s*</NotificationConfiguration>)")
+_LOST_SHOWN = 20  # in the error; a dry run returns all
 
 
 class _Quota(msgspec.Struct):
@@ -119,18 +120,28 @@ def settings_in(archive: bytes) -> dict[str, dict[str, str]]:
     return dict(sorted(found.items()))
 
 
-def calls_for(files: Mapping[str, str]) -> list[tuple[str, str, bytes]]:
-    """What a bucket's files ask for: S3 operations, what people call them, and their documents."""
-    retains = "<Rule" in files.get("object-lock.xml", "")
-    calls = []
-    for name, operation, title in _SETTINGS:
-        text = files.get(name, "")
-        if name == "versioning.xml" and not (retains or ">Suspended<" in text):
-            continue
-        if not text or (name == "object-lock.xml" and not retains) or _SAYS_NOTHING.search(text):
-            continue
-        calls.append((operation, title, _THEIR_OWN.sub("", text).encode()))
-    return calls
+def _in_doubt(buckets: Mapping[str, Mapping[str, str]]) -> set[str]:
+    """Returns the buckets of which the archive does not reveal whether they have versioning and object lock.
+
+    Some MinIO releases export both as enabled for every bucket, whatever is set. Their archives look like those of a
+    server on which every bucket is locked. A default retention or suspended versioning is always genuine.
+    """
+    if not all(_LOCK in files for files in buckets.values()):
+        return set()
+    plain = {name for name, files in buckets.items() if not _has(files[_LOCK], "Rule")}
+    is_contradictory = any(_is_suspended(files) for files in buckets.values())
+    return plain if len(plain) > 1 or is_contradictory else set()
+
+
+def _is_suspended(files: Mapping[str, str]) -> bool:
+    return _has(files.get(_VERSIONING, ""), "Status[.='Suspended']")
+
+
+def _has(text: str, path: str) -> bool:
+    try:
+        return foreign.parse(text.encode()).find(path) is not None
+    except ClientError:  # reported when the setting is applied
+        return False
 
 
 def quota_in(files: Mapping[str, str]) -> Quota:
@@ -163,45 +174,72 @@ class Doors(Protocol):
 
 
 class Drafting:
-    """An import on drafts. `doors` lead to them."""
+    """An import that is applied to drafts. `doors` operate on `draft`."""
 
     def __init__(
-        self, draft: Draft, doors: Doors, scope: Scope, caller: Caller, deadline: float
+        self,
+        draft: Draft,
+        doors: Doors,
+        scope: Scope,
+        caller: Caller,
+        options: ImportOptions,
+        deadline: float,
     ) -> None:
         self._draft = draft
         self._doors = doors
         self._scope = scope
         self._caller = caller
+        self._options = options
         self._deadline = deadline
         self._before: dict[str, BucketInfo | None] = {}
+        self._new_keys: list[str] = []
         self.done: list[str] = []
         self.lost: list[str] = []
 
-    async def take(self, bucket: str, files: Mapping[str, str], *, quotas: bool) -> None:
-        """`quotas`: whether the caller may set them. AuthError where he may not do what the files ask for."""
+    async def take(self, archive: bytes) -> None:
+        """Raises InvalidArchive, and AuthError if the caller may not do what the archive asks for."""
+        buckets = settings_in(archive)
+        in_doubt = set() if self._options.all_locked else _in_doubt(buckets)
+        for bucket, files in buckets.items():
+            await self._open(bucket)
+            if bucket in in_doubt:
+                await self._take_files(bucket, self._without_lock(bucket, files))
+            else:
+                await self._take_files(bucket, files)
+
+    async def _open(self, bucket: str) -> None:
         try:
-            there = await self._draft.head_bucket(bucket, deadline=self._deadline)
+            self._before[bucket] = await self._draft.head_bucket(bucket, deadline=self._deadline)
         except NoSuchBucket:
-            there = None
+            self._before[bucket] = None
             await self._doors.create_bucket(
                 self._scope, self._caller, bucket, deadline=self._deadline
             )
             self.done.append(f"bucket {bucket}")
-        self._before[bucket] = there
-        for operation, title, document in calls_for(files):
-            await self._take(
-                f"{title} of {bucket}",
-                bucket,
-                self._doors.configure(
-                    self._scope, self._caller, operation, bucket, document, deadline=self._deadline
-                ),
+
+    def _without_lock(self, bucket: str, files: Mapping[str, str]) -> dict[str, str]:
+        """Enabling object lock cannot be undone, so it is not done on a guess."""
+        if _is_suspended(files):
+            return {name: text for name, text in files.items() if name != _LOCK}
+        if OBJECT_LOCK not in self._draft.buckets[bucket].settings:
+            self.lost.append(
+                f"versions and object lock of {bucket}: the archive marks every bucket as locked, which some MinIO "
+                "releases do whatever is set. Add --all-locked if that is true; otherwise enable them yourself"
             )
-        await self._take(f"quota of {bucket}", bucket, self._limit(bucket, files, quotas))
-        self.lost += [
-            f"{title} of {bucket}: {name} is empty, as a failed export leaves it"
-            for name, _operation, title in _SETTINGS
-            if name in files and not files[name].strip()
-        ]
+        return {name: text for name, text in files.items() if name not in (_VERSIONING, _LOCK)}
+
+    async def _take_files(self, bucket: str, files: Mapping[str, str]) -> None:
+        for name, setting, title in _SETTINGS:
+            if name not in files:
+                continue
+            if files[name].strip():
+                work = self._apply(bucket, setting, files[name].encode(), _OF_OBJECTS not in files)
+                await self._take(f"{title} of {bucket}", bucket, work)
+            else:
+                self.lost.append(
+                    f"{title} of {bucket}: {name} is empty, as a failed export leaves it"
+                )
+        await self._take(f"quota of {bucket}", bucket, self._limit(bucket, files))
         self.lost += [
             f"{name} of {bucket}, which is of a version that Holdfast does not know"
             for name in files
@@ -210,28 +248,64 @@ class Drafting:
         if _REPLICATION in files:
             self.lost.append(f"replication of {bucket}: its targets are settings of the nodes here")
 
-    async def _take(self, what: str, bucket: str, work: Awaitable[None]) -> None:
+    async def _take(self, what: str, bucket: str, work: Awaitable[list[Loss]]) -> None:
         settings = self._draft.buckets[bucket].settings
         try:
-            await work
+            self.lost += [f"{what}: {loss.reason}" for loss in await work]
         except ClientError as error:
             self.lost.append(f"{what}: {error}")
         if self._draft.buckets[bucket].settings != settings:
             self.done.append(what)
 
-    async def _limit(self, bucket: str, files: Mapping[str, str], allowed: bool) -> None:
+    async def _apply(
+        self, bucket: str, setting: Setting, text: bytes, of_minio: bool
+    ) -> list[Loss]:
+        async def put(operation: str, document: bytes) -> None:
+            await self._doors.configure(
+                self._scope, self._caller, operation, bucket, document, deadline=self._deadline
+            )
+
+        if setting is foreign.POLICY:
+            return await foreign.apply_policy(text, put, bucket, bucket, of_minio=of_minio)
+        root = foreign.parse(text)
+        losses = (
+            await foreign.apply(setting, root, put) if foreign.configures(setting, root) else []
+        )
+        if setting is foreign.ENCRYPTION and not losses:
+            self._need_key(bucket)
+        return losses
+
+    def _need_key(self, bucket: str) -> None:
+        name = self._draft.buckets[bucket].settings.get(DEFAULT_ENCRYPTION, "").partition(" ")[2]
+        if not name or name in self._options.master_keys or name in self._new_keys:
+            return
+        if self._options.create_key is None:
+            raise AuthError("AccessDenied", "Access Denied: kms:CreateKey is not allowed")
+        self._new_keys.append(name)
+        self.done.append(f"master key {name}")
+
+    async def _limit(self, bucket: str, files: Mapping[str, str]) -> list[Loss]:
         wanted = quota_in(files)
         if wanted.size_bytes and wanted != quota_of(self._draft.buckets[bucket].settings):
-            if not allowed:
+            if not self._options.quotas:
                 raise AuthError(
                     "AccessDenied", "Access Denied: admin:SetBucketQuota is not allowed"
                 )
             await self._draft.configure_bucket(
                 bucket, lambda settings: set_quota(settings, wanted), deadline=self._deadline
             )
+        return []
 
     async def carry_out(self, store: ObjectStore) -> None:
-        """One change for each bucket."""
+        """Creates the master keys, then makes one change to each bucket. Raises CodedError if something is lost."""
+        if self.lost and not self._options.partial:
+            more = len(self.lost[_LOST_SHOWN:])
+            rest = f"; and {more:,} more, which a dry run lists" if more else ""
+            shown = "; ".join(self.lost[:_LOST_SHOWN])
+            raise CodedError("ImportRefused", f"nothing was changed: {shown}{rest}")
+        for name in self._new_keys:
+            assert self._options.create_key is not None
+            await self._options.create_key(name)
         for bucket, before in self._before.items():
             after = self._draft.buckets[bucket].settings
             if before is None:

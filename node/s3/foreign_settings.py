@@ -14,6 +14,7 @@ from defusedxml.ElementTree import fromstring
 
 from iam import master_keys
 from iam.errors import InvalidName, MalformedPolicy, NodesTooOld
+from iam.foreign_policies import bucket_policy
 from iam.model import Directory
 from node.errors import ClientError
 from node.model.encryption import key_name
@@ -167,13 +168,13 @@ def parse(data: bytes) -> Element:
 def configures(setting: Setting, root: Element) -> bool:
     """Returns whether the document sets anything. Servers also answer with empty documents."""
     if setting is ACL:
-        owner = root.findtext("Owner/ID", "")
-        grantees = root.iterfind(f"{ACL.sign}/Grantee")
+        # Garage names no owner, and lists the permissions of its access keys as grants.
+        owner = root.findtext("Owner/ID")
         return any(
             one.findtext("URI")
             or one.findtext("EmailAddress")
-            or one.findtext("ID", owner) != owner
-            for one in grantees
+            or (owner and one.findtext("ID", owner) != owner)
+            for one in root.iterfind(f"{ACL.sign}/Grantee")
         )
     return any(
         len(one) or (one.text or "").strip() or setting is NOTIFICATIONS
@@ -204,6 +205,9 @@ async def apply_policy(
     """Applies the policy of `bucket` to the bucket `into` and returns what is lost. Raises AuthError."""
     lost: tuple[str, ...] = ()
     try:
+        if of_minio:
+            translated = bucket_policy(text, bucket, into=into)
+            text, lost = translated.text.encode(), translated.lost
         if text:
             await put(POLICY.operation, text)
     except (ClientError, MalformedPolicy, NodesTooOld) as error:

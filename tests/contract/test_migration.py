@@ -17,6 +17,7 @@ from iam.errors import NodesTooOld
 from node.buckets.quota import quota_of
 from node.config.options import Remote, Secret
 from node.console import models
+from node.console.models.migrations import MigrationTask
 from node.errors import CodedError
 from node.migration.job import Task
 from node.migration.migrations import Migrations
@@ -64,6 +65,8 @@ class Operator:
             replace(node.face.app.services, webhooks=frozenset({"PRIMARY"})),
             lambda level: self.behind,
             node.face.clock,
+            create_key=there.create_key,
+            wake=there.worker.wake,
         )
 
     def by(self) -> float:
@@ -85,11 +88,12 @@ class Operator:
         wanted = models.NewMigration(target=target, bucket=bucket, **options)
         return self.do(self.api.begin(SCOPE, self.caller(), wanted, deadline=self.by()))
 
-    def round(self, bucket: str, task: Task = Task.COPY) -> models.MigrationReport:
+    def round(self, bucket: str, task: Task = Task.COPY, *accept: str) -> models.MigrationReport:
         """One round through the bucket, which this node does alone."""
         before = self.do(self.api.migration(bucket, deadline=self.by())).reports.get(task)
         if task is not Task.COPY or before is not None:
-            self.do(self.api.ask(bucket, task, deadline=self.by()))
+            options = MigrationTask(accept_losses=accept)
+            self.do(self.api.ask(SCOPE, self.caller(), bucket, task, options, deadline=self.by()))
         end = time.monotonic() + 60
         while True:
             assert time.monotonic() < end
@@ -245,6 +249,9 @@ def test_clients_may_switch_before_anything_was_copied(
     assert (report.copied, report.failed) == (4, 0), report.named
     assert [one["Key"] for one in there.list_objects_v2(**at)["Contents"]] == after
     assert there.get_object(**at, Key="c")["Body"].read() == b"written here"
+    with pytest.raises(CodedError, match="changed since the last comparison"):
+        operator.finish(bucket)
+    assert not operator.round(bucket, Task.VERIFY).named
     operator.finish(bucket)
     assert keys() == after
 

@@ -141,7 +141,7 @@ class FakeView:
         self, wanted: models.KeyPass, *, rewrap: bool, deadline: float
     ) -> models.KeyStep:
         self.asked.append((wanted.name, rewrap))
-        return models.KeyStep(newest_version=1)
+        return models.KeyStep(newest_version=1, in_use={})
 
     def pools(self) -> models.Pools:
         return self.facts.placement
@@ -289,7 +289,9 @@ class FakeMigrations:
     async def pause(self, bucket: str, paused: bool, *, deadline: float) -> models.Migration:
         return self._move("pause" if paused else "resume", bucket)
 
-    async def ask(self, bucket: str, task: str, *, deadline: float) -> models.Migration:
+    async def ask(
+        self, scope: Any, caller: Any, bucket: str, task: str, wanted: Any, *, deadline: float
+    ) -> models.Migration:
         return self._move(task, bucket)
 
     async def finish(self, bucket: str, force: bool, *, deadline: float) -> models.Migration:

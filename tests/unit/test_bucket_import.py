@@ -13,8 +13,17 @@ from node import limits
 from node.buckets.quota import quota_of
 from node.model.protection import OBJECT_LOCK
 from node.model.versions import VERSIONING
+from tests.fakes import foreign_archives
 from tests.fakes.console_world import Console
-from tests.fakes.foreign_archives import allow, bucket, bucket_archive, iam_archive
+from tests.fakes.foreign_archives import allow, bucket_archive, iam_archive
+
+
+def bucket(**files: str) -> dict[str, str]:
+    """The files of a bucket without versioning and object lock."""
+    always = foreign_archives.bucket()
+    del always["versioning.xml"], always["object-lock.xml"]
+    return always | {name.replace("__", "."): text for name, text in files.items()}
+
 
 LIFECYCLE = (
     "<LifecycleConfiguration><Rule><ID>a</ID><Status>Enabled</Status><Filter><Prefix>tmp/</Prefix></Filter>"
@@ -31,7 +40,7 @@ TAGS = "<Tagging><TagSet><Tag><Key>team</Key><Value>press</Value></Tag></TagSet>
 WHOLE = bucket_archive(
     photos=bucket(policy__json=json.dumps(OPEN), tagging__xml=TAGS, quota__json='{"quota":1024}'),
     docs=bucket(lifecycle__xml=LIFECYCLE),
-    vault=bucket(**{"object-lock.xml": RETENTION}),
+    vault=foreign_archives.bucket(**{"object-lock.xml": RETENTION}),
 )
 
 
@@ -62,30 +71,46 @@ async def settings(console: Console) -> dict[str, dict[str, str]]:
 async def test_buckets_come_with_what_was_set_there_and_no_more() -> None:
     console = Console()
     dry = await sent(console, WHOLE, dry_run="true")
-    assert dry.json() == {
-        "done": [
-            "bucket docs",
-            "lifecycle rules of docs",
-            "bucket photos",
-            "policy of photos",
-            "tags of photos",
-            "quota of photos",
-            "bucket vault",
-            "versions of vault",
-            "object lock of vault",
-        ],
-        "lost": [],
-        "conflicts": [],
-    }
+    assert (dry.json()["lost"], dry.json()["conflicts"]) == ([], [])
+    assert dry.json()["done"] == [
+        "bucket docs",
+        "lifecycle rules of docs",
+        "bucket photos",
+        "policy of photos",
+        "tags of photos",
+        "quota of photos",
+        "bucket vault",
+        "versions of vault",
+        "object lock of vault",
+    ]
     assert await settings(console) == {}
     assert (await sent(console, WHOLE)).json() == dry.json()
     found = await settings(console)
     assert quota_of(found["photos"]).size_bytes == 1024
     assert "ExpiryUpdatedAt" not in found["docs"]["lifecycle"]
     assert found["vault"][OBJECT_LOCK] and found["vault"][VERSIONING] == "Enabled"
-    # The archive says "Enabled" of these as well, and it was not so.
     assert not {VERSIONING, OBJECT_LOCK} & (found["photos"].keys() | found["docs"].keys())
     assert (await sent(console, WHOLE)).json()["done"] == []
+
+
+async def test_an_archive_that_marks_every_bucket_as_locked_needs_a_decision() -> None:
+    """Some MinIO releases write such an archive whatever is set."""
+    marked = foreign_archives.bucket()
+    archive = bucket_archive(
+        docs=marked, photos=marked, vault=marked | {"object-lock.xml": RETENTION}
+    )
+    console = Console()
+    refused = await sent(console, archive)
+    assert refused.status_code == 409 and "object lock of photos" in refused.json()["message"]
+    for query, locked in (("partial", {"vault"}), ("all_locked", {"docs", "photos", "vault"})):
+        assert (await sent(console, archive, **{query: "true"})).status_code == 200
+        found = await settings(console)
+        assert {name for name in found if {VERSIONING, OBJECT_LOCK} <= found[name].keys()} == locked
+
+
+async def test_a_refusal_says_how_many_losses_it_leaves_out() -> None:
+    archive = bucket_archive(**{f"bucket{n}": bucket(replication__xml="<a/>") for n in range(23)})
+    assert "and 3 more" in (await sent(Console(), archive)).json()["message"]
 
 
 async def test_nothing_changes_where_something_cannot_be_carried_over() -> None:

@@ -6,6 +6,7 @@ from fastapi import APIRouter, Depends, Request
 
 from node.console import models
 from node.console.access import Access
+from node.console.models.migrations import MigrationTask
 from node.console.services import Services, deadline_of
 
 
@@ -52,9 +53,19 @@ def add_migration_routes(router: APIRouter, services: Services, access: Access) 
         return await migrations.pause(bucket, wanted.paused, deadline=deadline_of(request))
 
     @router.post("/migrations/{bucket}/tasks/{task}", dependencies=[Depends(starts)])
-    async def ask(request: Request, bucket: str, task: str) -> models.Migration:
-        """Go through it again: copy, switch, verify, content or back. Answers at once."""
-        return await migrations.ask(bucket, task, deadline=deadline_of(request))
+    async def ask(
+        request: Request, bucket: str, task: str, wanted: MigrationTask | None = None
+    ) -> models.Migration:
+        """Request a pass over the bucket: copy, switch, verify, content, repair or back. Does not wait for it."""
+        visitor = await access.visitor(request)
+        return await migrations.ask(
+            request.scope,
+            visitor.caller,
+            bucket,
+            task,
+            wanted or MigrationTask(),
+            deadline=deadline_of(request),
+        )
 
     @router.post(
         "/migrations/{bucket}/finish", dependencies=[Depends(access.admin("FinishMigration"))]

@@ -44,8 +44,36 @@ class MigrationPlan(Facts):
     losses: tuple[MigrationLoss, ...] = ()
 
 
+class MigrationTask(Facts):
+    """Options of a task. `accept_losses` names differences that are not to be reported; `prefix` limits a repair.
+
+    `target` and `source_bucket` name the source for comparing a bucket whose migration has ended.
+    """
+
+    accept_losses: tuple[str, ...] = ()
+    prefix: str = ""
+    target: str = ""
+    source_bucket: str = ""
+
+
+class MigrationTotals(Facts):
+    """What a second listing of the source counted: all `versions`, and the current `objects`.
+
+    Of the versions, `copied` are here, and clients here have replaced or deleted `superseded`.
+    """
+
+    versions: int = 0
+    versions_bytes: int = 0
+    objects: int = 0
+    objects_bytes: int = 0
+    copied: int = 0
+    copied_bytes: int = 0
+    superseded: int = 0
+    superseded_bytes: int = 0
+
+
 class MigrationReport(Facts):
-    """What one task found. `etags`: versions whose ETag here is another one; see node.migration.job.Tally."""
+    """What one task found. `etags` counts versions with another ETag here, `unnamed` the findings beyond `named`."""
 
     begun_s: float
     finished_s: float
@@ -58,12 +86,15 @@ class MigrationReport(Facts):
     failed: int = 0
     different: int = 0
     named: tuple[str, ...] = ()
+    unnamed: int = 0
+    totals: MigrationTotals | None = None
 
 
 class Migration(Facts):
     """A bucket that is migrated. `versions` and bytes: of the task under way, done so far.
 
     `counted`: what is expected is all that there is. `unproven`: why it cannot be finished yet, "" when it can.
+    `accepted`: the names of accepted losses. `recheck`: the migration had ended, and the bucket is compared again.
     """
 
     bucket: str
@@ -83,6 +114,8 @@ class Migration(Facts):
     versions_per_s: float = 0.0
     bytes_per_s: float = 0.0
     left_s: float | None = None
+    accepted: tuple[str, ...] = ()
+    recheck: bool = False
     nodes: tuple[str, ...] = ()
     reports: dict[str, MigrationReport] = Field(default_factory=dict)
 

@@ -1,0 +1,93 @@
+"""Compares a version at the source with its copy here, attribute by attribute. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from node.model.cold import STANDARD, own_headers
+from node.model.encryption import KEY_ID, METHOD, Method
+from node.model.protection import Protection, at_birth, parsed
+from node.protocol import record as records
+from node.protocol.record import CLASS_HEADER, Record
+
+# In a record's annotations: the protection that both sides had when they were last brought into agreement.
+_AGREED = "origin-protection"
+_REDUCED = "REDUCED_REDUNDANCY"
+# What servers report for an object that was uploaded without a content type.
+_UNTYPED = ("binary/octet-stream", "application/octet-stream")
+
+TAGS, PROTECTION = "tags", "retention or legal hold"
+
+
+def description_differences(there: Record, here: Record) -> list[str]:
+    """Names what differs among the attributes that only writing the object again can change."""
+    pairs = {
+        "headers": (_headers(there), _headers(here)),
+        "metadata": (there.metadata, here.metadata),
+    }
+    return [name for name, (theirs, ours) in pairs.items() if theirs != ours]
+
+
+def layout_differences(there: Record, here: Record) -> list[str]:
+    """Names what differs among the attributes that describe how the data was uploaded."""
+    same = {
+        "ETag": there.etag == here.etag,
+        "parts": not (there.parts and here.parts) or _parts(there) == _parts(here),
+        "checksum": there.checksums.items() <= here.checksums.items(),
+        "storage class": _has_class(there, here),
+    }
+    return [name for name, is_same in same.items() if not is_same]
+
+
+def is_as_encrypted(there: Record, here: Record) -> bool:
+    """A plaintext object may be encrypted here, by the bucket's default. The reverse is never acceptable."""
+    method, key = there.system.get(METHOD), there.system.get(KEY_ID)
+    if method is None:
+        return True
+    if method != here.system.get(METHOD):
+        return False
+    return method != Method.KMS or not key or key == here.system.get(KEY_ID)
+
+
+def _headers(record: Record) -> Mapping[str, str]:
+    headers = own_headers(record)
+    if headers.get("content-type") in _UNTYPED:
+        del headers["content-type"]
+    return headers
+
+
+def _parts(record: Record) -> list[tuple[int, int]]:
+    return [(part.number, part.size) for part in record.parts]
+
+
+def _has_class(there: Record, here: Record) -> bool:
+    """A lifecycle rule here may have moved the copy to a class of this cluster."""
+    theirs, ours = (one.headers.get(CLASS_HEADER, STANDARD) for one in (there, here))
+    return theirs == ours or ours not in (STANDARD, _REDUCED)
+
+
+# ---- retention and legal hold --------------------------------------------------------------------------
+def same_protection(first: Protection, second: Protection, now_s: float) -> bool:
+    """Servers differ in the precision of dates, and in whether they report a retention that has ended."""
+
+    def effective(one: Protection) -> tuple[object, ...]:
+        retention = (one.mode, one.until_ns // 10**9) if one.retains(int(now_s * 1e9)) else ()
+        return (*retention, bool(one.legal_hold))
+
+    return effective(first) == effective(second)
+
+
+def agreed_protection(record: Record) -> Protection:
+    """Returns the last protection that both sides had. The side that differs from it is the one that changed."""
+    return parsed(record.system[_AGREED]) if _AGREED in record.system else at_birth(record)
+
+
+def agreeing_on(protection: Protection) -> Callable[[Record], Record]:
+    """Returns the change of a record that notes that both sides have this protection."""
+
+    def note(record: Record) -> Record:
+        if protection == agreed_protection(record):
+            return record
+        return records.replace(record, system={**record.system, _AGREED: str(protection)})
+
+    return note

@@ -1,0 +1,244 @@
+"""The second route of `verify`: walks the source's listings by itself and looks for each entry here.
+
+A fault in the listing that drives the copy would hide the same versions from a comparison that used it too. This module
+therefore shares no listing code with the copy: it sends other requests, starts at the beginning of the bucket, and
+follows only the markers that the source returns.
+
+    bucket at the source    the copy lists with     this module lists with
+    versioned               ListObjectVersions      ListObjectVersions in pages of another size, then ListObjectsV2
+    unversioned             ListObjectsV2           ListObjects
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+from urllib.parse import unquote_plus
+
+import msgspec
+
+from node.errors import ClientError, TargetFailed
+from node.features.remote import RemoteBucket
+from node.limits import MIB, MIGRATION_DEADLINE_S, MIGRATION_NAMED
+from node.migration.importer import origin_of
+from node.migration.job import CrossChecked, Job, Totals
+from node.migration.job_store import JobStore
+from node.migration.key_diff import marks_of
+from node.migration.source_versions import SourceVersion, placed
+from node.model.listings import ListedVersion
+from node.model.versions import NULL
+from node.objects.service import Objects
+from node.runtime.ports import Clock
+from node.s3.foreign_settings import parse
+
+_PAGE = "997"  # a prime, so that these pages end at other entries than those of the copy
+_PAGE_BYTES = 8 * MIB
+
+
+class _Route(NamedTuple):
+    """`markers` maps each element of a response to the query parameter that takes its value."""
+
+    query: Mapping[str, str]
+    markers: Mapping[str, str]
+
+
+_VERSIONS = _Route(
+    {"versions": ""}, {"NextKeyMarker": "key-marker", "NextVersionIdMarker": "version-id-marker"}
+)
+_OBJECTS_V2 = _Route({"list-type": "2"}, {"NextContinuationToken": "continuation-token"})
+_OBJECTS = _Route({}, {"NextMarker": "marker"})
+
+
+class _Entry(NamedTuple):
+    key: str
+    version: str
+    size: int
+
+
+class _Here(NamedTuple):
+    """The versions of a key here, newest first, and the marks of those that clients deleted."""
+
+    versions: Sequence[ListedVersion] = ()
+    deleted: frozenset[str] = frozenset()
+
+
+@dataclass(slots=True)
+class Walk:
+    """The progress of one cross-check. A node that restarts begins a new one."""
+
+    routes: list[_Route]
+    markers: dict[str, str] = field(default_factory=dict)
+    counts: dict[str, int] = field(default_factory=dict)  # by the fields of Totals
+    findings: dict[str, str] = field(default_factory=dict)  # by key
+    unnamed: int = 0
+    last: tuple[str, _Here] = ("", _Here())  # a key's versions may fill many pages
+
+    @classmethod
+    def of(cls, job: Job) -> Walk:
+        return cls([_VERSIONS, _OBJECTS_V2] if job.versioned else [_OBJECTS])
+
+    @property
+    def result(self) -> CrossChecked | None:
+        if self.routes:
+            return None
+        return CrossChecked(msgspec.convert(self.counts, Totals), self.findings, self.unnamed)
+
+    def count(self, name: str, entries: Sequence[_Entry]) -> None:
+        for total, more in ((name, len(entries)), (f"{name}_bytes", sum(e.size for e in entries))):
+            self.counts[total] = self.counts.get(total, 0) + more
+
+
+class _Verdict(NamedTuple):
+    copied: list[_Entry]
+    superseded: list[_Entry]
+    missing: list[_Entry]
+
+
+class CrossCheck:
+    def __init__(self, objects: Objects, job_store: JobStore, clock: Clock) -> None:
+        self._objects = objects
+        self._job_store = job_store
+        self._clock = clock
+
+    def _deadline(self) -> float:
+        return self._clock.monotonic() + MIGRATION_DEADLINE_S
+
+    async def advance(self, job: Job, there: RemoteBucket, walk: Walk) -> None:
+        """Checks the next page. After an error the walk is unchanged, so the call can be repeated."""
+        route = walk.routes[0]
+        by_key, markers = await _page(there, route, walk.markers)
+        judge = _judge_versions if route is not _OBJECTS_V2 else _judge_current
+        here = await self._keys_here(job.bucket, sorted(by_key, key=str.encode), walk.last)
+        verdicts = {key: judge(by_key[key], here[key]) for key in by_key}
+        for key in [key for key, verdict in verdicts.items() if verdict.missing]:
+            # A listing is not a snapshot: a client may have changed the key in the middle of it.
+            verdicts[key] = judge(by_key[key], await self._key_here(job.bucket, key))
+        for key, verdict in verdicts.items():
+            _record(walk, route, key, verdict)
+        if here:
+            walk.last = next(reversed(here.items()))
+        walk.markers = markers
+        if not markers:
+            del walk.routes[0]
+
+    async def _keys_here(
+        self, bucket: str, keys: Sequence[str], known: tuple[str, _Here]
+    ) -> dict[str, _Here]:
+        if not keys:
+            return {}
+        first, last = keys[0], keys[-1]
+        found = {first: known[1] if known[0] == first else await self._key_here(bucket, first)}
+        if first != last:
+            versions = await self._versions(bucket, "", first, last)
+            deleted = await self._job_store.deleted(bucket, first, last, deadline=self._deadline())
+            for key in keys[1:]:
+                found[key] = _Here(versions.get(key, ()), frozenset(deleted.get(key, ())))
+        return found
+
+    async def _key_here(self, bucket: str, key: str) -> _Here:
+        """Reads the notes last, because a client's delete writes its note first."""
+        versions = await self._versions(bucket, key, "", key)
+        deleted = await self._job_store.deleted_of(bucket, key, deadline=self._deadline())
+        return _Here(versions.get(key, ()), frozenset(deleted))
+
+    async def _versions(
+        self, bucket: str, prefix: str, after: str, until: str
+    ) -> dict[str, list[ListedVersion]]:
+        found: dict[str, list[ListedVersion]] = {}
+        version = ""
+        while True:
+            page = await self._objects.list_versions(
+                bucket, prefix=prefix, after=after, after_version=version, deadline=self._deadline()
+            )
+            for one in page.versions:
+                found.setdefault(one.key, []).append(one)
+            after, version = page.next_key, page.next_version
+            if not after or after.encode() > until.encode():
+                return found
+
+
+async def _page(
+    there: RemoteBucket, route: _Route, markers: Mapping[str, str]
+) -> tuple[dict[str, list[_Entry]], dict[str, str]]:
+    """Returns the entries by key, and the markers of the next page if there is one. Raises TargetFailed."""
+    query = {**route.query, **markers, "encoding-type": "url", "max-keys": _PAGE}
+    plain = {"accept-encoding": "identity"}
+    answer = await there.call("GET", "", tuple(query.items()), plain, max_bytes=_PAGE_BYTES)
+    by_key: dict[str, list[_Entry]] = {}
+    key = ""
+    try:
+        root = parse(answer.body)
+        decode = unquote_plus if root.findtext("EncodingType") == "url" else str
+        for one in root:
+            if one.tag in ("Version", "DeleteMarker", "Contents"):
+                key = decode(one.findtext("Key", ""))
+                entry = _Entry(
+                    key, one.findtext("VersionId") or NULL, int(one.findtext("Size") or 0)
+                )
+                by_key.setdefault(key, []).append(entry)
+        is_truncated = {"true": True, "false": False}[root.findtext("IsTruncated", "").lower()]
+    except (ClientError, ValueError, KeyError):
+        raise TargetFailed("the source returned a listing that cannot be read") from None
+    if not is_truncated:
+        return by_key, {}
+    following = {
+        parameter: decode(text) if parameter in ("key-marker", "marker") else text
+        for element, parameter in route.markers.items()
+        if (text := root.findtext(element))
+    }
+    if route is _OBJECTS and key:  # S3 sends NextMarker only for listings with a delimiter
+        following.setdefault("marker", key)
+    if not following or following == markers:
+        raise TargetFailed("the source truncated a listing without a new continuation marker")
+    return by_key, following
+
+
+def _judge_versions(entries: Sequence[_Entry], here: _Here) -> _Verdict:
+    """Each version must have a copy of the same size, unless a client replaced or deleted it here."""
+    by_mark = {mark: one for one in reversed(here.versions) for mark in marks_of(one.record)}
+    null = next((one for one in here.versions if one.version_id == NULL), None)
+    verdict = _Verdict([], [], [])
+    for entry in entries:
+        mark = _mark(entry)
+        copy = by_mark.get(mark) or (null if entry.version == NULL else None)
+        if copy is None:
+            found = verdict.superseded if mark in here.deleted else verdict.missing
+        elif entry.version == NULL and origin_of(copy.record) is None:
+            found = verdict.superseded
+        else:
+            found = verdict.copied if copy.size == entry.size else verdict.missing
+        found.append(entry)
+    return verdict
+
+
+def _judge_current(entries: Sequence[_Entry], here: _Here) -> _Verdict:
+    """The current version here must be a copy of the same size, unless a client changed the key here."""
+    newest = here.versions[0] if here.versions else None
+    if here.deleted or (newest is not None and origin_of(newest.record) is None):
+        return _Verdict([], [*entries], [])
+    if newest is not None and not newest.is_marker and newest.size == entries[0].size:
+        return _Verdict([*entries], [], [])
+    return _Verdict([], [], [*entries])
+
+
+def _mark(entry: _Entry) -> str:
+    one = SourceVersion(key=entry.key, version=entry.version, etag="", size=0, mtime_ns=0)
+    return placed([one])[0].mark
+
+
+def _record(walk: Walk, route: _Route, key: str, verdict: _Verdict) -> None:
+    entries = [*verdict.copied, *verdict.superseded, *verdict.missing]
+    if route is not _VERSIONS:
+        walk.count("objects", entries)
+    if route is not _OBJECTS_V2:
+        walk.count("versions", entries)
+        walk.count("copied", verdict.copied)
+        walk.count("superseded", verdict.superseded)
+    if not verdict.missing or key in walk.findings:
+        return
+    what = f"version {verdict.missing[0].version}" if route is _VERSIONS else "the current object"
+    if len(walk.findings) < MIGRATION_NAMED:
+        walk.findings[key] = f"a second listing of the source shows {what}, which has no copy here"
+    else:
+        walk.unnamed += 1

@@ -1,0 +1,26 @@
+"""Asks the source for one version directly. Nothing is deleted on the word of a listing alone."""
+
+from __future__ import annotations
+
+from node.errors import CodedError
+from node.features.remote import Refused, refusal
+from node.migration.source import Source
+
+_ABSENT = ("NoSuchKey", "NoSuchVersion")
+_DELETE_MARKER = "x-amz-delete-marker"
+
+
+async def source_has(source: Source, key: str, version: str) -> bool:
+    """Returns whether the source has this version or delete marker; for version "", a current object.
+
+    Raises CodedError if the answer leaves that open, and TargetFailed if the source fails as a whole. The request is a
+    GET because the 404 of a HEAD does not tell a missing version from a missing bucket or a proxy's error.
+    """
+    query = (("versionId", version),) if version else ()
+    answer = await source.bucket.ask("GET", key, query, {"range": "bytes=0-0"})
+    if answer.status in (200, 206, 405, 416):  # 405: a delete marker; 416: an empty object
+        return True
+    error = refusal(answer)
+    if answer.status == 404 and isinstance(error, CodedError) and error.code in _ABSENT:
+        return bool(version) and answer.headers.get(_DELETE_MARKER) == "true"
+    raise CodedError("AccessDenied", str(error)) if isinstance(error, Refused) else error

@@ -1,0 +1,19 @@
+"""The result of a task for one key: its counts, and the lines that a report names."""
+
+from __future__ import annotations
+
+from node.migration.job import Tally, line
+
+
+class Outcome:
+    def __init__(self, key: str) -> None:
+        self.tally = Tally()
+        self.named: list[str] = []
+        self._key = key
+
+    def add(self, **counts: int) -> None:
+        self.tally += Tally(**counts)
+
+    def name(self, version: str, what: str, **counts: int) -> None:
+        self.named.append(line(self._key, version, what))
+        self.add(**counts)

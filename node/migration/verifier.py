@@ -1,0 +1,145 @@
+"""`holdfast migrate verify` for one key: compares each version at the source with its copy here."""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import replace
+
+from node.errors import ClientError
+from node.limits import MIGRATION_DEADLINE_S
+from node.migration import comparison
+from node.migration.importer import RETURNED, losses_of, origin_of
+from node.migration.job import ATTRIBUTES, Job, Task
+from node.migration.job_store import JobStore
+from node.migration.key_diff import KeyDiff, VersionState
+from node.migration.key_scanner import local_versions
+from node.migration.outcome import Outcome
+from node.migration.source import Source
+from node.migration.source_versions import SourceVersion
+from node.model import cold
+from node.model.objects import Reading
+from node.model.protection import at_birth
+from node.model.versions import public_id
+from node.objects.service import Objects
+from node.protocol.record import Kind, Record
+from node.runtime.ports import Clock
+
+_SETTLED = (VersionState.PRESENT, VersionState.SUPERSEDED)
+
+
+class Verifier:
+    def __init__(self, objects: Objects, job_store: JobStore, clock: Clock) -> None:
+        self._objects = objects
+        self._job_store = job_store
+        self._clock = clock
+
+    def _deadline(self) -> float:
+        return self._clock.monotonic() + MIGRATION_DEADLINE_S
+
+    async def run(self, job: Job, source: Source, diff: KeyDiff, outcome: Outcome) -> None:
+        if any(state not in _SETTLED for _, state, _ in diff.states()):
+            diff = await self._refreshed(job, diff)
+        order: list[str] = []
+        for one, state, record in diff.states():
+            outcome.add(versions=1, size_bytes=one.size)
+            if state is VersionState.MISSING:
+                outcome.name(one.version, "is not here", different=1)
+            elif state is VersionState.CHANGED:
+                outcome.name(one.version, "is another one there by now", different=1)
+            elif record is not None and is_copy(one, state, record):
+                order += [record.version_id] if record.version_id else []
+                try:
+                    await self._compare(job, source, one, record, outcome)
+                except ClientError as error:
+                    outcome.name(one.version, f"cannot be compared: {error}", failed=1)
+        for gone in diff.deleted_at_source():
+            outcome.name(gone.version_id, "is here and no more there", different=1)
+        if order != sorted(order):
+            outcome.name("", "its versions have another order", different=1)
+
+    async def _refreshed(self, job: Job, diff: KeyDiff) -> KeyDiff:
+        """Reads this side again: a client may have fetched or deleted a version since the range was listed.
+
+        The notes are read last, because a client's delete writes its note first.
+        """
+        local = await local_versions(self._objects, job.bucket, diff.key, self._deadline())
+        deleted = await self._job_store.deleted_of(job.bucket, diff.key, deadline=self._deadline())
+        return replace(diff, local=local, deleted=frozenset(deleted))
+
+    async def _compare(
+        self, job: Job, source: Source, one: SourceVersion, record: Record, outcome: Outcome
+    ) -> None:
+        if found := _listed_difference(one, record):
+            outcome.name(one.version, found, different=1)
+            return
+        if one.is_marker:
+            return
+        outcome.add(etags=record.etag != one.etag)
+        there = await source.describe(one)
+        names = stored_differences(there, record)
+        if origin_of(record) is not None and there.tags != record.tags:
+            names.append(comparison.TAGS)
+        if await self.protection_changed_there(job, one.key, there, record):
+            names.append(comparison.PROTECTION)
+        if job.task is Task.CONTENT and not await self._same_data(job, source, one, record):
+            names.append("data")
+        found_lines = [f"differs in {', '.join(names)}"] if names else []
+        if ATTRIBUTES not in job.accepted:
+            found_lines += [f"{lost} (--accept-loss {ATTRIBUTES})" for lost in losses_of(record)]
+        if found_lines:
+            outcome.name(one.version, "; ".join(found_lines), different=1)
+
+    async def protection_changed_there(
+        self, job: Job, key: str, there: Record, record: Record
+    ) -> bool:
+        """A retention or legal hold that only a client here has changed is no difference."""
+        theirs, now_s = at_birth(there), self._clock.now()
+        if comparison.same_protection(theirs, comparison.agreed_protection(record), now_s):
+            return False
+        ours = await self._objects.protection(job.bucket, key, record, deadline=self._deadline())
+        return not comparison.same_protection(theirs, ours, now_s)
+
+    async def _same_data(
+        self, job: Job, source: Source, one: SourceVersion, record: Record
+    ) -> bool:
+        theirs = await _digest(await source.open(one))
+        here = await self._objects.get(
+            job.bucket, one.key, version=public_id(record), deadline=self._deadline()
+        )
+        return theirs == await _digest(here)
+
+
+def is_copy(one: SourceVersion, state: VersionState, record: Record) -> bool:
+    """A version with an id remains a copy when a client changes its tags; a null version may have been replaced."""
+    return state is VersionState.PRESENT or (state is VersionState.SUPERSEDED and not one.is_null)
+
+
+def stored_differences(there: Record, record: Record) -> list[str]:
+    """Names what differs among the attributes that only storing the version again can change."""
+    names = comparison.description_differences(there, record)
+    if RETURNED in record.system:  # the source chose its ETag, its checksum and its key
+        return names
+    if not losses_of(record):
+        names += comparison.layout_differences(there, cold.whole(record))
+    return names if comparison.is_as_encrypted(there, record) else [*names, "encryption"]
+
+
+def _listed_difference(one: SourceVersion, record: Record) -> str:
+    if (record.kind == Kind.MARKER) != one.is_marker:
+        return "is a delete marker on one side only"
+    if record.size != one.size:
+        return f"has {record.size} bytes here and {one.size} there"
+    origin = origin_of(record)
+    if origin is not None and origin.mtime_ns != one.mtime_ns:
+        return "has another time"
+    return ""
+
+
+async def _digest(reading: Reading) -> str:
+    digest = hashlib.sha256()
+    try:
+        async for chunk in reading.chunks():
+            digest.update(chunk)
+    finally:
+        await reading.close()
+    return digest.hexdigest()

@@ -1,0 +1,274 @@
+"""`holdfast migrate back`: applies to the source what clients did to a key here, and names what it cannot apply."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import replace
+
+from node.errors import ClientError, CodedError
+from node.features.description import Description, unexpired
+from node.features.remote import Refused, RemoteBucket
+from node.limits import MIGRATION_DEADLINE_S
+from node.migration import comparison
+from node.migration.cleanup import drop_marker
+from node.migration.existence import source_has
+from node.migration.importer import origin_of, returned
+from node.migration.job import Job
+from node.migration.job_store import JobStore
+from node.migration.key_diff import KeyDiff, VersionState, marks_of
+from node.migration.outcome import Outcome
+from node.migration.source import Source
+from node.migration.source_versions import SourceVersion
+from node.model.encryption import KEY_ID, METHOD, Method
+from node.model.grants import ACL
+from node.model.objects import Aspect
+from node.model.protection import Protection, at_birth
+from node.model.versions import public_id
+from node.objects.service import Objects
+from node.protocol.record import CLASS_HEADER, Kind, Record
+from node.runtime.ports import Clock
+from node.s3.foreign_settings import parse
+
+# Writes a version of a bucket and key here to a remote bucket, with further headers. Returns its ETag there.
+WriteBack = Callable[[RemoteBucket, str, str, Record, Mapping[str, str]], Awaitable[str]]
+
+_SSE = "x-amz-server-side-encryption"
+_OWN_KEY = "holdfast"  # the master key of objects that name none: the source uses its own default
+_REFUSALS = (ClientError, Refused)
+
+
+class WayBack:
+    def __init__(
+        self, objects: Objects, job_store: JobStore, write_back: WriteBack, clock: Clock
+    ) -> None:
+        self._objects = objects
+        self._job_store = job_store
+        self._write_back = write_back
+        self._clock = clock
+
+    def _deadline(self) -> float:
+        return self._clock.monotonic() + MIGRATION_DEADLINE_S
+
+    async def run(self, job: Job, source: Source, diff: KeyDiff, outcome: Outcome) -> None:
+        """Writes before it deletes, so that the key is never absent at the source. Running it again is harmless."""
+        states = list(diff.states())
+        counterparts = {public_id(record): one for one, _, record in states if record is not None}
+        local = [one.record for one in diff.local[: None if source.versioned else 1]]
+        # Other servers take what they receive last for the newest version.
+        newest_shared = next(
+            (n for n, record in enumerate(local) if _is_shared(record, counterparts)), len(local)
+        )
+        # An interrupted run may have written a version without noting it here.
+        unnoted = states[0][0] if states and states[0][1] is VersionState.MISSING else None
+        for number, record in reversed(list(enumerate(local))):
+            there = counterparts.get(public_id(record))
+            try:
+                if origin_of(record) is not None:
+                    await self._follow_protection(job, source, there, record, outcome)
+                    continue
+                outcome.add(versions=1, size_bytes=record.size)
+                if (
+                    there is None
+                    and unnoted
+                    and unnoted.mtime_ns // 10**9 >= record.mtime_ns // 10**9
+                ):
+                    there, unnoted = unnoted, None
+                await self._return(
+                    job, source, diff.key, record, there, outcome, (number, newest_shared)
+                )
+            except _REFUSALS as error:
+                outcome.name(public_id(record), f"was not copied back: {error}", failed=1)
+        for one, state, copy in states:
+            if state is VersionState.SUPERSEDED and copy is None:
+                await self._delete(job, source, one, outcome)
+        for record in local:
+            if ACL in record.system:
+                outcome.name(public_id(record), "its ACL was not copied back", failed=1)
+
+    async def _return(
+        self,
+        job: Job,
+        source: Source,
+        key: str,
+        record: Record,
+        there: SourceVersion | None,
+        outcome: Outcome,
+        position: tuple[int, int],
+    ) -> None:
+        """`position`: that of the version among those of its key, and that of the newest which the source has."""
+        number, newest_shared = position
+        is_written = there is None or not await self._is_same(source, there, record)
+        if is_written:
+            if number > newest_shared and not await source.way_back.keeps_ids():
+                raise CodedError("InvalidRequest", "it would hide a newer version at the source")
+            there = await self._write(job, source, key, record, there, outcome)
+        if there is None:
+            return
+        if there.is_null and record.version_id and number:
+            raise CodedError("InvalidRequest", "the source keeps only one version of this key")
+        protection = await self._protection(job, key, record)
+        if not there.is_marker and await self._describe(source, there, record, protection):
+            outcome.add(copied=not is_written)
+
+        def note(now: Record) -> Record:
+            is_unchanged = _content(now) == _content(record) and now.tags == record.tags
+            return comparison.agreeing_on(protection)(returned(now, there)) if is_unchanged else now
+
+        await self._objects.replicated(
+            job.bucket, key, public_id(record), note, deadline=self._deadline()
+        )
+
+    async def _is_same(self, source: Source, there: SourceVersion, record: Record) -> bool:
+        """Returns whether the source has this version, apart from its tags and its protection."""
+        if there.is_marker or record.kind == Kind.MARKER:
+            return there.is_marker and record.kind == Kind.MARKER
+        if not there.is_null and there.mark in marks_of(record):
+            return True
+        if (there.etag, there.size) != (record.etag, record.size):
+            return False
+        described = await source.describe(there)
+        is_protected = METHOD not in record.system or METHOD in described.system
+        return is_protected and not comparison.description_differences(described, record)
+
+    async def _write(
+        self,
+        job: Job,
+        source: Source,
+        key: str,
+        record: Record,
+        before: SourceVersion | None,
+        outcome: Outcome,
+    ) -> SourceVersion | None:
+        """Returns the version at the source, or None for a deletion that leaves no delete marker there."""
+        is_marker = record.kind == Kind.MARKER
+        etag = ""
+        if not is_marker or source.versioned or before is not None:
+            headers = _headers(record)
+            if _SSE in headers and not job.of_minio:  # MinIO refuses what it cannot encrypt
+                await _check_encrypts(source.way_back, key, headers)
+            etag = await self._write_back(source.way_back, job.bucket, key, record, headers)
+            outcome.add(copied=1, copied_bytes=record.size)
+        versions = await source.key(key)
+        found = next((v for v in versions if v.mark in marks_of(record) and not v.is_null), None)
+        found = found or (versions[0] if versions else None)
+        if is_marker and found is None:
+            if not record.version_id:
+                await drop_marker(self._objects, job.bucket, key, self._deadline())
+            return None
+        if found is None or (found.is_marker, found.size) != (is_marker, record.size):
+            raise CodedError("InvalidRequest", "the source acknowledged it, but does not list it")
+        if not is_marker and METHOD not in record.system and found.etag != etag != record.etag:
+            raise CodedError("InvalidRequest", "the source lists other data than was sent")
+        return found
+
+    async def _describe(
+        self, source: Source, there: SourceVersion, record: Record, protection: Protection
+    ) -> bool:
+        """Sends the tags and the protection if they differ, and checks the result. Returns whether it sent any."""
+        described = await source.describe(there)
+        if aspects := self._aspects(described, record, protection):
+            version = (("versionId", there.version),) if there.version else ()
+            await Description(source.way_back, there.key, version).tell(
+                record, unexpired(protection, self._clock.now()), aspects, str
+            )
+            described = await source.describe(there)
+        dropped = [*self._aspects(described, record, protection)]
+        dropped += comparison.description_differences(described, record)
+        if (
+            METHOD in record.system
+            and METHOD not in described.system
+            and there.mark not in marks_of(record)
+        ):
+            dropped.append("encryption")
+        if dropped:
+            raise CodedError("InvalidRequest", f"the source did not keep its {', '.join(dropped)}")
+        return bool(aspects)
+
+    def _aspects(self, described: Record, record: Record, ours: Protection) -> list[Aspect]:
+        theirs = at_birth(described)
+        retention = replace(theirs, legal_hold=ours.legal_hold)
+        differs = {
+            Aspect.TAGS: described.tags != record.tags,
+            Aspect.RETENTION: not comparison.same_protection(retention, ours, self._clock.now()),
+            Aspect.LEGAL_HOLD: bool(theirs.legal_hold) != bool(ours.legal_hold),
+        }
+        return [aspect for aspect, is_different in differs.items() if is_different]
+
+    async def _follow_protection(
+        self,
+        job: Job,
+        source: Source,
+        there: SourceVersion | None,
+        record: Record,
+        outcome: Outcome,
+    ) -> None:
+        """A change of retention or legal hold leaves no trace in the record of a copy."""
+        if there is None or there.is_marker:
+            return
+        protection = await self._protection(job, there.key, record)
+        agreed = comparison.agreed_protection(record)
+        if comparison.same_protection(protection, agreed, self._clock.now()):
+            return
+        outcome.add(versions=1, size_bytes=record.size)
+        outcome.add(copied=await self._describe(source, there, record, protection))
+        await self._objects.replicated(
+            job.bucket,
+            there.key,
+            public_id(record),
+            comparison.agreeing_on(protection),
+            deadline=self._deadline(),
+        )
+
+    async def _protection(self, job: Job, key: str, record: Record) -> Protection:
+        return await self._objects.protection(job.bucket, key, record, deadline=self._deadline())
+
+    async def _delete(self, job: Job, source: Source, one: SourceVersion, outcome: Outcome) -> None:
+        """Deletes a version that a client deleted here by its id."""
+        version = (("versionId", one.version),)
+        try:
+            try:
+                await source.way_back.call("DELETE", one.key, version)
+            except _REFUSALS:  # the client that deleted it here was allowed to bypass its retention
+                bypass = {"x-amz-bypass-governance-retention": "true"}
+                await source.way_back.call("DELETE", one.key, version, bypass)
+            if await source_has(source, one.key, one.version):
+                raise CodedError("InvalidRequest", "the source acknowledged it, but still has it")
+        except _REFUSALS as error:
+            outcome.name(one.version, f"its deletion was not copied back: {error}", failed=1)
+            return
+        outcome.add(dropped=1)
+        await self._job_store.forget_note(job.bucket, one.key, one.mark, deadline=self._deadline())
+
+
+def _is_shared(record: Record, counterparts: Mapping[str, SourceVersion]) -> bool:
+    """The null version of a client has the id of the one that it replaced, but not its data."""
+    has_own_id = bool(record.version_id) or origin_of(record) is not None
+    return has_own_id and public_id(record) in counterparts
+
+
+def _content(record: Record) -> tuple[int, int, str]:
+    return record.kind, record.mtime_ns, record.etag
+
+
+def _headers(record: Record) -> dict[str, str]:
+    """Returns the headers that keep the version's encryption and storage class. Raises CodedError for SSE-C."""
+    headers = {}
+    if record.headers.get(CLASS_HEADER) == "REDUCED_REDUNDANCY":
+        headers[CLASS_HEADER] = record.headers[CLASS_HEADER]
+    if method := record.system.get(METHOD):
+        if method == Method.CUSTOMER:
+            raise CodedError("InvalidRequest", "only its client has the key (SSE-C)")
+        headers[_SSE] = method
+        if method == Method.KMS and record.system.get(KEY_ID, _OWN_KEY) != _OWN_KEY:
+            headers[f"{_SSE}-aws-kms-key-id"] = record.system[KEY_ID]
+    return headers
+
+
+async def _check_encrypts(there: RemoteBucket, key: str, headers: Mapping[str, str]) -> None:
+    """Raises CodedError unless the source confirms the encryption of an empty upload: some ignore the header."""
+    begun = await there.call("POST", key, (("uploads", ""),), headers)
+    upload = parse(begun.body).findtext("UploadId", "")
+    if upload:
+        await there.call("DELETE", key, (("uploadId", upload),))
+    if _SSE not in begun.headers:
+        raise CodedError("InvalidRequest", "the source would store it without encryption")
