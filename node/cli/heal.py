@@ -153,7 +153,9 @@ def _show(repair: dict[str, Any], as_json: bool) -> None:
             markup=False,
         )
     census = repair.get("census")
-    if census:
+    if census and census.get("whole") and (repair.get("queue") or repair.get("fills")):
+        terminal.print("the last census is out of date; a new one follows when repair has finished")
+    elif census:
         print_census(census, terminal)
     else:
         terminal.print("no census yet: `holdfast heal --census` takes one")

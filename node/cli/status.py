@@ -134,7 +134,8 @@ def _print_sets(sets: list[dict[str, Any]], console: Console) -> None:
         k, n = row.get("k", 0), row.get("n", 0)
         shown.add_row(
             str(row.get("index", "")),
-            f"{row.get('online', '?')}/{n}",
+            f"{row.get('online', '?')}/{n}"
+            + (f", {row['rebuilding']} rebuilding" if row.get("rebuilding") else ""),
             f"{k}+{n - k}",
             str(row.get("read_tolerance", "")),
             str(row.get("write_tolerance", "")),

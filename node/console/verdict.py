@@ -22,12 +22,16 @@ class Level(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Verdict:
-    """`headline`: one sentence. `margin`: what may still go dark. `problems`: one line each."""
+    """`headline`: one sentence. `margin`: what may still go dark. `problems`: one line each.
+
+    `census_outdated`: the last census found every object whole, which is no longer true.
+    """
 
     level: Level
     headline: str
     margin: str
     problems: tuple[str, ...]
+    census_outdated: bool
 
 
 def judge(facts: Cluster) -> Verdict:
@@ -45,8 +49,20 @@ def judge(facts: Cluster) -> Verdict:
     else:
         level, headline = Level.GOOD, "Healthy: every node and every drive is there"
     return Verdict(
-        level=level, headline=headline, margin=_margin(facts.sets), problems=tuple(problems)
+        level=level,
+        headline=headline,
+        margin=_margin(facts.sets),
+        problems=tuple(problems),
+        census_outdated=_census_outdated(facts),
     )
+
+
+def _census_outdated(facts: Cluster) -> bool:
+    repair = facts.repair
+    if repair.census is None or not repair.census.whole:
+        return False
+    short = any(each.online - each.rebuilding < each.n for each in facts.sets)
+    return short or bool(repair.queue or repair.fills)
 
 
 def _margin(sets: tuple[Set, ...]) -> str:
@@ -129,6 +145,9 @@ def _repair(facts: Cluster) -> list[str]:
     for fill in repair.fills:
         line = f"{fill.node}{fill.path} is being filled"
         lines.append(line if fill.eta_s is None else f"{line}, about {duration(fill.eta_s)} left")
+    # Heartbeats report a replaced drive before its node reports the progress.
+    if not repair.fills and (rebuilding := sum(each.rebuilding for each in facts.sets)):
+        lines.append(f"{count(rebuilding, 'drive')} being rebuilt")
     census = repair.census
     if census is not None and census.finished_s and not census.whole and not repair.queue:
         lines.append("the last census found objects that lack shards")

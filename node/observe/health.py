@@ -49,7 +49,8 @@ class SetShape:
 class Snapshot:
     """What one node knows. `alive`: the nodes that can be asked now, this one among them.
 
-    `offline`: (node, set) -> drives known not to work; nodes out of reach need no entry. `hindrance`:
+    `offline`: (node, set) -> drives that do not work or are still being rebuilt, and so count for no quorum; nodes
+    out of reach need no entry. `hindrance`:
     why this node can serve nothing yet or any more ("forming", "stopping", a mismatch of topologies),
     "" for nothing. `identity_ready`: the identities are known, so requests can be authorised.
     """

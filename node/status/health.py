@@ -33,7 +33,7 @@ def snapshot(node: Node) -> Snapshot:
     cluster = engine.cluster
     shapes, offline = [], {}
     for view in cluster.views:
-        online = cluster.online(view)
+        online = cluster.online(view) - cluster.filling(view)
         counts = {member.node: len(member.slots) for member in view.members}
         shapes.append(SetShape(index=view.index, k=view.geometry.k, drives=counts))
         for member in view.members:

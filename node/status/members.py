@@ -6,11 +6,13 @@ import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Literal
 
+import msgspec
+
 from node.cluster.membership import Status
 from node.config.volumes import site_names
 from node.console import models
 from node.guard.breaker import BreakerState
-from node.quorum.sets import Cluster
+from node.quorum.sets import DRIVES_ONLINE, Cluster
 from node.status.facts import DriveFacts, NodeFacts
 
 if TYPE_CHECKING:
@@ -82,13 +84,22 @@ def _drives(
 ) -> tuple[models.Drive, ...]:
     """In listed order; `alive`: what the node says of their state still holds."""
     sets = _set_of_drives(node, name)
-    said = {drive.index: drive for drive in facts.drives} if facts else {}
+    said = {drive.index: _current(node, name, drive) for drive in facts.drives} if facts else {}
     paths = [v.path for v in node.settings.volumes if v.node == name]
     now = node.clock.now()
     return tuple(
         _drive(name, index, path, sets.get(index), said.get(index), alive=alive, now=now)
         for index, path in enumerate(paths)
     )
+
+
+def _current(node: Node, name: str, drive: DriveFacts) -> DriveFacts:
+    """A peer's facts may be seconds old, while its heartbeats already say that a drive has started."""
+    if name == node.settings.node or drive.state != "starting":
+        return drive
+    if node.membership.said(name, DRIVES_ONLINE) >> drive.index & 1:
+        return msgspec.structs.replace(drive, state="online", problem="")
+    return drive
 
 
 def _remedy(said: DriveFacts) -> Literal["", "accept", "rebuild"]:
@@ -144,18 +155,20 @@ def _set_of_drives(node: Node, name: str) -> dict[int, int]:
 def sets(cluster: Cluster) -> tuple[models.Set, ...]:
     found = []
     for view in cluster.views:
-        online = len(cluster.online(view))
+        online = cluster.online(view)
+        rebuilt = len(online - cluster.filling(view))
         geometry = view.geometry
         found.append(
             models.Set(
                 index=view.index,
-                online=online,
+                online=len(online),
+                rebuilding=len(online) - rebuilt,
                 n=view.n,
                 k=geometry.k,
                 write_quorum=geometry.write_quorum,
-                read_tolerance=online - max(geometry.k, view.read_quorum),
-                write_tolerance=online - geometry.write_quorum,
-                margin=online - geometry.k,
+                read_tolerance=rebuilt - max(geometry.k, view.read_quorum),
+                write_tolerance=rebuilt - geometry.write_quorum,
+                margin=rebuilt - geometry.k,
                 drives_per_node=view.drives_per_node,
             )
         )

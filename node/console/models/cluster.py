@@ -60,7 +60,10 @@ class Node(Facts):
 
 
 class Set(Facts):
-    """Tolerances count drives that may go dark from now on: below 0, that many are missing."""
+    """Tolerances count drives that may go dark from now on: below 0, that many are missing.
+
+    `rebuilding` of the `online` drives are still being rebuilt. Tolerances and margin do not count them.
+    """
 
     index: int
     online: int
@@ -71,6 +74,7 @@ class Set(Facts):
     write_tolerance: int
     margin: int
     drives_per_node: int = 1
+    rebuilding: int = 0
 
 
 PoolState = Literal["listed", "joining", "active", "draining", "empty"]
