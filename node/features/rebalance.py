@@ -4,7 +4,8 @@ Theory of operation. A change of placement gives some keys another home; request
 empties the former ones. Each set is walked by one of its nodes:
 
     carry     a key that belongs elsewhere is copied there (node.repair.migrate)
-    clear     MOVE_GRACE_S later, when no request can still be looking at both homes, the former copy is deleted
+    clear     MOVE_GRACE_S later, when no request can still be looking at both homes, the former copy is deleted,
+              provided that the drives of the new home have verified the checksums of their shards
     prove     a walk from end to end that meets no such key, begun when every node was there, knew the new placement
               and had no request of an older one under way: nothing can come to a previous placement any more
 
@@ -35,12 +36,12 @@ from node.limits import (
     MOVE_WAITING,
     REPAIR_DEADLINE_S,
 )
-from node.model.versions import VERSION_PREFIX
+from node.model.versions import PLACE, VERSION_PREFIX, is_version, place_of
 from node.objects.upload_records import PART_PREFIX, UPLOAD_PREFIX, split_upload
-from node.objects.versions import split_kept
+from node.objects.versions import kept_name, split_kept
 from node.protocol import record as records
 from node.protocol import verbs
-from node.protocol.record import Kind
+from node.protocol.record import Kind, Record
 from node.quorum.batches import ask_slots
 from node.quorum.coordinator import Writer
 from node.quorum.group_commit import Together, tombstone
@@ -48,6 +49,7 @@ from node.quorum.lookup import Lookup
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 from node.repair.migrate import Migrator
 from node.repair.pending import turn_of
+from node.repair.verify import verify_shards
 
 PLACEMENT = "placement"  # in heartbeats: the revision of the placement that a node knows
 PLACING = "placing"  # likewise: the oldest one that its requests still go by
@@ -97,6 +99,7 @@ class _Set:
     walk: _Walk | None = None
     proven: int = 0
     clear: dict[bytes, float] = field(default_factory=dict)  # catalog key -> when (monotonic)
+    kept: str = ""  # a former copy that could not be deleted, and why
 
 
 class Rebalancer:
@@ -160,6 +163,9 @@ class Rebalancer:
                     await self._work(view, self._sets.setdefault(view.index, _Set()), until)
             if cluster.me == cluster.nodes[0] and self._all_proven():
                 await self._end_of_move(cluster.topology.revision)
+            kept = max((state.kept for state in self._sets.values()), default="")
+            if kept and not self._pause.paused:
+                raise QuorumLost(f"a former copy is kept: {kept}")
             self.status.problem = "paused" if self._pause.paused else ""
         except HoldfastError as error:
             if str(error) != self.status.problem:
@@ -230,6 +236,8 @@ class Rebalancer:
                 state.walk = None
                 if walk.failed:
                     raise QuorumLost(f"not every key can be moved now, as {walk.failed}")
+                if not walk.misplaced:
+                    state.kept = ""
                 if walk.proof and not walk.misplaced:
                     state.proven = revision
                     self._log.info("a set has no keys of others any more", set=view.index)
@@ -269,7 +277,7 @@ class Rebalancer:
             try:
                 await self._move(view, key)
             except HoldfastError as error:  # one key must not hold up the others
-                walk.failed = f"{key.decode(errors='replace').replace(chr(0), '/')}: {error}"
+                walk.failed = f"{_shown(key)}: {error}"
             else:
                 state.clear[key] = self._clock.monotonic() + MOVE_GRACE_S
 
@@ -301,17 +309,22 @@ class Rebalancer:
         """-> whether there was anything to clear."""
         now = self._clock.monotonic()
         due = [key for key, at in state.clear.items() if at <= now]
+        checks = asyncio.Semaphore(MOVE_AT_ONCE)  # each makes the drives read a whole object
 
         async def clear(group: Sequence[bytes]) -> None:
             """One key must not hold up the others. What is still there the next walk meets again."""
-            are_home = await asyncio.gather(*map(self.is_home, group), return_exceptions=True)
             names = []
-            for key, is_home in zip(group, are_home, strict=True):
-                if is_home is True:
-                    names.append(records.split_catalog_key(key))
-                elif isinstance(is_home, BaseException) and not isinstance(is_home, HoldfastError):
-                    raise is_home
+
+            async def check(key: bytes) -> None:
+                try:
+                    async with checks:
+                        if await self.is_home(key):
+                            names.append(records.split_catalog_key(key))
+                except HoldfastError as error:
+                    state.kept = f"{_shown(key)}: {error}"
                 state.clear.pop(key)
+
+            await asyncio.gather(*map(check, group))
             deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
             for name in await self._together.forget(view, names, _CLEARED, deadline=deadline):
                 with suppress(HoldfastError):
@@ -322,20 +335,39 @@ class Rebalancer:
         return bool(due)
 
     async def is_home(self, key: bytes) -> bool:
-        """Whether the former copy is not the only one."""
+        """Returns whether the former copy may be deleted. Raises QuorumLost if the new copy is not verified."""
         name = records.split_catalog_key(key)
         placed_by = self._placed_by(name)
         if placed_by is None:
             return False
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        found = await self._lookup.find(self._cluster.view(*placed_by), key, deadline=deadline)
+        home = self._cluster.view(*placed_by)
+        found = await self._lookup.find(home, key, inline=True, everywhere=True, deadline=deadline)
         if found.record is not None:
+            await verify_shards(self._cluster, found, placed_by[0])
+            if name == placed_by and (found.record.version_id or PLACE in found.record.system):
+                await self._verify_overwritten(home, name, found.record, deadline)
             return True
         try:
             await self._buckets.get(name[0], fresh=True, deadline=deadline)
         except NoSuchBucket:
             return True  # nobody will miss it
         return False
+
+    async def _verify_overwritten(
+        self, home: SetView, name: tuple[str, str], current: Record, deadline: float
+    ) -> None:
+        """If a client wrote the key meanwhile, the moved version is an older one now, with a record of its own."""
+        former = home.previous_placement(*name)
+        if former is None:
+            return
+        left = await self._lookup.freeze(former, records.catalog_key(*name), deadline=deadline)
+        if not is_version(left.record) or place_of(left.record) == place_of(current):
+            return
+        key = records.catalog_key(SYSTEM_BUCKET, kept_name(*name, place_of(left.record)))
+        found = await self._lookup.find(home, key, inline=True, everywhere=True, deadline=deadline)
+        if found.record is not None:  # else a client has deleted it
+            await verify_shards(self._cluster, found, name[0])
 
     async def _clear(self, view: SetView, name: tuple[str, str]) -> None:
         now_ns = int(self._clock.now() * 1e9)
@@ -386,3 +418,7 @@ class Rebalancer:
                 key, upload_id = split_upload(bucket, entry.key)
                 uploads[upload_id] = (bucket, key)
         self._uploads = uploads
+
+
+def _shown(key: bytes) -> str:
+    return key.decode(errors="replace").replace("\0", "/")

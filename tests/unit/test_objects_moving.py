@@ -22,6 +22,7 @@ from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
 from tests.sim.history import Kind as Did
 from tests.sim.history import Operation, Outcome, linearizable
 from tests.unit.test_objects_everyday import content
+from tests.unit.test_objects_faults import rot_inline
 from tests.unit.test_objects_versions import delete, get, put, versioned, versions
 
 SHAPE = {"nodes": 4, "drives": 2, "pools": (2, 2)}
@@ -202,6 +203,26 @@ def test_an_upload_that_began_before_the_change_completes_after_it() -> None:
         assert await world.get("big", at=4) == b"".join(parts)
         await move(world)
         assert await world.get("big", at=4) == b"".join(parts)
+
+    simulate(story, **SHAPE)
+
+
+@pytest.mark.parametrize("moved_first", [False, True])
+def test_an_upload_whose_small_part_is_moved_can_be_completed(moved_first: bool) -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        data = content(SMALL)
+        upload = await world.on(
+            1, lambda o, d: o.create_upload("bucket", "k", NewObject(), deadline=d)
+        )
+        names = ("bucket", "k", upload.upload_id)
+        part = await world.on(2, lambda o, d: o.upload_part(*names, 1, BytesBody(data), deadline=d))
+        world.place(0, 1)
+        if moved_first:
+            await move(world)
+        parts = (CompletedPart(number=1, etag=part.etag),)
+        await world.on(3, lambda o, d: o.complete_upload(*names, parts, checksums={}, deadline=d))
+        assert await world.get("k", at=4) == data
 
     simulate(story, **SHAPE)
 
@@ -389,5 +410,37 @@ def test_one_key_whose_former_copy_cannot_be_cleared_holds_up_no_other(
         with pytest.raises(TimeoutError):
             await move(world, 40 * MOVE_GRACE_S)
         assert live_keys(world, 0) == {"k3"}
+
+    simulate(story, **SHAPE)
+
+
+@pytest.mark.parametrize(
+    ("size", "overwritten"), [(SMALL, False), (LARGE, False), (LARGE, True)], ids=str
+)
+def test_a_former_copy_stays_while_the_new_one_fails_its_checksums(
+    size: int, overwritten: bool
+) -> None:
+    async def story(world: ClusterWorld) -> None:
+        await world.bucket()
+        if overwritten:
+            await versioned(world)
+        await world.put("k", content(size))
+        world.place(0, 1)
+        with pytest.raises(TimeoutError):
+            await move(world, MOVE_GRACE_S * 0.9)
+        assert live_keys(world, 0) == live_keys(world, 1) == {"k"}
+        new_pool = [one for one in world.topology(world.names[0]).sets if one.pool == 1]
+        for disk in (world.disk_of(slot.drive_id) for one in new_pool for slot in one.slots):
+            for data in disk.files.values():
+                data[-5] ^= 1
+            if size == SMALL:
+                rot_inline(world, disk, "k")
+        if overwritten:
+            await world.put("k", b"newer")
+        with pytest.raises(TimeoutError):
+            await move(world, 10 * MOVE_GRACE_S)
+        assert live_keys(world, 0) == {"k"}
+        problems = [node.engine.mover.status.problem for node in world.up()]
+        assert any("bucket/k: 0 of its new shards are verified" in text for text in problems)
 
     simulate(story, **SHAPE)

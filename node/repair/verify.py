@@ -1,0 +1,59 @@
+"""Verifies the shards of one version on their drives, before another copy of it is deleted."""
+
+from __future__ import annotations
+
+from erasure.frame import verified
+from erasure.stripe import StripeLayout
+from node.errors import QuorumLost
+from node.limits import REPAIR_DEADLINE_S
+from node.protocol import verbs
+from node.protocol.record import Part
+from node.quorum.batches import ask_slots
+from node.quorum.lookup import Found
+from node.quorum.sets import Cluster
+
+
+async def verify_shards(cluster: Cluster, found: Found, bucket: str) -> None:
+    """Raises QuorumLost unless as many shards pass their checksums as a write to `bucket` needs.
+
+    Damaged shards are queued for repair. `found` was looked up on all drives, with its inline shards.
+    """
+    record, view = found.record, found.view
+    assert record is not None
+    needed = view.geometry_for(bucket).write_quorum
+    for part in record.parts:
+        if not part.size:
+            continue
+        intact, damaged = await _check(cluster, found, part)
+        if damaged:
+            entry = verbs.Enqueue(found.key, record.epoch, tuple(sorted(damaged)))
+            deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
+            cluster.tell_slots(view, found.holders, entry, deadline=deadline)
+        if len(intact) < needed:
+            raise QuorumLost(f"{len(intact)} of its new shards are verified, {needed} are needed")
+
+
+async def _check(cluster: Cluster, found: Found, part: Part) -> tuple[set[int], set[int]]:
+    """Returns the slots whose shard is intact, and those whose shard is damaged or missing."""
+    record, view = found.record, found.view
+    assert record is not None
+    if record.inline:
+        shard_of = {slot: view.shard_at(slot, record.rotation) for slot in found.holders}
+        frames = {shard_of[slot]: data for slot, data in found.shards().items()}
+        good = verified(frames, data_id=part.data_id, block=0)
+        intact = {slot for slot, shard in shard_of.items() if shard in good}
+        return intact, set(found.holders - intact)
+    layout = StripeLayout(part.size, record.k, part.stripe_bytes)
+    check = verbs.ShardCheck(part.data_id, layout.shard_file_bytes, deep=True)
+    deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
+    answers = await ask_slots(
+        cluster, view, dict.fromkeys(found.holders, (check,)), deadline=deadline
+    )
+    intact = {slot for slot, (reply,) in answers.items() if isinstance(reply, verbs.Count)}
+    damaged = {
+        slot
+        for slot, (reply,) in answers.items()
+        if isinstance(reply, verbs.Failed)
+        and reply.fault in (verbs.DriveFault.CORRUPT, verbs.DriveFault.NOT_FOUND)
+    }
+    return intact, damaged
