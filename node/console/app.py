@@ -91,18 +91,31 @@ def create_console(
     app = ConsoleApp(
         title="Holdfast administration",
         version=version("holdfast"),
-        openapi_url=f"{api.PREFIX}/openapi.json",
+        openapi_url=None,  # see _add_schema
         docs_url=None,  # their pages load scripts from other hosts
         redoc_url=None,
     )
     app.access = access
     app.edge = Edge(app.inside, guard, clock, rng, metrics, services.log)
     _add_faults(app, pages)
-    app.include_router(api.admin_router(services, access))
-    app.include_router(data_router(services, access))
-    app.include_router(_storage_router(services, access))
-    app.include_router(page_router(pages, PAGES))
+    _add_schema(app)
+    # Not include_router: it builds every route a second time, during the first request and on the event loop.
+    for router in (
+        api.admin_router(services, access),
+        data_router(services, access),
+        _storage_router(services, access),
+        page_router(pages, PAGES),
+    ):
+        app.router.routes += router.routes
     return app
+
+
+def _add_schema(app: FastAPI) -> None:
+    def schema(request: Request) -> Response:
+        """Not a coroutine, so that it runs in a thread: the first call takes half a second."""
+        return JSONResponse(app.openapi())
+
+    app.add_route(f"{api.PREFIX}/openapi.json", schema, include_in_schema=False)
 
 
 def _storage_router(services: Services, access: Access) -> APIRouter:
@@ -133,6 +146,8 @@ def _add_faults(app: FastAPI, pages: Pages) -> None:
             f"{'.'.join(str(part) for part in each['loc'])}: {each['msg']}"
             for each in error.errors()[:5]
         )
+        if len(error.errors()) > 5:
+            problems += f"; and {len(error.errors()) - 5} more"
         return answer(request, Fault(status=400, code="InvalidRequest", message=problems))
 
     async def unknown(request: Request, error: Exception) -> Response:

@@ -9,13 +9,17 @@ from zipfile import ZIP_STORED, ZipFile, ZipInfo
 
 from fastapi.responses import Response
 
+from iam.errors import AuthError
 from node import limits
+from node.console.errors import translate
 from node.console.transfer import disposition, transfer_s
-from node.errors import DeadlineExceeded
+from node.errors import ClientError, CodedError, DeadlineExceeded
 from node.http.asgi import Receive, Scope, Send
 from node.model.objects import Reading
 
 Open = Callable[[str], Awaitable[Reading]]
+
+_NAMED = 5  # unreadable objects that an error names; the others are counted
 
 
 class _Out:
@@ -89,6 +93,26 @@ class Archive(Response):
                 finally:
                     await reading.close()
         yield out.taken()
+
+
+async def check_readable(keys: list[str], open_object: Open) -> None:
+    """Raises an error that names the objects which the caller cannot read.
+
+    A browser shows no reason for a download that breaks, so the page asks this before it starts one.
+    """
+    code, problems = "", []
+    for key in keys:
+        try:
+            await (await open_object(key)).close()
+        except (AuthError, ClientError) as error:
+            fault = translate(error)
+            assert fault is not None, "both kinds of error have a translation"
+            code = code or fault.code
+            problems.append(f"{key} ({fault.message})")
+    if problems:
+        more = f", and {len(problems) - _NAMED:,} more" if len(problems) > _NAMED else ""
+        named = ", ".join(problems[:_NAMED])
+        raise CodedError(code, f"Nothing was downloaded. You cannot read {named}{more}.")
 
 
 def names_in_archive(keys: list[str], prefix: str) -> dict[str, str]:

@@ -53,6 +53,7 @@ _HEADERS: tuple[tuple[bytes, bytes], ...] = (
 
 _ARCHIVES = (
     "/admin/v1/identities/import",
+    "/admin/v1/identities/correct",
     "/admin/v1/buckets/import",
 )  # requests whose bodies are no small documents
 # Operations of S3 that may take as long as an object takes to be copied.
@@ -64,7 +65,7 @@ def row_of(method: str, path: str) -> str:
     if path.startswith("/api/buckets/"):
         if path.endswith("/object") and method != "DELETE":
             return "transfer"
-        if path.endswith(("/zip", *_LONG)):
+        if path.endswith(("/zip", "/rewrite", *_LONG)):
             return "transfer"
     if path == "/admin/v1/heal/census" and method in _SAFE_METHODS:
         return "census"

@@ -33,6 +33,7 @@ _STATUS = {
     "NotAllCarried": 409,
     "NotProven": 409,
     "OperationAborted": 409,
+    "StorageClassNotKept": 409,
     "MissingContentLength": 411,
     "PreconditionFailed": 412,
     "RequestTooLarge": 413,
@@ -42,6 +43,7 @@ _ABSENT_SETTINGS = ("NotFoundError", "Configuration", "NoSuchBucketPolicy", "NoS
 _CONFLICTS = (
     iam.UserExists,
     iam.GroupExists,
+    iam.RoleExists,
     iam.PolicyExists,
     iam.AccountExists,
     iam.AccountInUse,

@@ -11,16 +11,17 @@ from fastapi import APIRouter, Form, Query, Request
 from fastapi.responses import Response
 from pydantic import BaseModel, Json
 
+from iam.errors import AuthError
 from iam.model import owner_shown
 from node import limits
 from node.console import models
 from node.console.access import Access, Visitor
-from node.console.admin.buckets import seen
-from node.console.archive import Archive, names_in_archive
+from node.console.admin.buckets import bucket_of, seen
+from node.console.archive import Archive, check_readable, names_in_archive
 from node.console.services import Services, deadline_of
 from node.console.transfer import Download, announced_size, transfer_s
 from node.errors import CodedError
-from node.model.objects import Reading
+from node.model.objects import MetadataEdit, Reading
 
 Key = Annotated[str, Query(min_length=1)]
 
@@ -48,6 +49,21 @@ def add_bucket_routes(router: APIRouter, services: Services, access: Access) -> 
         )
         return models.Bucket(
             name=made.name, created_s=made.created_s, owner=owner_shown(made.owner)
+        )
+
+    @router.get("/buckets/{bucket}")
+    async def one(request: Request, bucket: str) -> models.Bucket:
+        """The bucket's quota and whether it is public, without its usage."""
+        visitor, deadline = await access.visitor(request), deadline_of(request)
+        info = await data.bucket(request.scope, visitor.caller, bucket, deadline=deadline)
+        return await bucket_of(services, info, None, deadline)
+
+    @router.post("/buckets/{bucket}/check-master-key", status_code=204)
+    async def check_master_key(request: Request, bucket: str, key: Key) -> None:
+        """Fails if uploads could not be encrypted under the master key. Stores nothing."""
+        visitor = await access.visitor(request)
+        await data.check_master_key(
+            request.scope, visitor.caller, bucket, key, deadline=deadline_of(request)
         )
 
     @router.delete("/buckets/{bucket}", status_code=204)
@@ -151,6 +167,26 @@ def add_object_routes(router: APIRouter, services: Services, access: Access) -> 
             deadline=deadline_of(request),
         )
 
+    @router.post("/buckets/{bucket}/rewrite", status_code=204)
+    async def rewrite(request: Request, bucket: str, key: Key, wanted: models.Rewrite) -> None:
+        """Restores a version or edits metadata, and keeps all other properties of the object."""
+        visitor = await access.visitor(request)
+        edit = MetadataEdit(
+            content_type=wanted.content_type,
+            metadata=wanted.metadata,
+            removed=wanted.removed_metadata,
+        )
+        await data.rewrite(
+            request.scope,
+            visitor.caller,
+            bucket,
+            key,
+            edit,
+            version=wanted.version,
+            accept_standard_class=wanted.accept_standard_class,
+            deadline=clock.monotonic() + limits.OPEN_TIMEOUT_S,
+        )
+
     @router.post("/buckets/{bucket}/zip", response_class=Response)
     async def archive(
         request: Request,
@@ -166,7 +202,11 @@ def add_object_routes(router: APIRouter, services: Services, access: Access) -> 
         for folder in chosen.folders:
             after: str | None = ""
             while after is not None and len(keys) <= limits.ZIP_FILES:
-                page = await list_page(request, services, visitor, bucket, folder, after, "")
+                try:
+                    page = await list_page(request, services, visitor, bucket, folder, after, "")
+                except AuthError as error:
+                    problem = f"The folder {folder} cannot be listed: {error.message}"
+                    raise AuthError(error.code, problem) from error
                 keys += [each.key for each in page.objects if not each.key.endswith("/")]
                 after = page.next_after
         if not 0 < len(keys) <= limits.ZIP_FILES:
@@ -179,7 +219,7 @@ def add_object_routes(router: APIRouter, services: Services, access: Access) -> 
             return await data.get(request.scope, visitor.caller, bucket, key, deadline=deadline)
 
         if check:
-            await (await open_object(keys[0])).close()
+            await check_readable(keys, open_object)
             return Response(status_code=204)
         name = chosen.prefix.rstrip("/").rpartition("/")[2] or bucket
         return Archive(f"{name}.zip", names_in_archive(keys, chosen.prefix), open_object)

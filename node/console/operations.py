@@ -5,6 +5,7 @@ Forms and documents of the pages are S3's own documents: what S3 checks is check
 
 from __future__ import annotations
 
+from email.errors import CharsetError, HeaderParseError
 from email.header import decode_header, make_header
 
 from fastapi import APIRouter, Request
@@ -14,6 +15,8 @@ from node.console.access import Access
 from node.console.services import Services, deadline_of
 
 _HEADERS = frozenset({"content-disposition", "content-language", "cache-control", "expires"})
+# Settings that S3 returns beside a document, and resets if the next PUT does not repeat them.
+_RETURNED = ("x-amz-transition-default-minimum-object-size",)
 _SIGNING = frozenset({"x-amz-date", "x-amz-content-sha256", "x-amz-security-token"})
 
 
@@ -39,7 +42,11 @@ def add_operations(router: APIRouter, services: Services, access: Access) -> Non
         headers = {name.decode().lower(): _readable(value) for name, value in reply.headers}
         if operation.startswith("Head"):
             return JSONResponse(headers)
-        return Response(reply.body, media_type=headers.get("content-type", "application/xml"))
+        return Response(
+            reply.body,
+            headers={name: headers[name] for name in _RETURNED if name in headers},
+            media_type=headers.get("content-type", "application/xml"),
+        )
 
 
 def _belongs(header: str) -> bool:
@@ -50,4 +57,7 @@ def _belongs(header: str) -> bool:
 def _readable(value: bytes) -> str:
     """What beyond ASCII is encoded in metadata, as RFC 2047 has it, is text again."""
     text = value.decode("latin-1")
-    return str(make_header(decode_header(text))) if "=?" in text else text
+    try:
+        return str(make_header(decode_header(text))) if "=?" in text else text
+    except (HeaderParseError, CharsetError, LookupError, UnicodeError):  # it only looks encoded
+        return text

@@ -8,7 +8,8 @@ from typing import Protocol
 from node.console.ports import Data
 from node.http.asgi import Receive, Scope
 from node.identity.callers import Caller
-from node.model.objects import Reading
+from node.model.buckets import BucketInfo
+from node.model.objects import MetadataEdit, Reading
 
 
 class Answer(Protocol):
@@ -20,6 +21,29 @@ class Answer(Protocol):
 
 class Storage(Data, Protocol):
     """node.s3.inside.Inside"""
+
+    async def bucket(
+        self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
+    ) -> BucketInfo: ...
+
+    async def is_public(self, info: BucketInfo, *, deadline: float) -> bool: ...
+
+    async def check_master_key(
+        self, scope: Scope, caller: Caller, bucket: str, key_id: str, *, deadline: float
+    ) -> None: ...
+
+    async def rewrite(
+        self,
+        scope: Scope,
+        caller: Caller,
+        bucket: str,
+        key: str,
+        edit: MetadataEdit,
+        *,
+        version: str = "",
+        accept_standard_class: bool = False,
+        deadline: float,
+    ) -> None: ...
 
     async def perform(
         self,

@@ -85,6 +85,15 @@ class NewObject:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class MetadataEdit:
+    """Changes to the metadata of an object. Everything that is not named here is kept."""
+
+    content_type: str | None = None
+    metadata: dict[str, str] = field(default_factory=dict)  # user metadata to add or replace
+    removed: frozenset[str] = frozenset()  # keys of user metadata
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ByteRange:
     """`first` None: the last `last` bytes (suffix range). `last` None: to the end. Both inclusive."""
 

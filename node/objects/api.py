@@ -51,6 +51,10 @@ class ObjectStore(Protocol):
         """CodedError, where some node of the cluster does not support this feature level."""
         ...
 
+    async def check_master_key(self, info: BucketInfo, key_id: str) -> None:
+        """Raises the error that an upload to the bucket under this master key would get."""
+        ...
+
     # buckets
     async def list_buckets(self, *, deadline: float) -> tuple[BucketInfo, ...]: ...
     async def usage(self, buckets: Sequence[str], *, deadline: float) -> dict[str, BucketUsage]:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from node.buckets.access_log import AccessLog
 from node.errors import CodedError, NoSuchBucket
 from node.model.buckets import BucketInfo
+from node.model.encryption import Encryption, Method
 from node.model.objects import NewObject
 from node.objects.use_cases.announcing import Announcements
 from node.objects.use_cases.buckets import BucketCases
@@ -75,6 +76,9 @@ class Objects:
             parts.observer,
             get_logger("holdfast.access_log"),
         )
+
+    async def check_master_key(self, info: BucketInfo, key_id: str) -> None:
+        await self._parts.encrypter.new_key(info, Encryption(method=Method.KMS, key_id=key_id))
 
     async def require(self, level: int, *, deadline: float) -> None:
         if not self._parts.cluster.supports(level):

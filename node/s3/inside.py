@@ -18,20 +18,24 @@ from node.errors import CodedError, HoldfastError
 from node.http.asgi import Message, Receive, Scope, bounded
 from node.http.proxies import sender
 from node.identity.callers import Authenticated, Caller
+from node.model.bucket_import import ImportOptions
 from node.model.buckets import BucketInfo
+from node.model.encryption import key_name
 from node.model.listings import Listing
 from node.model.names import check_bucket_name, check_key
-from node.model.objects import Reading
+from node.model.objects import MetadataEdit, Reading
 from node.objects.api import ObjectStore
 from node.observe.log import request_id as request_ids
 from node.s3 import errors
 from node.s3.access_log import line_of
+from node.s3.authorization import acl
 from node.s3.authorization.access import Access
-from node.s3.bucket_imports import Draft, Drafting, Import, settings_in
-from node.s3.handlers import objects
+from node.s3.bucket_imports import Draft, Drafting, Import
+from node.s3.handlers import objects, rewriting
 from node.s3.handlers.buckets import delete as delete_bucket
 from node.s3.handlers.buckets import seen_by
 from node.s3.handlers.common.performing import authorize, perform
+from node.s3.handlers.common.records import described
 from node.s3.messages import members
 from node.s3.operations.table import OPERATIONS
 from node.s3.routing import header_map
@@ -71,6 +75,7 @@ class Inside:
         knows_all = True
         try:
             await authorize(request, _ROWS["ListBuckets"])
+            await request.allow("s3:ListAllMyBuckets", "")
         except AuthError:
             knows_all = False
         # As the first page of a bucket asks.
@@ -98,6 +103,29 @@ class Inside:
         """Only an empty one goes."""
         request = self._request("DeleteBucket", scope, caller, bucket, deadline=deadline)
         await self._do(request, delete_bucket)
+
+    async def bucket(
+        self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
+    ) -> BucketInfo:
+        """Returns the bucket's current settings to a caller who is allowed HeadBucket."""
+        request = self._request("HeadBucket", scope, caller, bucket, deadline=deadline)
+        head = self._services.store.head_bucket
+        return await self._do(request, lambda _: head(bucket, deadline=deadline))
+
+    async def is_public(self, info: BucketInfo, *, deadline: float) -> bool:
+        """Returns whether the bucket's policy or ACL grants public access that Block Public Access does not stop."""
+        rules = await self._services.access.rules_of(info, deadline=deadline)
+        by_policy = rules.policy_is_public and "RestrictPublicBuckets" not in rules.blocked
+        acls_count = rules.acls_in_force and "IgnorePublicAcls" not in rules.blocked
+        return by_policy or (acls_count and acl.is_public(rules.acl))
+
+    async def check_master_key(
+        self, scope: Scope, caller: Caller, bucket: str, key_id: str, *, deadline: float
+    ) -> None:
+        """Raises the error that uploads would get if this master key were the bucket's default."""
+        request = self._request("PutBucketEncryption", scope, caller, bucket, deadline=deadline)
+        await authorize(request, _ROWS["PutBucketEncryption"])
+        await request.store.check_master_key(await request.info(), key_name(key_id))
 
     async def perform(
         self,
@@ -151,28 +179,19 @@ class Inside:
         scope: Scope,
         caller: Caller,
         archive: bytes,
+        options: ImportOptions,
         *,
-        quotas: bool,
-        partial: bool,
         dry_run: bool,
         deadline: float,
     ) -> Import:
-        """Of buckets, as `mc admin cluster bucket export` gives them; see node.s3.bucket_imports.
-
-        `quotas`: whether the caller may set them. `partial`: also where something has no counterpart.
-        """
+        """Of buckets, as `mc admin cluster bucket export` gives them; see node.s3.bucket_imports."""
         services = self._services
         draft = Draft(services.store)
         store = cast(ObjectStore, draft)
         doors = Inside(replace(services, store=store, access=Access(store, services.identity)))
-        drafting = Drafting(draft, doors, scope, caller, deadline)
-        for bucket, files in settings_in(archive).items():
-            await drafting.take(bucket, files, quotas=quotas)
+        drafting = Drafting(draft, doors, scope, caller, options, deadline)
+        await drafting.take(archive)
         if not dry_run:
-            if drafting.lost and not partial:
-                raise CodedError(
-                    "ImportRefused", f"nothing was changed: {'; '.join(drafting.lost[:20])}"
-                )
             await drafting.carry_out(services.store)
         return Import(done=tuple(drafting.done), lost=tuple(drafting.lost))
 
@@ -241,9 +260,38 @@ class Inside:
         request = self._request(operation, scope, caller, bucket, key, deadline=deadline)
         if upload_id:
             request.query = {"uploadId": upload_id, "partNumber": str(part)}
+        if condition := header_map(scope["headers"]).get("if-none-match"):
+            request.headers["if-none-match"] = condition
         request.receive = bounded(receive)
         reply = await self._do(request, _ROWS[operation].handler)
         return dict(reply.headers)[b"ETag"].decode().strip('"')
+
+    async def rewrite(
+        self,
+        scope: Scope,
+        caller: Caller,
+        bucket: str,
+        key: str,
+        edit: MetadataEdit,
+        *,
+        version: str = "",
+        accept_standard_class: bool = False,
+        deadline: float,
+    ) -> None:
+        """Writes a version ("": the current one) again as the current object; see node.s3.handlers.rewriting."""
+        reading = self._request("HeadObject", scope, caller, bucket, key, deadline=deadline)
+        reading.query = {"versionId": version} if version else {}
+        source = await self._do(reading, described)
+        request = self._request("CopyObject", scope, caller, bucket, key, deadline=deadline)
+        request.headers.pop("content-type", None)  # the type of the console's own request
+        request.headers |= await rewriting.headers_for(request, source, version, edit)
+
+        async def copy(request: Request) -> None:
+            if not accept_standard_class:
+                rewriting.check_storage_class(source)
+            await rewriting.rewrite(request, source, version)
+
+        await self._do(request, copy)
 
     async def delete(
         self,

@@ -252,6 +252,9 @@ class MemoryStore:
             **more,  # type: ignore[arg-type]
         )
 
+    async def check_master_key(self, info: BucketInfo, key_id: str) -> None:
+        await self._system(info, Encryption(method="aws:kms", key_id=key_id))
+
     async def _system(self, info: BucketInfo, wanted: Encryption | None) -> dict[str, str]:
         key = await self._encrypter.new_key(info, wanted)
         return {} if key is None else key.system

@@ -227,7 +227,9 @@ async def test_policies_are_read_by_who_may_read_them(console: Console) -> None:
     assert {each["document"] for each in listed} == {None}
     users = (await client.get(ADMIN_V1 + "/users")).json()["users"]
     assert {(each["policies"], each["keys"]) for each in users} == {(None, None)}
-    assert page.text.count("not for you to know") == 2 * len(users)
+    assert {each["inline_policies"] for each in users} == {None}
+    for hidden in ("not for you to know", "list managed policies", "list inline policies"):
+        assert page.text.count(hidden) == len(users)
     reader = await user(console, "reader", allow("iam:ListUsers"))
     assert (await reader.get("/policies")).status_code == 403
 
@@ -292,8 +294,12 @@ DEEDS = {
     "DELETE /admin/v1/accounts/{name}": ("organizations:CloseAccount", "*"),
     "GET /admin/v1/master-keys": ("kms:ListKeys", "*"),
     "POST /admin/v1/master-keys": ("kms:CreateKey", "*"),
+    "GET /admin/v1/master-keys/vault": ("kms:ListKeys", "*"),
+    "POST /admin/v1/master-keys/usage": ("kms:DescribeKey", "*"),
+    "POST /admin/v1/master-keys/rewrap": ("kms:ReEncryptFrom", "*"),
     "POST /admin/v1/master-keys/rotate": ("kms:RotateKeyOnDemand", "*"),
     "POST /admin/v1/identities/import": ("iam:ListUsers", "*"),
+    "POST /admin/v1/identities/correct": ("iam:ListUsers", "*"),
     "GET /users": ("iam:ListUsers", "*"),
     "GET /users/{name}": ("iam:GetUser", ANN),
     "GET /groups": ("iam:ListGroups", "*"),
@@ -309,6 +315,9 @@ DEEDS = {
     "POST /api/buckets": ("s3:CreateBucket", "arn:aws:s3:::photos-2"),
     "GET /buckets/{bucket}": ("s3:ListBucket", PHOTOS),
     "GET /buckets/{bucket}/settings": ("s3:ListBucket", PHOTOS),
+    "GET /api/buckets/{bucket}": ("s3:ListBucket", PHOTOS),
+    "POST /api/buckets/{bucket}/check-master-key": ("s3:PutEncryptionConfiguration", PHOTOS),
+    "POST /api/buckets/{bucket}/rewrite": ("s3:GetObject", PHOTOS + "/a"),
     "GET /api/buckets/{bucket}/objects": ("s3:ListBucket", PHOTOS),
     "GET /api/buckets/{bucket}/object": ("s3:GetObject", PHOTOS + "/a"),
     "PUT /api/buckets/{bucket}/object": ("s3:PutObject", PHOTOS + "/a"),

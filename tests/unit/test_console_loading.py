@@ -83,3 +83,16 @@ async def test_pages_need_no_disk_once_the_console_is_loaded(
         monkeypatch.setattr("builtins.open", gone)
         for path in ("/login", "/static/console.js"):
             assert (await client.get(path)).status_code == 200
+
+
+async def test_a_first_request_builds_no_routes_and_compiles_no_templates(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Both would run on the event loop that serves S3, for several hundred milliseconds."""
+    console, built = Console(), []
+    monkeypatch.setattr("jinja2.Environment.compile", lambda *given, **_: built.append(given))
+    monkeypatch.setattr("fastapi.routing.get_dependant", lambda **given: built.append(given))
+    client = await console.logged_in()
+    for path in ("/cluster", "/buckets", "/users", "/admin/v1/users"):
+        assert (await client.get(path)).status_code == 200
+    assert built == []

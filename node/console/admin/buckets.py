@@ -12,7 +12,8 @@ from node.buckets.quota import quota_of, set_quota
 from node.console import models
 from node.console.access import Access, Visitor
 from node.console.services import Services, deadline_of
-from node.errors import HoldfastError
+from node.errors import HoldfastError, Unavailable
+from node.model.bucket_import import ImportOptions
 from node.model.buckets import BucketInfo, BucketUsage, Quota
 from node.model.names import check_bucket_name
 
@@ -27,7 +28,9 @@ async def described(
             usage = await services.store.usage([each.name for each in found], deadline=deadline)
         except HoldfastError as error:
             services.log.info("nobody knows what buckets hold", error=str(error))
-    return tuple(_described(each, usage.get(each.name)) for each in found)
+    return tuple(
+        [await bucket_of(services, each, usage.get(each.name), deadline) for each in found]
+    )
 
 
 async def seen(request: Request, services: Services, visitor: Visitor) -> models.Buckets:
@@ -40,8 +43,14 @@ async def seen(request: Request, services: Services, visitor: Visitor) -> models
     return models.Buckets(buckets=tuple(known.get(each.name, each) for each in names))
 
 
-def _described(info: BucketInfo, usage: BucketUsage | None) -> models.Bucket:
+async def bucket_of(
+    services: Services, info: BucketInfo, usage: BucketUsage | None, deadline: float
+) -> models.Bucket:
     quota = quota_of(info.settings)
+    try:
+        public = await services.data.is_public(info, deadline=deadline)
+    except Unavailable:  # one unreadable policy must not hide the list of buckets
+        public = None
     return models.Bucket(
         name=info.name,
         created_s=info.created_s,
@@ -52,6 +61,7 @@ def _described(info: BucketInfo, usage: BucketUsage | None) -> models.Bucket:
         older_bytes=None if usage is None else usage.older_bytes,
         quota_bytes=quota.size_bytes,
         quota_objects=quota.objects,
+        public=public,
     )
 
 
@@ -80,20 +90,28 @@ def add_bucket_routes(router: APIRouter, services: Services, access: Access) -> 
 
     @router.post("/buckets/import", dependencies=[Depends(access.admin("ListBuckets"))])
     async def take_in(
-        request: Request, dry_run: bool = False, partial: bool = False
+        request: Request, dry_run: bool = False, partial: bool = False, all_locked: bool = False
     ) -> models.Import:
         """Make buckets with the settings of an archive of MinIO (the body), or give these to those that are here.
 
-        `partial`: also where something has no counterpart here.
+        `partial`: also where something has no counterpart here. `all_locked`: trust an archive that marks every bucket
+        as versioned and locked.
         """
         visitor = await access.visitor(request)
-        found = await services.data.import_settings(
-            request.scope,
-            visitor.caller,
-            await request.body(),
+        archive, deadline = await request.body(), deadline_of(request)
+        directory = await services.identity.directory(deadline=deadline)
+
+        async def create_key(name: str) -> None:
+            await services.identity.changes.create_master_key(name, deadline=deadline)
+
+        options = ImportOptions(
             quotas=access.may(request, visitor, "admin:SetBucketQuota"),
+            master_keys=frozenset(key.name for key in directory.master_keys),
+            create_key=create_key if access.may(request, visitor, "kms:CreateKey") else None,
+            all_locked=all_locked,
             partial=partial,
-            dry_run=dry_run,
-            deadline=deadline_of(request),
+        )
+        found = await services.data.import_settings(
+            request.scope, visitor.caller, archive, options, dry_run=dry_run, deadline=deadline
         )
         return models.Import(done=found.done, lost=found.lost)

@@ -12,7 +12,7 @@ from iam.model import Group as StoredGroup
 from iam.model import Role as StoredRole
 from node.console import models
 from node.console.access import Access
-from node.console.admin.identities import page
+from node.console.admin.identities import inline_names, page
 from node.console.ports import Allowed
 
 
@@ -26,6 +26,7 @@ def group_of(allowed: Allowed, group: StoredGroup) -> models.Group:
         created_s=group.created_s,
         members=group.members if sees_members else None,
         policies=group.policies if sees_policies else None,
+        inline_policies=inline_names(allowed, "Group", group),
     )
 
 
@@ -40,6 +41,7 @@ def role_of(allowed: Allowed, role: StoredRole) -> models.Role:
         max_session_s=role.max_session_s,
         trust=json.loads(role.trust) if reads else None,
         policies=role.policies if sees_policies else None,
+        inline_policies=inline_names(allowed, "Role", role),
     )
 
 

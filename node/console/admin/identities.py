@@ -14,7 +14,7 @@ from fastapi import APIRouter, Request
 from iam import directory as directories
 from iam import policies as policy_changes
 from iam.errors import NoSuchAccessKey, NoSuchUser, PolicyExists
-from iam.model import Directory, KeyStatus, Policy, canonical_id
+from iam.model import Directory, Holder, KeyStatus, Policy, canonical_id
 from iam.model import User as StoredUser
 from node import limits
 from node.console import models
@@ -34,6 +34,13 @@ def add_identity_routes(router: APIRouter, services: Services, access: Access) -
 
 
 # ---- as they are shown ------------------------------------------------------------------------------
+def inline_names(allowed: Allowed, kind: str, holder: Holder) -> tuple[str, ...] | None:
+    """Returns the names of the inline policies of a "User", "Group" or "Role", or None if listing them is denied."""
+    if not allowed.may(f"iam:List{kind}Policies", **{f"{kind}Name": holder.name}):
+        return None
+    return tuple(policy.name for policy in holder.inline)
+
+
 def user_of(allowed: Allowed, user: StoredUser) -> models.User:
     """With its policies and keys for those who may ask for them."""
     sees_policies = allowed.may("iam:ListAttachedUserPolicies", UserName=user.name)
@@ -44,6 +51,7 @@ def user_of(allowed: Allowed, user: StoredUser) -> models.User:
         name=user.name,
         enabled=user.enabled,
         policies=user.policies if sees_policies else None,
+        inline_policies=inline_names(allowed, "User", user),
         groups=groups if sees_groups else None,
         keys=tuple(key.id for key in user.access_keys) if sees_keys else None,
         created_s=user.created_s,
@@ -207,19 +215,23 @@ def _add_policies(router: APIRouter, access: Access) -> None:
         return models.Policies(policies=tuple(policy_of(allowed, policy) for policy in found))
 
     @router.post("/policies", status_code=201)
-    async def put(request: Request, policy: models.Policy) -> models.Policy:
-        """Create or replace a policy. What the evaluator does not know is refused here."""
+    async def put(request: Request, policy: models.Policy, replace: bool = True) -> models.Policy:
+        """Create or replace a policy. With `replace=false`, a name that exists is refused.
+
+        What the evaluator does not know is refused here.
+        """
         document = policy.document
         text = document if isinstance(document, str) else json.dumps(document)
 
         def action(there: Directory) -> str:
-            is_there = policy.name in there.policy_index
-            return "iam:CreatePolicyVersion" if is_there else "iam:CreatePolicy"
+            replaces = replace and policy.name in there.policy_index
+            return "iam:CreatePolicyVersion" if replaces else "iam:CreatePolicy"
 
         allowed = await access.identities(request, action, PolicyName=policy.name)
 
         def store(there: Directory) -> Directory:
-            if action(there) != allowed.action:  # another one came first
+            taken = not replace and policy.name in there.policy_index
+            if taken or action(there) != allowed.action:  # another one came first
                 raise PolicyExists(policy.name)
             return policy_changes.put_policy(there, policy.name, text)
 
@@ -246,5 +258,20 @@ def _add_import(router: APIRouter, access: Access) -> None:
         found = await importing.take_in(
             allowed, await request.body(), root=root, partial=partial, dry_run=dry_run
         )
-        done = tuple(deed.said for deed in found.deeds)
-        return models.Import(done=done, lost=found.lost, conflicts=found.conflicts)
+        return _imported(found)
+
+    @router.post("/identities/correct")
+    async def correct(request: Request, root: str = "", dry_run: bool = False) -> models.Import:
+        """Replace the policies of an archive (the body) that an earlier version imported with other rights."""
+        allowed = await access.identities(request, "iam:ListUsers")
+        archive = await request.body()
+        return _imported(await importing.correct(allowed, archive, root=root, dry_run=dry_run))
+
+
+def _imported(found: importing.Import) -> models.Import:
+    return models.Import(
+        done=tuple(deed.said for deed in found.deeds),
+        lost=found.lost,
+        conflicts=found.conflicts,
+        differences=found.differences,
+    )

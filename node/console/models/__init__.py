@@ -14,6 +14,7 @@ from node.console.models.buckets import (
     NewBucket,
     Object,
     Objects,
+    Rewrite,
     Stored,
 )
 from node.console.models.cluster import (
@@ -40,6 +41,13 @@ from node.console.models.cluster import (
     ResourceToRelease,
     Set,
     Standing,
+)
+from node.console.models.encryption import (
+    KeyFailure,
+    KeyPass,
+    KeyPosition,
+    KeyStep,
+    VaultKeys,
 )
 from node.console.models.history import (
     Alert,
@@ -84,11 +92,14 @@ from node.console.models.identities import (
 from node.console.models.migrations import (
     Migration,
     MigrationEnd,
+    MigrationLoss,
     MigrationPlan,
     MigrationReport,
     Migrations,
     MigrationSources,
     MigrationState,
+    MigrationTask,
+    MigrationTotals,
     NewMigration,
 )
 from node.console.models.records import (
@@ -147,6 +158,10 @@ __all__ = [
     "Import",
     "Key",
     "KeyFacts",
+    "KeyFailure",
+    "KeyPass",
+    "KeyPosition",
+    "KeyStep",
     "Keys",
     "Lifecycle",
     "Lock",
@@ -158,10 +173,13 @@ __all__ = [
     "MasterKeys",
     "Migration",
     "MigrationEnd",
+    "MigrationLoss",
     "MigrationPlan",
     "MigrationReport",
     "MigrationSources",
     "MigrationState",
+    "MigrationTask",
+    "MigrationTotals",
     "Migrations",
     "Move",
     "NewAccount",
@@ -193,6 +211,7 @@ __all__ = [
     "Replication",
     "ResourceToRelease",
     "Resync",
+    "Rewrite",
     "Role",
     "Roles",
     "Scrub",
@@ -209,4 +228,5 @@ __all__ = [
     "User",
     "UserChange",
     "Users",
+    "VaultKeys",
 ]

@@ -9,7 +9,7 @@ from node.console.models.base import Facts
 
 class Bucket(Facts):
     """What it holds is None while the drives do not know, and, as its owner and quota, nothing for who may not list
-    what is in it. `quota_…`: 0 where there is no limit."""
+    what is in it. `quota_…`: 0 where there is no limit. `public` is None if it is not known."""
 
     name: str
     created_s: float
@@ -20,6 +20,7 @@ class Bucket(Facts):
     older_bytes: int | None = None
     quota_bytes: int = 0
     quota_objects: int = 0
+    public: bool | None = None
 
 
 class Buckets(Facts):
@@ -50,6 +51,19 @@ class Objects(Facts):
     prefixes: tuple[str, ...]
     objects: tuple[Object, ...]
     next_after: str | None
+
+
+class Rewrite(Facts):
+    """The changes to make when an object is written again. Everything else is kept.
+
+    `version`: the version to restore. `accept_standard_class`: a transitioned object may return to STANDARD.
+    """
+
+    version: str = ""
+    content_type: str | None = None
+    metadata: dict[str, str] = Field(default_factory=dict)
+    removed_metadata: frozenset[str] = frozenset()
+    accept_standard_class: bool = False
 
 
 class Stored(Facts):

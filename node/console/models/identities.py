@@ -15,6 +15,7 @@ class User(Facts):
     name: str
     enabled: bool
     policies: tuple[str, ...] | None
+    inline_policies: tuple[str, ...] | None = None
     groups: tuple[str, ...] | None = None
     keys: tuple[str, ...] | None
     created_s: float
@@ -28,6 +29,7 @@ class Group(Facts):
     created_s: float
     members: tuple[str, ...] | None
     policies: tuple[str, ...] | None
+    inline_policies: tuple[str, ...] | None = None
 
 
 class Groups(Facts):
@@ -47,6 +49,7 @@ class Role(Facts):
     max_session_s: int
     trust: dict[str, object] | None
     policies: tuple[str, ...] | None
+    inline_policies: tuple[str, ...] | None = None
 
 
 class Roles(Facts):
@@ -101,11 +104,12 @@ class Keys(Facts):
 
 class Import(Facts):
     """What an import does, one line each. `lost`: what is in the archive and has no counterpart here; `conflicts`:
-    what exists here and means something else."""
+    what exists here and means something else; `differences`: rights that differ from those at MinIO."""
 
     done: tuple[str, ...]
     lost: tuple[str, ...]
     conflicts: tuple[str, ...] = ()
+    differences: tuple[str, ...] = ()
 
 
 class MasterKey(Facts):

@@ -7,6 +7,7 @@ from urllib.parse import quote
 from fastapi import Request
 from fastapi.responses import RedirectResponse, Response
 
+from iam.errors import AuthError
 from node.console.admin.buckets import seen
 from node.console.objects import list_page
 from node.console.pages.frame import Link, PageRouter, Pages
@@ -33,7 +34,15 @@ def add_pages(router: PageRouter, pages: Pages) -> None:
     @router.page("/buckets/{bucket}")
     async def objects(request: Request, bucket: str, prefix: str = "") -> Response:
         visitor = await access.visitor(request)
-        first = await list_page(request, services, visitor, bucket, prefix, "", "/")
+        try:
+            first = await list_page(request, services, visitor, bucket, prefix, "", "/")
+        except AuthError as error:
+            if error.code != "AccessDenied":
+                raise
+            # A policy may allow some prefixes only, so the page asks for a folder.
+            denied = pages.render(request, "objects.html", visitor, bucket=bucket, first="null")
+            denied.status_code = 403
+            return denied
         return pages.render(
             request, "objects.html", visitor, bucket=bucket, first=first.model_dump_json()
         )

@@ -10,6 +10,7 @@ import json
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import cache
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
 from urllib.parse import quote, urlencode
@@ -19,6 +20,7 @@ from fastapi import APIRouter, Request
 from fastapi.responses import HTMLResponse, RedirectResponse, Response
 
 from iam.actions import doubts_of
+from node import limits
 from node.console import verdict
 from node.console.access import Access, Visitor
 from node.console.edge import REQUEST_ID, policy_for
@@ -69,6 +71,35 @@ def query(path: str, **values: str) -> str:
     return f"{path}?{urlencode(values, quote_via=quote)}"
 
 
+@cache
+def _compiled_templates() -> jinja2.Environment:
+    """Compiles every template while the console loads in its thread, so that no request does it on the event loop."""
+    sources = {
+        path.name: path.read_text("utf-8") for path in (_CONSOLE / "templates").glob("*.html")
+    }
+    templates = jinja2.Environment(
+        loader=jinja2.DictLoader(sources),
+        autoescape=True,
+        undefined=jinja2.StrictUndefined,
+        auto_reload=False,
+        trim_blocks=True,
+        lstrip_blocks=True,
+    )
+    templates.filters |= {
+        "duration": verdict.duration,
+        "size": verdict.size,
+        "time": clock_time,
+        "iso": lambda seconds: clock_time(seconds).replace(" ", "T") + "Z",
+        "part": lambda text: quote(text, safe=""),
+        "doubts": lambda document: doubts_of(json.dumps(document)),
+        "pretty": lambda document: json.dumps(document, indent=2, ensure_ascii=False),
+    }
+    templates.globals |= {"query": query, "admin_page": limits.ADMIN_PAGE}
+    for name in sources:
+        templates.get_template(name)
+    return templates
+
+
 class Pages:
     """Templates, read before anybody asks for them: later their disk may not answer (node.console.loading).
 
@@ -80,39 +111,18 @@ class Pages:
         self.access = access
         self.ways_in: list[tuple[str, str]] = []
         self._navigation = navigation
-        self._templates = jinja2.Environment(
-            loader=jinja2.DictLoader(
-                {
-                    path.name: path.read_text("utf-8")
-                    for path in (_CONSOLE / "templates").glob("*.html")
-                }
-            ),
-            autoescape=True,
-            undefined=jinja2.StrictUndefined,
-            auto_reload=False,
-            trim_blocks=True,
-            lstrip_blocks=True,
-        )
-        self._templates.filters |= {
-            "duration": verdict.duration,
-            "size": verdict.size,
-            "time": clock_time,
-            "iso": lambda seconds: clock_time(seconds).replace(" ", "T") + "Z",
-            "part": lambda text: quote(text, safe=""),
-            "doubts": lambda document: doubts_of(json.dumps(document)),
-            "pretty": lambda document: json.dumps(document, indent=2),
-        }
-        self._templates.globals |= {"query": query, "node": services.settings.node}
+        self._templates = _compiled_templates()
 
     def render(
         self, request: Request, name: str, visitor: Visitor | None, **values: Any
     ) -> HTMLResponse:
         shown = {
+            "node": self.services.settings.node,
             "visitor": visitor,
             "csrf": visitor.csrf if visitor else "",
             "menu": self._menu(request, visitor) if visitor else (),
         }
-        html = self._templates.get_template(name).render(**shown, **values)
+        html = self._templates.get_template(name).render(shown | values)
         policy = policy_for(self.access.s3_url(request))
         return HTMLResponse(html, headers={"content-security-policy": policy})
 

@@ -9,7 +9,7 @@ from fastapi import Request
 from fastapi.responses import Response
 
 from iam.errors import NoSuchGroup, NoSuchPolicy, NoSuchRole, NoSuchUser
-from iam.model import canonical_id
+from iam.model import Holder, canonical_id
 from node.console.admin.groups import group_of, role_of
 from node.console.admin.identities import keys_of, policies_of, policy_of, user_of, users_of
 from node.console.pages.frame import Link, PageRouter, Pages
@@ -44,6 +44,13 @@ def _policy_names(allowed: Allowed) -> list[str]:
     return sorted(allowed.directory.policy_index) if allowed.may("iam:ListPolicies") else []
 
 
+def _inline_documents(allowed: Allowed, kind: str, holder: Holder) -> dict[str, object]:
+    """Returns the inline policies of a "User", "Group" or "Role" that the visitor may read, by name."""
+    if not allowed.may(f"iam:Get{kind}Policy", **{f"{kind}Name": holder.name}):
+        return {}
+    return {policy.name: json.loads(policy.document) for policy in holder.inline}
+
+
 # ---- users and groups -------------------------------------------------------------------------------
 def _add_users(router: PageRouter, pages: Pages) -> None:
     access, services = pages.access, pages.services
@@ -70,6 +77,7 @@ def _add_users(router: PageRouter, pages: Pages) -> None:
             "user.html",
             visitor,
             user=user_of(allowed, directory.user_index[name]),
+            inline=_inline_documents(allowed, "User", directory.user_index[name]),
             keys=keys,
             policies=_policy_names(allowed),
             groups=groups,
@@ -101,6 +109,7 @@ def _add_groups(router: PageRouter, pages: Pages) -> None:
             "group.html",
             visitor,
             group=group_of(allowed, found),
+            inline=_inline_documents(allowed, "Group", found),
             users=users,
             policies=_policy_names(allowed),
         )
@@ -135,6 +144,7 @@ def _add_roles(router: PageRouter, pages: Pages) -> None:
             "role.html",
             visitor,
             role=role_of(allowed, found),
+            inline=_inline_documents(allowed, "Role", found),
             policies=_policy_names(allowed),
         )
 
