@@ -7,7 +7,9 @@ others want the processor, and a thread without the browser's event loop.
 
 from __future__ import annotations
 
+import json
 import shutil
+import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -19,6 +21,7 @@ from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from tests.cluster.dev_world import DevWorld
+from tests.servers.process import aws_client
 
 PATIENCE_MS = 30_000  # two cores run the cluster, the browser and other tests
 RULES = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa"]
@@ -37,13 +40,24 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 @pytest.fixture(scope="package")
 def world() -> Iterator[DevWorld]:
     """Four nodes with a drive each; people ask the first one."""
-    found = DevWorld(nodes=4, drives=1, HOLDFAST_WEBSITE_DOMAIN="sites.test")
+    # Settings forms need a webhook and a replication target to name. Their port is held, and accepts nothing.
+    closed = socket.socket()
+    closed.bind(("127.0.0.1", 0))
+    address = f"127.0.0.1:{closed.getsockname()[1]}"
+    found = DevWorld(
+        nodes=4,
+        drives=1,
+        HOLDFAST_WEBSITE_DOMAIN="sites.test",
+        HOLDFAST_WEBHOOKS=f"audit=http://{address}/events",
+        HOLDFAST_REPLICATION_TARGETS=f"backup=http://backup-key:backup-secret@{address}",
+    )
     try:
         found.up()
         found.until(lambda: answers(found.members[0].console), "the console")
         yield found
     finally:
         found.down()
+        closed.close()
 
 
 def answers(console: str) -> bool:
@@ -113,6 +127,27 @@ def console(visit: Visit) -> Page:
 def s3(world: DevWorld) -> Any:
     """boto3, to prepare what a test needs, and to see what came of it."""
     return world.client()
+
+
+@pytest.fixture
+def iam(world: DevWorld) -> Any:
+    return aws_client("iam", world.s3_url(1), (world.credentials.user, world.credentials.password))
+
+
+def policy(*statements: dict[str, Any]) -> str:
+    return json.dumps({"Version": "2012-10-17", "Statement": statements})
+
+
+def allow(action: str | list[str], resource: str | list[str], **more: Any) -> dict[str, Any]:
+    return {"Effect": "Allow", "Action": action, "Resource": resource, **more}
+
+
+def new_user(iam: Any, name: str, *statements: dict[str, Any]) -> tuple[str, str]:
+    """Creates a user with an inline policy and returns their access key and secret."""
+    iam.create_user(UserName=name)
+    iam.put_user_policy(UserName=name, PolicyName="own", PolicyDocument=policy(*statements))
+    key = iam.create_access_key(UserName=name)["AccessKey"]
+    return key["AccessKeyId"], key["SecretAccessKey"]
 
 
 @contextmanager

@@ -6,12 +6,13 @@ import json
 import re
 from typing import Any
 
-import boto3
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.browser.conftest import Visit
+from tests.browser.conftest import Visit, allow, new_user
+from tests.browser.conftest import policy as policy_of
 from tests.cluster.dev_world import DevWorld
+from tests.servers.process import request
 
 
 def test_a_bucket_is_made_and_deleted_by_its_name(console: Page, s3: Any) -> None:
@@ -20,8 +21,9 @@ def test_a_bucket_is_made_and_deleted_by_its_name(console: Page, s3: Any) -> Non
     dialog = console.get_by_role("dialog")
     dialog.get_by_label("Name").fill("made-in-the-console")
     dialog.get_by_label("Object lock").check()
-    dialog.get_by_label("Most GiB").fill("1.5")
+    dialog.get_by_label("Size limit (GiB)").fill("1.5")
     dialog.get_by_role("button", name="Create").click()
+    console.get_by_role("button", name="Enable Object Lock").click()
     console.wait_for_url("**/buckets/made-in-the-console")
     lock = s3.get_object_lock_configuration(Bucket="made-in-the-console")
     assert lock["ObjectLockConfiguration"]["ObjectLockEnabled"] == "Enabled"
@@ -29,7 +31,7 @@ def test_a_bucket_is_made_and_deleted_by_its_name(console: Page, s3: Any) -> Non
     hold_and_let_go(console, "made-in-the-console", s3)
     console.goto("/buckets/made-in-the-console")
     console.get_by_role("link", name="Settings").click()
-    expect(console.get_by_label("Most GiB")).to_have_value("1.5")
+    expect(console.get_by_label("Size limit (GiB)")).to_have_value("1.5")
     console.get_by_role("button", name="Delete this bucket").click()
     go = console.get_by_role("button", name="Delete the bucket")
     expect(go).to_be_disabled()
@@ -66,6 +68,7 @@ def test_settings_are_forms_and_documents(console: Page, bucket: str, s3: Any) -
     console.get_by_label("Keys that begin with").fill("logs/")
     console.get_by_label("Delete after days").fill("30")
     console.get_by_role("button", name="Save").click()
+    console.get_by_role("button", name="Save rules").click()
     expect(console.get_by_text("Stored")).to_be_visible()
     (rule,) = s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
     assert (rule["Filter"], rule["Expiration"]) == ({"Prefix": "logs/"}, {"Days": 30})
@@ -79,6 +82,7 @@ def test_settings_are_forms_and_documents(console: Page, bucket: str, s3: Any) -
     tag = "<Tag><Key>kind</Key><Value>raw</Value></Tag>"
     document.fill(text.replace("<Prefix>logs/</Prefix>", tag))
     console.get_by_role("button", name="Save").click()
+    console.get_by_role("button", name="Save rules").click()
     expect(console.get_by_text("more than a form shows")).to_be_visible()
     expect(console.get_by_role("alert")).to_have_count(0)
     (rule,) = s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
@@ -87,20 +91,22 @@ def test_settings_are_forms_and_documents(console: Page, bucket: str, s3: Any) -
 
 # By its page and title: what is filled in, how S3 is asked for it, and what that answers then.
 FORMS = [
-    ("", "Versions", {"Versions are": "kept"}, "bucket_versioning", {"Status": "Enabled"}),
+    ("", "Versions", {"Bucket Versioning": "Enabled"}, "bucket_versioning", {"Status": "Enabled"}),
     ("", "Tags", {"Name": "größe", "Value": "<b> & more"}, "bucket_tagging",
      {"TagSet": [{"Key": "größe", "Value": "<b> & more"}]}),
-    ("", "Encryption", {"New objects are encrypted with": "the cluster's key"}, "bucket_encryption",
+    ("", "Encryption", {"Encryption type": "AES256"}, "bucket_encryption",
      {"ServerSideEncryptionConfiguration": {"Rules": [
          {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}}),
-    ("access", "Public access", {"Keep strangers out": "yes"}, "public_access_block",
+    ("access", "Public access", {"through any public bucket policies": "On"}, "public_access_block",
      {"PublicAccessBlockConfiguration": {
-         "BlockPublicAcls": True, "IgnorePublicAcls": True,
-         "BlockPublicPolicy": True, "RestrictPublicBuckets": True}}),
+         "BlockPublicAcls": False, "IgnorePublicAcls": False,
+         "BlockPublicPolicy": False, "RestrictPublicBuckets": True}}),
     ("access", "Other web sites", {"Sites": "https://shop.example.com"}, "bucket_cors",
      {"CORSRules": [{"AllowedHeaders": ["*"], "AllowedMethods": ["GET"],
                      "AllowedOrigins": ["https://shop.example.com"], "ExposeHeaders": ["ETag"]}]}),
-    ("site", "Web site", {"Page for what is not there": "404.html"}, "bucket_website",
+    ("site", "Web site",
+     {"Static website hosting": "Enabled", "Index document": "index.html", "Error document": "404.html"},
+     "bucket_website",
      {"IndexDocument": {"Suffix": "index.html"}, "ErrorDocument": {"Key": "404.html"}}),
 ]  # fmt: skip
 
@@ -131,36 +137,83 @@ def test_access_is_given_to_everybody_and_taken_back(console: Page, bucket: str,
     policy = console.get_by_role("region", name="Policy")
     policy.get_by_label("Begin with a usual one").select_option("Anybody may read")
     policy.get_by_role("button", name="Save").click()
-    expect(policy.get_by_role("button", name="Take away")).to_be_visible()
+    expect(policy.get_by_role("button", name="Delete")).to_be_visible()
+    expect(console.get_by_text("Public", exact=True)).to_be_visible()
     (statement,) = json.loads(s3.get_bucket_policy(Bucket=bucket)["Policy"])["Statement"]
     assert (statement["Principal"], statement["Action"]) == ("*", "s3:GetObject")
-    policy.get_by_role("button", name="Take away").click()
-    console.get_by_role("dialog").get_by_role("button", name="Take away").click()
-    expect(policy.get_by_role("button", name="Take away")).to_have_count(0)
+    policy.get_by_role("button", name="Delete").click()
+    console.get_by_role("dialog").get_by_role("button", name="Delete").click()
+    expect(policy.get_by_role("button", name="Delete")).to_have_count(0)
     with pytest.raises(s3.exceptions.ClientError, match="NoSuchBucketPolicy"):
         s3.get_bucket_policy(Bucket=bucket)
 
 
+def test_a_bucket_that_exists_is_not_created_again(console: Page, bucket: str, s3: Any) -> None:
+    console.goto("/buckets")
+    console.get_by_role("button", name="New bucket").click()
+    dialog = console.get_by_role("dialog")
+    dialog.get_by_label("Name").fill(bucket)
+    dialog.get_by_label("Keep versions").check()
+    dialog.get_by_role("button", name="Create").click()
+    expect(dialog.get_by_role("alert")).to_contain_text("BucketAlready")
+    assert "Status" not in s3.get_bucket_versioning(Bucket=bucket)
+
+
+def test_the_public_badge_agrees_with_anonymous_access(
+    console: Page, bucket: str, s3: Any, world: DevWorld
+) -> None:
+    def check(public: bool) -> None:
+        assert request("GET", f"{world.s3_url(1)}/{bucket}").status == (200 if public else 403)
+        console.goto("/buckets")
+        name = console.get_by_role("rowheader").filter(has=console.get_by_text(bucket, exact=True))
+        expect(name).to_have_text(f"{bucket} Public" if public else bucket)
+
+    def block(**flags: bool) -> None:
+        s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration=flags)
+
+    check(public=False)
+    listing = allow("s3:ListBucket", f"arn:aws:s3:::{bucket}", Principal="*")
+    s3.put_bucket_policy(Bucket=bucket, Policy=policy_of(listing))
+    block(BlockPublicPolicy=True)  # it stops new policies only
+    check(public=True)
+    block(RestrictPublicBuckets=True)
+    check(public=False)
+    s3.delete_bucket_policy(Bucket=bucket)
+    ownership = {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
+    s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls=ownership)
+    s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
+    check(public=True)
+    console.goto(f"/buckets/{bucket}")
+    expect(console.get_by_text("Public", exact=True)).to_be_visible()
+    block(IgnorePublicAcls=True)
+    check(public=False)
+
+
+def test_a_user_who_is_limited_to_a_prefix_is_asked_for_the_folder(
+    visit: Visit, bucket: str, s3: Any, iam: Any
+) -> None:
+    s3.put_object(Bucket=bucket, Key="home/ida/a.txt", Body=b"a")
+    condition = {"StringLike": {"s3:prefix": "home/ida/*"}}
+    listing = allow("s3:ListBucket", f"arn:aws:s3:::{bucket}", Condition=condition)
+    page = visit(f"/buckets/{bucket}", user=new_user(iam, "ida", listing))
+    page.get_by_label("Folder", exact=True).fill("home/ida")
+    expect(page.get_by_text("Nothing is here")).to_be_hidden()
+    page.get_by_role("button", name="Open folder").click()
+    expect(page.get_by_role("link", name="a.txt", exact=True)).to_be_visible()
+    page.get_by_role("link", name="home", exact=True).click()
+    expect(page.get_by_role("button", name="Open folder")).to_be_visible()
+    s3.delete_object(Bucket=bucket, Key="home/ida/a.txt")
+
+
 def test_who_may_use_one_bucket_sees_that_one(
-    visit: Visit, bucket: str, s3: Any, world: DevWorld
+    visit: Visit, bucket: str, s3: Any, iam: Any, world: DevWorld
 ) -> None:
     """No menu of what is not for him, and no page of errors."""
     s3.put_object(Bucket=bucket, Key="a.txt", Body=b"a")
     arn = f"arn:aws:s3:::{bucket}"
     actions = ["s3:ListBucket", "s3:GetObject"]
     allowed = {"Effect": "Allow", "Action": actions, "Resource": [arn, f"{arn}/*"]}
-    policy = json.dumps({"Version": "2012-10-17", "Statement": [allowed]})
-    iam = boto3.client(
-        "iam",
-        endpoint_url=world.s3_url(1),
-        aws_access_key_id=world.credentials.user,
-        aws_secret_access_key=world.credentials.password,
-        region_name="us-east-1",
-    )
-    iam.create_user(UserName="guest")
-    iam.put_user_policy(UserName="guest", PolicyName="one-bucket", PolicyDocument=policy)
-    key = iam.create_access_key(UserName="guest")["AccessKey"]
-    page = visit(user=(key["AccessKeyId"], key["SecretAccessKey"]))
+    page = visit(user=new_user(iam, "guest", allowed))
     expect(page).to_have_url(f"{world.members[0].console}/buckets")
     expect(page.get_by_role("navigation", name="Pages").get_by_role("link")).to_have_text(
         ["Holdfast", "Buckets"]

@@ -7,28 +7,14 @@ import uuid
 from typing import Any
 from urllib.parse import urlencode, urlsplit
 
-import boto3
-import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from tests.browser.conftest import Visit, check_access
-from tests.cluster.dev_world import DevWorld
+from tests.browser.conftest import Visit, allow, check_access, policy
 from tests.servers.holdfast import Holdfast
 from tests.servers.process import Servers, request, until
 from tests.servers.vault import Vault
 
 ALLOW = {"Effect": "Allow", "Action": "s3:*", "Resource": ["arn:aws:s3:::hers", "arn:aws:s3:::hers/*"]}  # fmt: skip
-
-
-@pytest.fixture
-def iam(world: DevWorld) -> Any:
-    return boto3.client(
-        "iam",
-        endpoint_url=world.s3_url(1),
-        aws_access_key_id=world.credentials.user,
-        aws_secret_access_key=world.credentials.password,
-        region_name="us-east-1",
-    )
 
 
 def test_a_user_gets_a_key_a_policy_and_a_group(console: Page, visit: Visit, iam: Any) -> None:
@@ -96,6 +82,57 @@ def test_a_policy_is_written_with_completion_and_checked(console: Page, iam: Any
     version = iam.get_policy_version(PolicyArn=arn, VersionId="v1")["PolicyVersion"]
     assert json.loads(json.dumps(version["Document"]))["Statement"][0]["Action"] == "s3:GetObject"
     iam.delete_policy(PolicyArn=arn)
+
+
+def test_inline_policies_are_listed_with_their_documents(console: Page, iam: Any) -> None:
+    trust = policy({"Effect": "Allow", "Principal": {"AWS": "*"}, "Action": "sts:AssumeRole"})
+    for kind, more in (("user", {}), ("group", {}), ("role", {"AssumeRolePolicyDocument": trust})):
+        named = {f"{kind.title()}Name": f"inline-{kind}"}
+        getattr(iam, f"create_{kind}")(**named, **more)
+        document = policy(allow("*", f"arn:aws:s3:::of-the-{kind}"))
+        getattr(iam, f"put_{kind}_policy")(
+            **named, PolicyName="everything", PolicyDocument=document
+        )
+        console.goto(f"/{kind}s")
+        expect(console.get_by_role("row", name=f"inline-{kind}")).to_contain_text(
+            "Inline: everything"
+        )
+        console.get_by_role("link", name=f"inline-{kind}").click()
+        console.get_by_role("region", name="Policies").get_by_text("everything").click()
+        expect(console.get_by_text(f"arn:aws:s3:::of-the-{kind}")).to_be_visible()
+        check_access(console)
+
+
+def test_a_name_that_exists_is_refused(console: Page, iam: Any) -> None:
+    document = policy(allow("s3:GetObject", "arn:aws:s3:::one/*"))
+    trust = policy({"Effect": "Allow", "Principal": {"AWS": "*"}, "Action": "sts:AssumeRole"})
+    arn = iam.create_policy(PolicyName="taken", PolicyDocument=document)["Policy"]["Arn"]
+    iam.create_user(UserName="taken")
+    iam.create_group(GroupName="taken")
+    iam.create_role(RoleName="taken", AssumeRolePolicyDocument=trust)
+
+    def state() -> list[Any]:
+        return [
+            iam.get_policy_version(PolicyArn=arn, VersionId="v1")["PolicyVersion"],
+            iam.get_user(UserName="taken")["User"],
+            iam.get_group(GroupName="taken")["Group"],
+            iam.get_role(RoleName="taken")["Role"],
+        ]
+
+    before = state()
+    for path in ("/policies/edit", "/users", "/groups", "/roles", "/accounts"):
+        console.goto(path)
+        console.locator("input[name=name]").fill("taken")
+        console.locator("input[name=name]").press("Enter")
+        expect(console.get_by_role("alert")).to_contain_text("Exists")
+    console.goto("/policies/edit?name=taken")
+    console.get_by_role("button", name="Store").click()
+    expect(console.get_by_text("No changes to save")).to_be_visible()
+    assert state() == before
+    console.get_by_label("Document").fill(document.replace("one/", "two/"))
+    console.get_by_role("button", name="Store").click()
+    console.wait_for_url("**/policies")
+    assert "two/" in str(state()[0])
 
 
 def test_who_may_use_one_bucket_sees_that_one(visit: Visit, iam: Any, s3: Any) -> None:

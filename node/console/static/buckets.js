@@ -1,9 +1,10 @@
 // The list of buckets: a new one, with what it is to keep and how much it may hold.
 import { h } from "./dom.js";
 import { ask, Fault } from "./http.js";
-import { complain, dialog } from "./messages.js";
+import { complain, dialog, sure } from "./messages.js";
 import { s3, x } from "./s3.js";
 import { quotaFields, readQuota } from "./quota.js";
+import { ENABLE_OBJECT_LOCK } from "./settings_forms.js";
 
 const create = document.getElementById("create");
 
@@ -17,14 +18,17 @@ create.addEventListener("click", () => {
   } });
   const make = async (event) => {
     event.preventDefault();
-    event.submitter.disabled = true;
     const bucket = name.value;
+    if (lock.checked && !(await sure(ENABLE_OBJECT_LOCK))) return;
+    event.submitter.disabled = true;
     let made = false;
     try {
-      await s3(bucket, "CreateBucket", {}, "", { headers: lock.checked ? { "x-amz-bucket-object-lock-enabled": "true" } : {} });
+      // Not CreateBucket, which succeeds for a bucket that the user already owns and resets its ACL.
+      await ask("POST", "/api/buckets", { name: bucket });
       made = true;
-      if (versioning.checked && !lock.checked) await s3(bucket, "PutBucketVersioning", {}, x("VersioningConfiguration", x("Status", "Enabled")));
-      const quota = readQuota(event.target);
+      if (versioning.checked) await s3(bucket, "PutBucketVersioning", {}, x("VersioningConfiguration", x("Status", "Enabled")));
+      if (lock.checked) await s3(bucket, "PutObjectLockConfiguration", {}, x("ObjectLockConfiguration", x("ObjectLockEnabled", "Enabled")));
+      const quota = readQuota(name.form);
       if (quota.size_bytes || quota.objects) await ask("PUT", `/admin/v1/buckets/${encodeURIComponent(bucket)}/quota`, quota);
       location.assign(`/buckets/${encodeURIComponent(bucket)}`);
     } catch (error) {

@@ -13,6 +13,7 @@ HOW A PAGE IS ADDED
      <form data-api="POST /admin/v1/users">                   fields are sent as JSON; {name} in the path takes a field
      <button data-api="DELETE /admin/v1/…" data-confirm="…">  asks first; data-typed="NAME" has the name typed
      data-body='{"json": 1}'   data-then="/where/to"   data-done="What a message says"   data-show="Heading of the answer"
+     <form data-edits>                                        edits stored text, and sends nothing while it is untouched
      <div data-refresh="/cluster/part">                       exchanged every two seconds; says how old it is
      <time datetime="2026-12-22T18:00:00Z">                   shown in the reader's own time zone
 4. A script of its own imports what it needs. Nothing here takes HTML: text stays text.
@@ -28,7 +29,7 @@ import { ask } from "./http.js";
 import { exchange } from "./exchange.js";
 import { localise } from "./format.js";
 import { keepFresh } from "./live.js";
-import { complain, dialog, settled, sure, toast } from "./messages.js";
+import { complain, dialog, settled, sure, toast, unchanged } from "./messages.js";
 import { h } from "./dom.js";
 
 // ---- forms and buttons: data-api="METHOD /path/{field}" ---------------------------------------------
@@ -72,6 +73,8 @@ document.addEventListener("submit", (event) => {
   const form = event.target;
   if (!form.dataset.api) return;
   event.preventDefault();
+  const untouched = [...form.querySelectorAll("input, textarea")].every((field) => field.value === field.defaultValue);
+  if ("edits" in form.dataset && untouched) return unchanged();
   sendOnce(form, Object.fromEntries(new FormData(form)), event.submitter ?? form.querySelector("button"));
 });
 

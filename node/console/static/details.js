@@ -1,13 +1,14 @@
 // One object at the side: what it looks like, and all that is known and can be changed of it.
 import { remove, undelete } from "./deleting.js";
-import { button, h, icon } from "./dom.js";
+import { button, h, icon, tracked } from "./dom.js";
 import { bytes, local, when } from "./format.js";
-import { ask, faultOf } from "./http.js";
-import { complain, dialog, settled, sure, toast } from "./messages.js";
-import { address, all, api, one, s3, x } from "./s3.js";
+import { ask, checkCurrent, Fault, faultOf } from "./http.js";
+import { complain, dialog, settled, sure, toast, unchanged } from "./messages.js";
+import { address, all, api, ifSet, LONG_MS, one, s3, x } from "./s3.js";
+import { decodeText } from "./text.js";
+import { versionsOfKey } from "./versions.js";
 
 const SHOWN_BYTES = 256 << 10; // of a text
-const GIVEN = ["content-type", "cache-control", "content-disposition", "content-language", "expires"];
 
 /** Opens the panel; `changed` is called when the listing is no longer true. */
 export function showDetails(bucket, key, changed) {
@@ -48,7 +49,7 @@ async function draw(object, inside) {
       return complain(error);
     }
     const note = h("p", {}, "It was deleted. An older version can be restored where the bucket keeps them.");
-    return inside.replaceChildren(note, await versions(object));
+    return inside.replaceChildren(note, await versions(object).catch(unreadable));
   }
   const version = head["x-amz-version-id"];
   const url = address(`${api(bucket)}/object`, { key });
@@ -60,6 +61,8 @@ async function draw(object, inside) {
     ["ETag", h("code", {}, (head.etag ?? "").replaceAll('"', ""))],
     ["Key", h("code", {}, key)],
     ["Encryption", head["x-amz-server-side-encryption"] ?? "none"],
+    ["Master key", head["x-amz-server-side-encryption-aws-kms-key-id"]],
+    ["Storage class", head["x-amz-storage-class"]],
     ["Version", version && h("code", {}, version)],
     ["Copies", head["x-amz-replication-status"]?.toLowerCase()],
   ].filter(([, value]) => value);
@@ -74,14 +77,16 @@ async function draw(object, inside) {
   );
   inside.replaceChildren(
     bar,
-    await preview(object, head["content-type"] ?? "", size),
+    await preview(object, head["content-type"] ?? "", size) ?? "",
     h("dl", { class: "facts" }, facts.flatMap(([what, value]) => [h("dt", {}, what), h("dd", {}, value)])),
     part("Metadata", () => metadata(object, head)),
     part("Tags", () => tags(object)),
-    part("Retention and legal hold", () => keeping(object, head)),
+    part("Retention and legal hold", () => keeping(object)),
     part("Versions", () => versions(object)),
   );
 }
+
+const unreadable = (error) => h("p", { class: "bad" }, `This could not be read: ${error.message}`);
 
 /** A part that is read when somebody opens it. */
 function part(title, read) {
@@ -92,7 +97,7 @@ function part(title, read) {
     try {
       place.replaceChildren(await read());
     } catch (error) {
-      place.replaceChildren(h("p", { class: "dim" }, error.message));
+      place.replaceChildren(unreadable(error));
     }
   });
   return shown;
@@ -115,8 +120,9 @@ async function preview({ bucket, key, name }, type, size) {
   if (kind !== "text" && !is(/\.(txt|md|json|jsonl|csv|tsv|log|ya?ml|xml|html?|toml|ini|cfg|py|js|ts|css|sh|sql|rs|go|c|h|java)$/i) && !/json|xml|yaml|javascript/.test(type)) return "";
   const answer = await fetch(url, { headers: { Range: `bytes=0-${SHOWN_BYTES - 1}` } });
   if (!answer.ok) return complain(await faultOf(answer)), "";
-  const text = await answer.text();
-  const rest = size > SHOWN_BYTES && h("small", {}, `The first ${bytes(SHOWN_BYTES)} of ${bytes(size)}`);
+  const { text, encoding } = decodeText(new Uint8Array(await answer.arrayBuffer()), type, size > SHOWN_BYTES);
+  const notes = [size > SHOWN_BYTES && `The first ${bytes(SHOWN_BYTES)} of ${bytes(size)}`, encoding !== "utf-8" && `Decoded as ${encoding}`].filter(Boolean);
+  const rest = notes.length > 0 && h("small", {}, notes.join(" · "));
   return h("div", { class: "preview" }, h("pre", { tabindex: 0, "aria-label": `Preview of ${name}` }, text), rest);
 }
 
@@ -152,100 +158,170 @@ function share({ bucket, key, name }) {
 }
 
 // ---- metadata and tags: pairs of a name and a value -----------------------------------------------------------------
-export function pairs(given, what) {
+/** Returns {element, read}. `read` returns a Map, or null if the user changed nothing. `fold` normalizes names. */
+function pairs(given, what, fold = (name) => name) {
   const rows = h("div", { class: "pairs" });
-  const add = (name = "", value = "") => {
-    const field = (label, text) => h("input", { "aria-label": `${label} of the ${what}`, placeholder: label, value: text, autocomplete: "off" });
-    const row = h("div", {}, field("Name", name), field("Value", value), button(`Remove this ${what}`, () => row.remove(), { kind: "bare", symbol: "close", alone: true }));
+  const add = (...texts) => {
+    const inputs = ["Name", "Value"].map((label, at) => h("input", { "aria-label": `${label} of the ${what}`, placeholder: label, value: texts[at], autocomplete: "off" }));
+    const row = h("div", {}, inputs, button(`Remove this ${what}`, () => row.remove(), { kind: "bare", symbol: "close", alone: true }));
+    row.values = inputs.map((input, at) => tracked(input, texts[at]));
     rows.append(row);
   };
   for (const [name, value] of given) add(name, value);
-  const more = button(`Add a ${what}`, () => (add(), rows.lastElementChild.firstElementChild.focus()), { kind: "quiet small", symbol: "plus" });
-  const read = () => [...rows.children].map((row) => [...row.querySelectorAll("input")].map((each) => each.value)).filter(([name]) => name);
+  const more = button(`Add a ${what}`, () => (add("", ""), rows.lastElementChild.firstElementChild.focus()), { kind: "quiet small", symbol: "plus" });
+  const read = () => {
+    const typed = [...rows.children].map((row) => row.values.map((value) => value())).filter(([name, value]) => name || value);
+    if (JSON.stringify(typed) === JSON.stringify(given)) return null;
+    const found = new Map();
+    for (const [name, value] of typed) {
+      if (!name) throw new Fault(`The value “${value}” has no name.`);
+      if (found.has(fold(name))) throw new Fault(`The name “${name}” is used twice.`);
+      found.set(fold(name), value);
+    }
+    return found;
+  };
   return { element: h("div", { class: "stack" }, rows, h("p", {}, more)), read };
 }
 
 const saving = (object, done, work, ...fields) => h("form", { class: "stack", onsubmit: doing(object, done, work) }, fields, h("div", { class: "choices" }, h("button", { class: "small" }, "Save")));
-/** Bytes of UTF-8, one character each: what a header can carry. */
-const sent = (text) => String.fromCharCode(...new TextEncoder().encode(text));
+
+/** Writes the object again with `changes`; the node keeps all its other properties. Returns false if the user cancels. */
+async function rewrite({ bucket, key }, changes) {
+  const send = (body) => ask("POST", address(`${api(bucket)}/rewrite`, { key }), body, { timeout: LONG_MS });
+  try {
+    return await send(changes);
+  } catch (error) {
+    if (error.code !== "StorageClassNotKept") throw error;
+    return (await sure({ title: "Change the storage class?", text: error.message, action: "Continue" })) && send({ ...changes, accept_standard_class: true });
+  }
+}
+
+/** Asks before a version in compliance mode is copied, because the copy cannot be deleted either. */
+function sureToCopyRetention(head) {
+  const until = Date.parse(head["x-amz-object-lock-retain-until-date"]);
+  if (head["x-amz-object-lock-mode"] !== "COMPLIANCE" || until < Date.now()) return true;
+  const text = `The new version keeps the retention in compliance mode. No user can delete it before ${local(until / 1000)}.`;
+  return sure({ title: "Create a locked version?", text, action: "Continue" });
+}
 
 function metadata(object, head) {
-  const own = Object.entries(head).filter(([name]) => name.startsWith("x-amz-meta-")).map(([name, value]) => [name.slice(11), value]);
+  const stored = new Map(Object.entries(head).filter(([name]) => name.startsWith("x-amz-meta-")).map(([name, value]) => [name.slice(11), value]));
   const type = h("input", { value: head["content-type"] ?? "", autocomplete: "off" });
-  const edited = pairs(own, "value");
-  const { bucket, key } = object;
-  const save = () => {
-    const kept = GIVEN.filter((name) => head[name] && name !== "content-type").map((name) => [name, sent(head[name])]);
-    const headers = {
-      ...Object.fromEntries(kept),
-      ...Object.fromEntries(edited.read().map(([name, value]) => [`x-amz-meta-${name}`, sent(value)])),
-      "x-amz-metadata-directive": "REPLACE",
-      "x-amz-copy-source": `/${bucket}/${encodeURIComponent(key)}`,
-    };
-    return s3(bucket, "CopyObject", { key }, "", { headers, type: type.value });
+  const typedType = tracked(type, null);
+  const edited = pairs([...stored], "value", (name) => name.toLowerCase());
+  const save = async () => {
+    const wanted = edited.read() ?? stored;
+    if (wanted === stored && typedType() === null) return unchanged();
+    if (!(await sureToCopyRetention(head))) return false;
+    return rewrite(object, {
+      content_type: typedType(),
+      metadata: Object.fromEntries([...wanted].filter(([name, value]) => stored.get(name) !== value)),
+      removed_metadata: [...stored.keys()].filter((name) => !wanted.has(name)),
+    });
   };
   return saving(object, "Metadata stored", save, h("label", {}, "Content type", type), edited.element);
 }
 
 async function tags(object) {
   const { bucket, key } = object;
-  const found = await s3(bucket, "GetObjectTagging", { key });
-  const given = all(found.TagSet?.[0], "Tag").map((tag) => [one(tag, "Key"), one(tag, "Value")]);
+  const read = async () => all((await s3(bucket, "GetObjectTagging", { key })).TagSet?.[0], "Tag").map((tag) => [one(tag, "Key"), one(tag, "Value")]);
+  const given = await read();
   const edited = pairs(given, "tag");
-  const save = () => {
-    const set = edited.read().map(([name, value]) => x("Tag", x("Key", name), x("Value", value)));
-    return s3(bucket, "PutObjectTagging", { key }, x("Tagging", x("TagSet", set)));
+  const save = async () => {
+    const wanted = edited.read();
+    if (!wanted) return unchanged();
+    await checkCurrent(read, given);
+    return s3(bucket, "PutObjectTagging", { key }, x("Tagging", x("TagSet", [...wanted].map(([name, value]) => x("Tag", x("Key", name), x("Value", value))))));
   };
   return saving(object, "Tags stored", save, edited.element);
 }
 
 // ---- retention ------------------------------------------------------------------------------------------------------------
-function keeping(object, head) {
-  const { bucket, key } = object;
-  const until = head["x-amz-object-lock-retain-until-date"];
-  const mode = h("select", {}, ["", "GOVERNANCE", "COMPLIANCE"].map((each) => h("option", { value: each, selected: each === (head["x-amz-object-lock-mode"] ?? "") }, each ? each.toLowerCase() : "none")));
-  const date = h("input", { type: "date", value: until?.slice(0, 10) ?? "" });
-  const hold = h("input", { type: "checkbox", checked: head["x-amz-object-lock-legal-hold"] === "ON" });
-  const held = hold.checked;
+/** Each half is read by its own operation, because HeadObject silently omits what the user may not read. */
+async function keeping(object) {
+  const halves = await Promise.all([["Retention", retention], ["Legal hold", legalHold]].map(([title, half]) =>
+    half(object).catch((error) => ({ elements: h("p", { class: "dim" }, `${title} could not be read: ${error.message}`) }))));
+  const [elements, editable] = [halves.map((half) => half.elements), halves.filter((half) => half.save)];
+  if (!editable.length) return h("div", {}, elements);
   const save = async () => {
-    if (hold.checked !== held) await s3(bucket, "PutObjectLegalHold", { key }, x("LegalHold", x("Status", hold.checked ? "ON" : "OFF")));
-    const wanted = mode.value && [x("Mode", mode.value), x("RetainUntilDate", `${date.value}T23:59:59Z`)];
-    const same = mode.value === (head["x-amz-object-lock-mode"] ?? "") && (!mode.value || date.value === until?.slice(0, 10));
-    if (!same) await s3(bucket, "PutObjectRetention", { key }, x("Retention", wanted));
+    const edited = editable.filter((half) => half.edited());
+    for (const half of edited) if ((await half.save()) === false) return false;
+    return edited.length > 0 || unchanged();
   };
-  return saving(
-    object, "Stored", save,
-    h("label", {}, "Retention", mode, h("span", { class: "hint" }, "Governance can be lifted by who may do so; compliance by nobody before its day.")),
-    h("label", {}, "Until the end of", date),
-    h("label", { class: "check" }, hold, "Legal hold: kept until somebody takes it away"),
-  );
+  return saving(object, "Stored", save, elements);
+}
+
+async function retention({ bucket, key }) {
+  const found = await ifSet(s3(bucket, "GetObjectRetention", { key }));
+  const [storedMode, until] = [one(found, "Mode"), one(found, "RetainUntilDate")];
+  const modes = { "": "None", GOVERNANCE: "Governance", COMPLIANCE: "Compliance" };
+  const mode = h("select", {}, Object.entries(modes).map(([value, text]) => h("option", { value, selected: value === storedMode }, text)));
+  const date = h("input", { type: "date", value: until.slice(0, 10) });
+  const typedDate = tracked(date, null);
+  const save = async () => {
+    if (Boolean(mode.value) !== Boolean(date.value) && (mode.value || typedDate())) throw new Fault("A retention needs both a mode and a date.");
+    const text = `No user, not even the root user, can delete this version or shorten its retention before the end of ${date.value}.`;
+    if (mode.value === "COMPLIANCE" && !(await sure({ title: "Apply compliance mode?", text, action: "Save changes" }))) return false;
+    const wanted = mode.value && [x("Mode", mode.value), x("RetainUntilDate", typedDate() === null ? until : `${date.value}T23:59:59Z`)];
+    return s3(bucket, "PutObjectRetention", { key }, x("Retention", wanted));
+  };
+  const elements = [
+    h("label", {}, "Retention mode", mode, h("span", { class: "hint" }, "Users with the permission can bypass governance mode. No user can bypass compliance mode.")),
+    h("label", {}, "Retain until date (UTC)", date),
+  ];
+  return { elements, edited: () => mode.value !== storedMode || typedDate() !== null, save };
+}
+
+async function legalHold({ bucket, key }) {
+  const held = one(await ifSet(s3(bucket, "GetObjectLegalHold", { key })), "Status") === "ON";
+  const hold = h("input", { type: "checkbox", checked: held });
+  return {
+    elements: h("label", { class: "check" }, hold, "Legal hold"),
+    edited: () => hold.checked !== held,
+    save: () => s3(bucket, "PutObjectLegalHold", { key }, x("LegalHold", x("Status", hold.checked ? "ON" : "OFF"))),
+  };
 }
 
 // ---- versions ---------------------------------------------------------------------------------------------------------------
 async function versions(object) {
+  const list = h("ul", { class: "versions" });
+  let next;
+  const load = async () => {
+    const page = await versionsOfKey(object.bucket, object.key, next);
+    list.append(...page.versions.map((each) => versionRow(object, each)));
+    next = page.next;
+    more.hidden = !next;
+  };
+  const more = button("Show more versions", async () => {
+    more.disabled = true;
+    await load().catch(complain);
+    more.disabled = false;
+  }, { kind: "quiet small" });
+  await load();
+  return h("div", {}, list, more);
+}
+
+/** While versioning is suspended, a restored copy replaces the null version for good. */
+async function sureToRestore({ bucket, key }, version) {
+  if (!(await sureToCopyRetention(await s3(bucket, "HeadObject", { key, versionId: version })))) return false;
+  const status = await s3(bucket, "GetBucketVersioning").then((found) => one(found, "Status"), () => "");
+  const text = "If versioning is suspended, the restored copy permanently replaces the version with the ID null.";
+  return status === "Enabled" || sure({ title: "Restore this version?", text, action: "Restore" });
+}
+
+function versionRow(object, { version, latest, gone, size, modified }) {
   const { bucket, key } = object;
-  const found = await s3(bucket, "ListObjectVersions", { prefix: key, "encoding-type": "url" });
-  const mine = (kind) => all(found, kind).filter((each) => decodeURIComponent(one(each, "Key")) === key).map((each) => ({ each, gone: kind === "DeleteMarker" }));
-  const sorted = [...mine("Version"), ...mine("DeleteMarker")].sort((a, b) => Date.parse(one(b.each, "LastModified")) - Date.parse(one(a.each, "LastModified")));
-  const rows = sorted.map(({ each, gone }) => {
-    const [version, latest] = [one(each, "VersionId"), one(each, "IsLatest") === "true"];
-    const moment = local(Date.parse(one(each, "LastModified")) / 1000);
-    const restored = () => {
-      if (gone) return undelete(bucket, key, version);
-      const source = `/${bucket}/${encodeURIComponent(key)}?versionId=${version}`;
-      return s3(bucket, "CopyObject", { key }, "", { headers: { "x-amz-copy-source": source } });
-    };
-    const drop = async () => {
-      const text = `The version of ${moment} goes for good.`;
-      return (await sure({ title: "Delete this version?", text })) && ask("DELETE", address(`${api(bucket)}/object`, { key, version }));
-    };
-    return h(
-      "li", {},
-      h("span", {}, moment, " ", latest && h("span", { class: gone ? "badge warn" : "badge good" }, gone ? "deleted" : "current"), !latest && gone && h("span", { class: "badge" }, "deleted"), h("br"), h("small", {}, gone ? "" : bytes(Number(one(each, "Size"))))),
-      !gone && h("a", { class: "button bare small", href: address(`${api(bucket)}/object`, { key, version }), download: true, "aria-label": `Download the version of ${moment}` }, icon("download")),
-      (gone ? latest : !latest) && button(gone ? "Undo" : "Restore", doing(object, "Restored", restored), { kind: "quiet small", "aria-label": gone ? "Undo the deletion" : `Restore the version of ${moment}` }),
-      !gone && button(`Delete the version of ${moment}`, doing(object, "Deleted", drop), { kind: "bare small", symbol: "trash", alone: true }),
-    );
-  });
-  return h("ul", { class: "versions" }, rows);
+  const moment = local(modified);
+  const restored = async () => (gone ? undelete(bucket, key, version) : (await sureToRestore(object, version)) && rewrite(object, { version }));
+  const drop = async () => {
+    const text = `The version of ${moment} goes for good.`;
+    return (await sure({ title: "Delete this version?", text })) && ask("DELETE", address(`${api(bucket)}/object`, { key, version }));
+  };
+  return h(
+    "li", {},
+    h("span", {}, moment, " ", latest && h("span", { class: gone ? "badge warn" : "badge good" }, gone ? "deleted" : "current"), !latest && gone && h("span", { class: "badge" }, "deleted"), h("br"), h("small", {}, gone ? "" : bytes(size))),
+    !gone && h("a", { class: "button bare small", href: address(`${api(bucket)}/object`, { key, version }), download: true, "aria-label": `Download the version of ${moment}` }, icon("download")),
+    (gone ? latest : !latest) && button(gone ? "Undo" : "Restore", doing(object, "Restored", restored), { kind: "quiet small", "aria-label": gone ? "Undo the deletion" : `Restore the version of ${moment}` }),
+    !gone && button(`Delete the version of ${moment}`, doing(object, "Deleted", drop), { kind: "bare small", symbol: "trash", alone: true }),
+  );
 }

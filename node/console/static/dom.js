@@ -31,3 +31,9 @@ export function button(label, onclick, { kind = "quiet", symbol = "", alone = fa
   const said = alone ? { "aria-label": label, title: label } : {};
   return h("button", { type: "button", class: kind, onclick, ...said, ...more }, symbol && icon(symbol), alone ? null : label);
 }
+
+/** Returns a function that reads an input. An untouched input yields `stored`, even if it cannot hold that text (a line break). */
+export function tracked(input, stored) {
+  const shown = input.value;
+  return () => (input.value === shown ? stored : input.value);
+}

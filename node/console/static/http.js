@@ -36,8 +36,8 @@ export function toLogin() {
 }
 
 /** JSON or text; null for an answer without a body. A string is sent as it is, anything else as JSON;
-`more` are further headers. Raises Fault. */
-export async function ask(method, path, body, { signal, timeout = PATIENCE_MS, type = "application/json", more = {} } = {}) {
+`more` are further headers; `onheaders` is called with those of the answer. Raises Fault. */
+export async function ask(method, path, body, { signal, timeout = PATIENCE_MS, type = "application/json", more = {}, onheaders } = {}) {
   const headers = { ...proof(), ...more };
   if (body !== undefined) headers["Content-Type"] = type;
   const bounds = [AbortSignal.timeout(timeout), ...(signal ? [signal] : [])];
@@ -51,6 +51,7 @@ export async function ask(method, path, body, { signal, timeout = PATIENCE_MS, t
     });
     if (answer.status === 401 && !path.endsWith("/login")) return await toLogin();
     if (!answer.ok) throw await faultOf(answer);
+    onheaders?.(answer.headers);
     if (answer.status === 204) return null;
     const json = answer.headers.get("content-type")?.startsWith("application/json");
     return await (json ? answer.json() : answer.text());
@@ -64,4 +65,10 @@ export async function ask(method, path, body, { signal, timeout = PATIENCE_MS, t
           : "The change may have been made all the same: look before you repeat it.",
     });
   }
+}
+
+/** Raises a Fault if `read` no longer returns what the form was built from. A save replaces the whole setting. */
+export async function checkCurrent(read, shown) {
+  if (JSON.stringify(await read()) === JSON.stringify(shown)) return;
+  throw new Fault("This setting was changed elsewhere after the page was loaded. Nothing was saved.", { advice: "Reload the page and repeat your edit." });
 }

@@ -42,6 +42,12 @@ export function toast(text, more) {
   }, more ? 2 * TOAST_MS : TOAST_MS);
 }
 
+/** Tells the user that a form was saved untouched. Returns false, which stands for "nothing was stored". */
+export function unchanged() {
+  toast("No changes to save");
+  return false;
+}
+
 // ---- dialogs -------------------------------------------------------------------------------------------
 /** Opens at once; gone when it is closed. `kind`: "wide", or "panel" for one at the side. */
 export function dialog(title, content, { kind = "" } = {}) {

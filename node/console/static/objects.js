@@ -3,10 +3,12 @@ import { remove, undelete } from "./deleting.js";
 import { showDetails } from "./details.js";
 import { button, h, icon } from "./dom.js";
 import { bytes, count, local } from "./format.js";
-import { ask, proof } from "./http.js";
+import { ask, Fault, proof } from "./http.js";
 import { complain, dialog, settled, toast } from "./messages.js";
-import { address, all, api, one, s3 } from "./s3.js";
+import { showPublicBadge } from "./public.js";
+import { address, api, LONG_MS } from "./s3.js";
 import { chooseFiles, onStored, upload } from "./uploads.js";
+import { versionPage } from "./versions.js";
 
 const $ = (id) => document.getElementById(id);
 const page = $("objects");
@@ -17,6 +19,7 @@ const SPARE_ROWS = 30; // rendered above and below what is seen
 let view = {}; // {prefix, begin, deleted, open}: what the address says
 let entries = []; // {key, name, folder, size, modified, gone, version}
 let next = null; // where the listing goes on; null at its end
+let failure = null; // why the last page could not be read
 let reading = null; // an AbortController while a page of it is fetched
 let chosen = new Map(); // by key
 let lastChosen = -1;
@@ -71,18 +74,10 @@ async function fetchPage(signal) {
     const found = await ask("GET", address(`${api(bucket)}/objects`, { prefix, after: next }), undefined, { signal });
     return fromListing(found);
   }
-  const query = { prefix, delimiter: "/", "encoding-type": "url", ...(next && { "key-marker": next[0], "version-id-marker": next[1] }) };
-  const found = await s3(bucket, "ListObjectVersions", query, undefined, { signal });
-  const text = (node, name) => decodeURIComponent(one(node, name));
-  next = one(found, "IsTruncated") === "true" ? [text(found, "NextKeyMarker"), one(found, "NextVersionIdMarker")] : null;
-  const latest = (kind) => all(found, kind).filter((each) => one(each, "IsLatest") === "true");
-  const made = (gone) => (each) => ({
-    key: text(each, "Key"), name: named(text(each, "Key")), gone, version: one(each, "VersionId"),
-    size: Number(one(each, "Size")), modified: Date.parse(one(each, "LastModified")) / 1000,
-  });
-  const folders = all(found, "CommonPrefixes").map((each) => text(each, "Prefix")).map((key) => ({ key, name: named(key), folder: true }));
-  const objects = [...latest("Version").map(made(false)), ...latest("DeleteMarker").map(made(true))];
-  return [...folders, ...objects.sort((a, b) => (a.key < b.key ? -1 : 1))];
+  const found = await versionPage(bucket, { prefix, delimiter: "/", next }, signal);
+  next = found.next;
+  const folders = found.folders.map((key) => ({ key, name: named(key), folder: true }));
+  return [...folders, ...found.versions.filter((each) => each.latest).map((each) => ({ ...each, name: named(each.key) }))];
 }
 
 function fromListing(found) {
@@ -95,14 +90,17 @@ function fromListing(found) {
 async function reload(first) {
   reading?.abort();
   reading = null;
-  [entries, next, chosen, lastChosen] = [[], null, new Map(), -1];
+  [entries, next, failure, chosen, lastChosen] = [[], null, null, new Map(), -1];
   if (first && !view.deleted && !view.begin) entries = fromListing(first);
   else await more(true);
   settleRows();
 }
 
+/** A policy may allow listing below some prefix only, and S3 cannot tell which. */
+const asksForFolder = () => failure?.code === "AccessDenied" && !entries.length && !view.deleted;
+
 async function more(begins = false) {
-  if (reading || (next === null && !begins)) return;
+  if (reading || failure || (next === null && !begins)) return;
   const mine = (reading = new AbortController());
   try {
     const found = await fetchPage(mine.signal);
@@ -110,8 +108,8 @@ async function more(begins = false) {
     entries.push(...found);
   } catch (error) {
     if (reading !== mine) return;
-    next = null;
-    complain(error);
+    failure = error;
+    if (!asksForFolder()) complain(error);
   }
   reading = null;
   settleRows();
@@ -171,7 +169,10 @@ function settleRows() {
   $("sum").textContent = some ? `${count(entries.length)}${next === null ? "" : "+"} shown` : "";
   $("rows").closest("table").setAttribute("aria-rowcount", next === null ? entries.length + 1 : -1);
   $("rows").closest("table").hidden = !some;
-  $("empty").hidden = some || Boolean(reading);
+  $("empty").hidden = some || Boolean(reading || failure);
+  $("empty").parentElement.hidden = !some && Boolean(failure);
+  $("ask-folder").hidden = !asksForFolder();
+  $("incomplete").hidden = !failure || asksForFolder();
   $("empty").textContent = view.begin ? "No name here begins like this." : view.deleted ? "Nothing is here." : "Nothing is here yet. Drop files here, or upload some.";
   drawRows(true);
   drawChosen();
@@ -190,8 +191,9 @@ function choose(at, event) {
 
 function drawChosen() {
   const size = [...chosen.values()].reduce((sum, each) => sum + (each.size || 0), 0);
+  const rest = next !== null && chosen.size === entries.length ? " (this folder has more objects, which are not selected)" : "";
   $("chosen").hidden = !chosen.size;
-  $("chosen-sum").textContent = `${count(chosen.size)} selected${size ? `, ${bytes(size)}` : ""}`;
+  $("chosen-sum").textContent = `${count(chosen.size)} selected${size ? `, ${bytes(size)}` : ""}${rest}`;
   $("all").checked = chosen.size > 0 && chosen.size === entries.length;
   $("all").indeterminate = chosen.size > 0 && chosen.size < entries.length;
 }
@@ -208,15 +210,19 @@ $("clear").addEventListener("click", () => {
 });
 $("zip").addEventListener("click", async () => {
   const there = [...chosen.values()].filter((each) => !each.gone);
-  if (there.length === 1 && !there[0].folder) return location.assign(address(`${api(bucket)}/object`, { key: there[0].key }));
   const keys = (folders) => there.filter((each) => Boolean(each.folder) === folders).map((each) => each.key);
   const wanted = JSON.stringify({ prefix: view.prefix, keys: keys(false), folders: keys(true) });
   const action = `${api(bucket)}/zip`;
+  settled();
+  $("zip").disabled = true;
   try {
-    await ask("POST", action, new URLSearchParams({ chosen: wanted, check: "1" }).toString(), { type: "application/x-www-form-urlencoded" });
+    await ask("POST", action, new URLSearchParams({ chosen: wanted, check: "1" }).toString(), { type: "application/x-www-form-urlencoded", timeout: LONG_MS });
   } catch (error) {
     return complain(error);
+  } finally {
+    $("zip").disabled = false;
   }
+  if (there.length === 1 && !there[0].folder) return location.assign(address(`${api(bucket)}/object`, { key: there[0].key }));
   // By a form, since only then the browser writes what comes to its disk at once.
   const field = (name, value) => h("input", { type: "hidden", name, value });
   const form = h("form", { method: "post", action, hidden: true }, field("csrf", proof()["X-CSRF-Token"]), field("chosen", wanted));
@@ -225,7 +231,7 @@ $("zip").addEventListener("click", async () => {
   form.remove();
 });
 $("delete").addEventListener("click", async () => {
-  if (await remove(bucket, [...chosen.values()].filter((each) => !each.gone), reload)) reload();
+  if (await remove(bucket, [...chosen.values()], reload, { purge: view.deleted })) reload();
 });
 
 async function restore(entry) {
@@ -246,13 +252,26 @@ function openDetails(key) {
 }
 
 // ---- new things ----------------------------------------------------------------------------------------------------
+async function createFolder(key) {
+  if (key === `${view.prefix}/`) throw new Fault("A folder name cannot consist of slashes only.");
+  const taken = new Fault(`A folder named ${named(key)} already exists.`);
+  // A folder exists if it has objects or a marker object. The conditional PUT protects the marker where listing is denied.
+  const inside = await ask("GET", address(`${api(bucket)}/objects`, { prefix: key })).catch((error) => {
+    if (error.code !== "AccessDenied") throw error;
+  });
+  if (inside?.objects.length || inside?.prefixes.length) throw taken;
+  await ask("PUT", address(`${api(bucket)}/object`, { key }), "", { type: "application/x-directory", more: { "If-None-Match": "*" } }).catch((error) => {
+    throw error.status === 412 ? taken : error;
+  });
+}
+
 $("new-folder").addEventListener("click", () => {
   const name = h("input", { required: true, maxlength: 255, autocomplete: "off" });
   const make = async (event) => {
     event.preventDefault();
     const key = `${view.prefix}${name.value.replace(/^\/+|\/+$/g, "")}/`;
     try {
-      await ask("PUT", address(`${api(bucket)}/object`, { key }), "", { type: "application/x-directory" });
+      await createFolder(key);
       shown.close();
       go({ prefix: key, begin: "", open: "" });
     } catch (error) {
@@ -301,8 +320,18 @@ $("search").addEventListener("submit", (event) => {
   event.preventDefault();
   search();
 });
+$("ask-folder").addEventListener("submit", (event) => {
+  event.preventDefault();
+  go({ prefix: event.target.elements.folder.value.replace(/^\/+/, "").replace(/\/?$/, "/"), begin: "", open: "" });
+});
+$("retry").addEventListener("click", () => {
+  failure = null;
+  settled();
+  more(true);
+});
 $("deleted").addEventListener("change", (event) => go({ deleted: event.target.checked, open: "" }, { replace: true }));
 addEventListener("popstate", () => arrive());
 addEventListener("scroll", () => drawRows(), { passive: true });
 addEventListener("resize", () => drawRows());
 arrive(JSON.parse(page.dataset.first));
+showPublicBadge(bucket);

@@ -1,7 +1,7 @@
 // S3's operations by name, as the console's holder may do them, and their documents.
 import { ask } from "./http.js";
 
-const LONG_MS = 600_000; // copies and completions take as long as the object is large
+export const LONG_MS = 600_000; // copies and completions take as long as the object is large
 
 export const api = (bucket) => `/api/buckets/${encodeURIComponent(bucket)}`;
 
@@ -18,6 +18,12 @@ export async function s3(bucket, operation, query = {}, document = undefined, { 
   const answer = await ask("POST", path, body, { type, signal, more: headers, timeout: long ? LONG_MS : undefined });
   return typeof answer === "string" && answer.startsWith("<") ? parse(answer) : answer;
 }
+
+/** Returns what `reading` resolves to, or undefined if S3 answers that the setting does not exist. Other errors are raised. */
+export const ifSet = (reading) => reading.catch((error) => {
+  if (error.status === 404 && /(NotFoundError|Configuration|NoSuchBucketPolicy|NoSuchTagSet)$/.test(error.code)) return undefined;
+  throw error;
+});
 
 // ---- documents: written from elements, read as trees ----------------------------------------------------
 class Markup {

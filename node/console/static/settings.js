@@ -1,10 +1,12 @@
 // The settings of a bucket: a form for the usual, S3's own document for the rest. S3 checks either before it is stored.
-import { button, h } from "./dom.js";
-import { ask, Fault } from "./http.js";
-import { complain, settled, sure, toast } from "./messages.js";
+import { button, h, tracked } from "./dom.js";
+import { newRule, ruleFields } from "./fields.js";
+import { ask, checkCurrent, Fault } from "./http.js";
+import { complain, settled, sure, toast, unchanged } from "./messages.js";
+import { showPublicBadge } from "./public.js";
 import { quotaFields, readQuota } from "./quota.js";
-import { api, parse, pretty, s3 } from "./s3.js";
-import { FORMS, POLICIES } from "./settings_forms.js";
+import { api, ifSet, parse, pretty, s3 } from "./s3.js";
+import { FORMS, IMPLIED, POLICIES } from "./settings_forms.js";
 
 const page = document.getElementById("settings");
 const bucket = page.dataset.bucket;
@@ -45,7 +47,7 @@ function card(title, about, load) {
       inside.replaceChildren(await load(again, corner));
     } catch (error) {
       corner.replaceChildren();
-      inside.replaceChildren(h("p", { class: "dim" }, `${error.message} ${error.advice ?? ""}`));
+      inside.replaceChildren(h("p", { class: "bad" }, `This setting could not be read: ${error.message}`), h("p", { class: "dim" }, error.advice), button("Retry", again, { kind: "quiet small" }));
     }
   };
   again();
@@ -60,7 +62,7 @@ const storing = (again, work) => async (event) => {
   try {
     if ((await work(event.target)) === false) return;
     toast("Stored");
-    await again();
+    await Promise.all([again(), showPublicBadge(bucket)]);
   } catch (error) {
     complain(error);
   } finally {
@@ -68,115 +70,128 @@ const storing = (again, work) => async (event) => {
   }
 };
 
-/** The document, or undefined where there is none. */
+// S3 returns this setting as a header, and resets it if a PUT does not repeat it.
+const KEPT_HEADER = "x-amz-transition-default-minimum-object-size";
+
+/** Returns {content, headers}; `content` is undefined if the setting is not configured. */
 async function stored(operation) {
-  try {
-    return await ask("POST", `${api(bucket)}/operations/Get${operation}`);
-  } catch (error) {
-    if (error.status === 404 && error.code !== "NoSuchBucket") return undefined;
-    throw error;
-  }
+  const headers = {};
+  const onheaders = (found) => found.has(KEPT_HEADER) && (headers[KEPT_HEADER] = found.get(KEPT_HEADER));
+  const content = await ifSet(ask("POST", `${api(bucket)}/operations/Get${operation}`, undefined, { onheaders }));
+  return { content, headers };
 }
 
 // ---- a setting with a form and a document -------------------------------------------------------------------------
-/** What a tree says, whatever the order and with or without what is empty. */
+/** Returns a text that is equal for two trees with the same meaning. */
 function gist(node) {
-  if (typeof node === "string") return node.trim();
-  if (Array.isArray(node)) return node.map(gist).filter((each) => each !== "");
-  const said = Object.keys(node ?? {}).sort().map((name) => [name, gist(node[name])]).filter(([, value]) => value.length);
+  if (typeof node === "string") return node;
+  const said = Object.keys(node).sort()
+    .map((name) => [name, node[name].map(gist).filter((each) => each !== IMPLIED[name])])
+    .filter(([, values]) => values.length);
   return said.length ? JSON.stringify(said) : "";
 }
 
-function setting(name) {
-  const { title, about, operation, deletes = operation, keeps, empties, single, what, fields, read, write } = FORMS[name];
-  let asDocument = null; // null: as a form if that says all of it
+function parseTyped(text) {
+  try {
+    return parse(text);
+  } catch (error) {
+    throw new Fault("This is not an XML document.", { advice: error.message });
+  }
+}
 
-  const store = async (text, none) => {
-    if (none && !keeps && !empties) return s3(bucket, `Delete${deletes}`);
-    return s3(bucket, `Put${operation}`, {}, text);
-  };
+function setting(name) {
+  const form = FORMS[name];
+  const { title, about, operation, deletes = operation, keeps, empties, read, write } = form;
+  let asDocument = false;
 
   return card(title, about, async (again, corner) => {
-    const text = await stored(operation);
-    const tree = text && parse(text);
-    const rules = tree === undefined ? [] : read(tree);
-    const fits = !text || gist(parse(write(rules).text)) === gist(tree);
-    const shown = asDocument ?? !fits;
-    const other = () => {
-      asDocument = !shown;
+    const [found, context] = await Promise.all([stored(operation), form.context?.()]);
+    const tree = found.content === undefined ? undefined : parse(found.content);
+    const fits = tree === undefined || gist(parse(write(read(tree))?.text ?? "<None/>")) === gist(tree);
+    const removable = !keeps && !empties;
+
+    /** Stores a document, or deletes the setting if `text` is undefined. */
+    const store = async (text) => {
+      if (text === undefined && tree === undefined) return unchanged();
+      if (text !== undefined) {
+        const wanted = parseTyped(text);
+        await form.check?.(wanted, bucket);
+        const warning = form.warning?.(tree, wanted);
+        if (warning && !(await sure(warning))) return false;
+      }
+      await checkCurrent(() => stored(operation), found);
+      return text === undefined ? s3(bucket, `Delete${deletes}`) : s3(bucket, `Put${operation}`, {}, text, { headers: found.headers });
+    };
+    const toggle = () => {
+      asDocument = !asDocument;
       again();
     };
-    corner.replaceChildren(fits ? button(shown ? "Form" : "Document", other, { kind: "bare small" }) : h("span", { class: "badge" }, "more than a form shows"));
-    if (shown) {
-      const area = h("textarea", { class: "document", spellcheck: "false", "aria-label": `Document: ${title}`, value: text ? pretty(text) : pretty(write([start(fields)]).text) });
-      const save = async () => {
-        try {
-          parse(area.value);
-        } catch (error) {
-          throw new Fault("This is no XML document.", { advice: error.message });
-        }
-        await store(area.value, false);
-      };
-      return h("form", { onsubmit: storing(again, save) }, area, choices(again, text && !keeps && !empties && (() => store("", true))));
-    }
-    const place = h("div", {});
-    const add = (rule) => place.append(ruleOf(fields, rule, !single && what, place));
-    const given = single && !rules.length ? [start(fields)] : rules;
-    for (const rule of given) add(rule);
-    const more = !single && button(`Add a ${what}`, () => {
-      add(start(fields));
-      place.lastElementChild.querySelector("input, select").focus();
-    }, { kind: "quiet small", symbol: "plus" });
-    const save = () => {
-      const wanted = [...place.children].map((each) => each.read());
-      return store(write(wanted), !wanted.length);
-    };
-    const drop = single && text && !keeps && !empties && (() => store("", true));
-    return h("form", { onsubmit: storing(again, save) }, place, more && h("p", {}, more), choices(again, drop));
+    corner.replaceChildren(
+      tree ? "" : h("span", { class: "badge" }, "Not configured"),
+      fits ? button(asDocument ? "Form" : "Document", toggle, { kind: "bare small" }) : h("span", { class: "badge" }, "more than a form shows"),
+    );
+    const { elements, save } = asDocument || !fits ? documentEditor(title, found.content, store) : rulesEditor(form, read(tree), context, store);
+    return h("form", { onsubmit: storing(again, save) }, elements, choices(again, tree !== undefined && removable && (() => store(undefined))));
   });
 }
+
+function documentEditor(title, text, store) {
+  const area = h("textarea", { class: "document", spellcheck: "false", "aria-label": `Document: ${title}`, value: text === undefined ? "" : pretty(text) });
+  const typed = tracked(area, null);
+  return { elements: area, save: () => (typed() === null ? unchanged() : store(typed())) };
+}
+
+function rulesEditor({ fields, single, what, empties, write }, rules, context, store) {
+  const place = h("div", {});
+  const add = (rule) => place.append(ruleFields(fields, rule, !single && what, context));
+  const edited = () => [...place.children].map((each) => each.read());
+  for (const rule of rules) add(rule);
+  const shown = JSON.stringify(edited());
+  const more = !single && button(`Add a ${what}`, () => {
+    add(newRule(fields));
+    place.lastElementChild.querySelector("input, select").focus();
+  }, { kind: "quiet small", symbol: "plus" });
+  const save = () => {
+    const wanted = edited();
+    if (JSON.stringify(wanted) === shown) return unchanged();
+    return store(wanted.length || empties ? write(wanted)?.text : undefined);
+  };
+  return { elements: [place, context?.note && h("p", { class: "hint" }, context.note), more && h("p", {}, more)], save };
+}
+
+const sureToRemove = () => sure({ title: "Delete this setting?", text: "The setting is removed from the bucket." });
 
 const choices = (again, drop) => h(
   "div", { class: "choices" },
-  drop && button("Take away", storing(again, async () => (await sure({ text: "This setting is taken away.", action: "Take away" })) && drop()), { kind: "danger small" }),
+  drop && button("Delete", storing(again, async () => (await sureToRemove()) && drop()), { kind: "danger small" }),
   h("button", { class: "small" }, "Save"),
 );
 
-const start = (fields) => Object.fromEntries(fields.map((field) => [field.name, field.start ?? (field.options ? Object.keys(field.options)[0] : "")]));
-
-/** The fields of a rule; what the document says of it beside them stays. */
-function ruleOf(fields, rule, what) {
-  const inputs = fields.map(({ name, label, options, hint, ...more }) => {
-    delete more.start;
-    const field = options
-      ? h("select", { name, required: more.required }, Object.entries(options).map(([value, text]) => h("option", { value, selected: value === rule[name] }, text)))
-      : h("input", { name, value: rule[name] ?? "", autocomplete: "off", spellcheck: "false", ...more });
-    return h("label", {}, label, field, hint && h("span", { class: "hint" }, hint));
-  });
-  const element = h(what ? "fieldset" : "div", { class: what ? "" : "rule" }, what
-    ? [h("legend", { class: "spoken" }, what), h("div", { class: "rule" }, inputs, button(`Remove this ${what}`, () => element.remove(), { kind: "danger small wide" }))]
-    : inputs);
-  element.read = () => ({ ...rule, ...Object.fromEntries([...element.querySelectorAll("[name]")].map((each) => [each.name, each.value.trim()])) });
-  return element;
-}
-
 // ---- those that are no documents of S3, or not in XML ------------------------------------------------------------------
 function policy() {
-  return card("Policy", "Who may do what here beside the policies of users. Root stays above it.", async (again) => {
-    const found = await stored("BucketPolicy");
-    const text = found && JSON.stringify(typeof found === "string" ? JSON.parse(found) : found, null, 2);
+  return card("Policy", "Who may do what here beside the policies of users. Root stays above it.", async (again, corner) => {
+    const read = () => stored("BucketPolicy");
+    const found = await read();
+    const text = found.content && JSON.stringify(found.content, null, 2);
+    corner.replaceChildren(text ? "" : h("span", { class: "badge" }, "Not configured"));
     const area = h("textarea", { class: "document", spellcheck: "false", "aria-label": "Policy", value: text ?? "" });
+    const typed = tracked(area, null);
     const usual = h("select", { onchange: () => {
       if (usual.value) area.value = JSON.stringify({ Version: "2012-10-17", Statement: POLICIES[usual.value](bucket) }, null, 2);
     } }, h("option", { value: "" }, "…"), Object.keys(POLICIES).map((name) => h("option", {}, name)));
-    const drop = () => s3(bucket, "DeleteBucketPolicy");
-    const save = () => {
-      if (!area.value.trim()) return drop();
+    const drop = async () => {
+      await checkCurrent(read, found);
+      return s3(bucket, "DeleteBucketPolicy");
+    };
+    const save = async () => {
+      if (typed() === null) return unchanged();
+      if (!area.value.trim()) return text ? (await sureToRemove()) && drop() : unchanged();
       try {
         JSON.parse(area.value);
       } catch (error) {
-        throw new Fault("This is no JSON document.", { advice: error.message });
+        throw new Fault("This is not a JSON document.", { advice: error.message });
       }
+      await checkCurrent(read, found);
       return s3(bucket, "PutBucketPolicy", {}, area.value, { type: "application/json" });
     };
     return h("form", { class: "stack", onsubmit: storing(again, save) }, h("label", {}, "Begin with a usual one", usual), area, choices(again, text && drop));
@@ -186,10 +201,18 @@ function policy() {
 function quota() {
   if (page.dataset.limits === undefined) return "";
   return card("Quota", "Writes beyond it are refused. What is there stays.", async (again) => {
-    const { buckets } = await ask("GET", "/api/buckets");
-    const there = buckets.find((each) => each.name === bucket);
-    const save = (form) => ask("PUT", `/admin/v1/buckets/${encodeURIComponent(bucket)}/quota`, readQuota(form));
-    return h("form", { onsubmit: storing(again, save) }, quotaFields({ size_bytes: there?.quota_bytes, objects: there?.quota_objects }), choices(again));
+    const read = async () => {
+      const found = await ask("GET", api(bucket));
+      return { size_bytes: found.quota_bytes, objects: found.quota_objects };
+    };
+    const shown = await read();
+    const save = async (form) => {
+      const wanted = readQuota(form);
+      if (JSON.stringify(wanted) === JSON.stringify(shown)) return unchanged();
+      await checkCurrent(read, shown);
+      return ask("PUT", `/admin/v1/buckets/${encodeURIComponent(bucket)}/quota`, wanted);
+    };
+    return h("form", { onsubmit: storing(again, save) }, quotaFields(shown), choices(again));
   });
 }
 
@@ -208,3 +231,4 @@ function goodbye() {
 }
 
 arrive();
+showPublicBadge(bucket);

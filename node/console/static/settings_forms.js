@@ -1,50 +1,95 @@
 /* How each setting of a bucket is shown as a form: its fields, and the way from S3's document to them and back.
 
-`read` gives rules ({field: value}) of a document's tree, `write` the document of rules. What a form cannot say, `write`
-would lose: settings.js notices that, and shows the document instead. */
-import { all, one, x } from "./s3.js";
+`read` returns the rules ({field: value}) of a document's tree; for a setting that is not configured it gets undefined.
+`write` returns the document of rules, or null to delete the setting. If writing what was read would lose something,
+settings.js shows the document instead of the form. Optional: `context` loads what the fields offer, `check` refuses a
+new document, and `warning` returns the question to ask before an irreversible change. fields.js describes the fields. */
+import { ask, Fault } from "./http.js";
+import { address, all, api, one, x } from "./s3.js";
 
 const list = (text) => text.split(/[\s,]+/).filter(Boolean);
 const some = (name, value) => value !== "" && value !== undefined && value !== false && x(name, value);
 
-const yes = { true: "yes", false: "no" };
+const ON_OFF = { false: "Off", true: "On" };
+const STATUS = { "": "Disabled", Enabled: "Enabled" };
+const enabled = (rule) => rule.status === "Enabled";
 const EVENTS = { "s3:ObjectCreated:*": "created", "s3:ObjectRemoved:*": "removed" };
+const OTHER_KEY = "(other)";
+
+export const ENABLE_OBJECT_LOCK = {
+  title: "Enable Object Lock?", action: "Enable Object Lock",
+  text: "Object Lock cannot be disabled for this bucket later, and versioning cannot be suspended.",
+};
+const COMPLIANCE = "In compliance mode no user, not even the root user, can delete a new object version until its retention period ends.";
+
+const defaultRetention = (tree) => tree?.Rule?.[0]?.DefaultRetention?.[0];
+const defaultEncryption = (tree) => tree?.Rule?.[0]?.ApplyServerSideEncryptionByDefault?.[0];
+
+/** Returns the names of the cluster's and Vault's keys, and a note if either list is not available. */
+async function masterKeys() {
+  const [own, vault] = await Promise.all(["", "/vault"].map((path) => ask("GET", `/admin/v1/master-keys${path}`).catch((error) => ({ problem: error.message }))));
+  const problem = own.problem || vault.problem;
+  return { keys: [...(own.master_keys ?? []).map((key) => key.name), ...(vault.keys ?? [])], note: problem && `Not all master keys could be listed: ${problem}` };
+}
+
+/** Returns the enabled lifecycle rules that delete objects, as texts to compare. */
+const expirations = (tree) => all(tree, "Rule")
+  .filter((rule) => one(rule, "Status") === "Enabled" && (rule.Expiration || rule.NoncurrentVersionExpiration))
+  .map((rule) => JSON.stringify([rule.Prefix, rule.Filter, rule.Expiration, rule.NoncurrentVersionExpiration]));
 
 export const FORMS = {
   versioning: {
-    title: "Versions", about: "What is overwritten or deleted stays as an older version, and can be restored.",
+    title: "Versions", about: "Overwritten and deleted objects are kept as noncurrent versions. Once enabled, versioning can only be suspended.",
     operation: "BucketVersioning", keeps: true, single: true,
-    fields: [{ name: "status", label: "Versions are", required: true, options: { "": "not kept", Enabled: "kept", Suspended: "kept no longer" } }],
+    fields: [{ name: "status", label: "Bucket Versioning", options: (rule) => (rule.status ? { Enabled: "Enabled", Suspended: "Suspended" } : STATUS) }],
     read: (tree) => [{ status: one(tree, "Status") }],
     write: ([rule]) => x("VersioningConfiguration", some("Status", rule.status)),
   },
   lock: {
-    title: "Object lock", about: "New objects are kept from deletion for so long, unless they say otherwise. It needs versions, and once it is on it stays on.",
+    title: "Object lock", about: "Protects object versions from deletion. It requires versioning and cannot be disabled later.",
     operation: "ObjectLockConfiguration", keeps: true, single: true,
     fields: [
-      { name: "mode", label: "Retention", options: { "": "none by default", GOVERNANCE: "governance", COMPLIANCE: "compliance" }, hint: "Governance can be lifted by who may do so; compliance by nobody." },
-      { name: "days", label: "Days", type: "number", min: 1 },
+      { name: "status", label: "Object Lock", options: (rule) => (enabled(rule) ? { Enabled: "Enabled" } : STATUS) },
+      { name: "mode", label: "Default retention mode", when: enabled, options: { "": "None", GOVERNANCE: "Governance", COMPLIANCE: "Compliance" }, hint: "Users with the permission can bypass governance mode. No user can bypass compliance mode." },
+      { name: "period", label: "Default retention period", when: (rule) => enabled(rule) && rule.mode, type: "number", min: 1, required: true },
+      { name: "unit", label: "Unit", when: (rule) => enabled(rule) && rule.mode, options: { Days: "Days", Years: "Years" } },
     ],
     read: (tree) => {
-      const kept = tree?.Rule?.[0]?.DefaultRetention?.[0];
-      return [{ mode: one(kept, "Mode"), days: one(kept, "Days") }];
+      const retention = defaultRetention(tree);
+      const unit = one(retention, "Years") ? "Years" : "Days";
+      return [{ status: one(tree, "ObjectLockEnabled"), mode: one(retention, "Mode"), period: one(retention, unit), unit }];
     },
-    write: ([rule]) => x("ObjectLockConfiguration", x("ObjectLockEnabled", "Enabled"),
-      rule.mode && x("Rule", x("DefaultRetention", x("Mode", rule.mode), x("Days", rule.days)))),
+    write: ([rule]) => (enabled(rule) ? x("ObjectLockConfiguration", x("ObjectLockEnabled", "Enabled"),
+      rule.mode && x("Rule", x("DefaultRetention", x("Mode", rule.mode), x(rule.unit, rule.period)))) : null),
+    warning: (before, after) => {
+      const compliance = one(defaultRetention(after), "Mode") === "COMPLIANCE";
+      if (!before) return { ...ENABLE_OBJECT_LOCK, text: `${ENABLE_OBJECT_LOCK.text} ${compliance ? COMPLIANCE : ""}` };
+      return compliance && { title: "Save the default retention?", text: COMPLIANCE, action: "Save changes" };
+    },
   },
   encryption: {
     title: "Encryption", about: "How new objects are encrypted on the drives.",
     operation: "BucketEncryption", single: true,
+    context: masterKeys,
     fields: [
-      { name: "method", label: "New objects are encrypted with", options: { AES256: "the cluster's key", "aws:kms": "a master key" } },
-      { name: "key", label: "Master key", hint: "By its name; for a master key alone" },
+      { name: "method", label: "Encryption type", options: { "": "None", AES256: "S3 managed keys (SSE-S3)", "aws:kms": "Master key (SSE-KMS)" } },
+      {
+        name: "key", label: "Master key", when: (rule) => rule.method === "aws:kms",
+        options: (rule, { keys }) => ({ "": "Default key", ...Object.fromEntries(keys.map((name) => [name, name])), [OTHER_KEY]: "Enter a key name…" }),
+      },
+      { name: "other", label: "Key name", when: (rule) => rule.method === "aws:kms" && rule.key === OTHER_KEY, required: true, hint: "For a Vault key, enter vault/NAME." },
     ],
-    read: (tree) => {
-      const rule = tree?.Rule?.[0]?.ApplyServerSideEncryptionByDefault?.[0];
-      return [{ method: one(rule, "SSEAlgorithm") || "AES256", key: one(rule, "KMSMasterKeyID") }];
+    read: (tree) => [{
+      method: one(defaultEncryption(tree), "SSEAlgorithm"), key: one(defaultEncryption(tree), "KMSMasterKeyID"), bucketKey: one(tree, "Rule", "BucketKeyEnabled"),
+    }],
+    write: ([rule]) => (rule.method ? x("ServerSideEncryptionConfiguration", x("Rule",
+      x("ApplyServerSideEncryptionByDefault", x("SSEAlgorithm", rule.method), rule.method === "aws:kms" && some("KMSMasterKeyID", rule.key === OTHER_KEY ? rule.other : rule.key)),
+      some("BucketKeyEnabled", rule.bucketKey))) : null),
+    // S3 accepts any key id, and every upload fails afterwards.
+    check: (tree, bucket) => {
+      const key = one(defaultEncryption(tree), "KMSMasterKeyID").trim();
+      return key && ask("POST", address(`${api(bucket)}/check-master-key`, { key }));
     },
-    write: ([rule]) => x("ServerSideEncryptionConfiguration", x("Rule", x("ApplyServerSideEncryptionByDefault",
-      x("SSEAlgorithm", rule.method), rule.method === "aws:kms" && some("KMSMasterKeyID", rule.key)))),
   },
   tags: {
     title: "Tags", about: "Names and values for policies and bills.", operation: "BucketTagging", what: "tag",
@@ -62,10 +107,10 @@ export const FORMS = {
       { name: "age", label: "Remembered for seconds", type: "number", min: 0 },
     ],
     read: (tree) => all(tree, "CORSRule").map((rule) => ({
-      origins: all(rule, "AllowedOrigin").join(" "), methods: all(rule, "AllowedMethod").join(" "), headers: all(rule, "AllowedHeader").join(" "),
+      id: one(rule, "ID"), origins: all(rule, "AllowedOrigin").join(" "), methods: all(rule, "AllowedMethod").join(" "), headers: all(rule, "AllowedHeader").join(" "),
       exposed: all(rule, "ExposeHeader").join(" "), age: one(rule, "MaxAgeSeconds"),
     })),
-    write: (rules) => x("CORSConfiguration", rules.map((rule) => x("CORSRule",
+    write: (rules) => x("CORSConfiguration", rules.map((rule) => x("CORSRule", some("ID", rule.id),
       list(rule.headers).map((each) => x("AllowedHeader", each)), list(rule.methods.toUpperCase()).map((each) => x("AllowedMethod", each)),
       list(rule.origins).map((each) => x("AllowedOrigin", each)), list(rule.exposed).map((each) => x("ExposeHeader", each)), some("MaxAgeSeconds", rule.age)))),
   },
@@ -87,6 +132,10 @@ export const FORMS = {
       some("ID", rule.id), x("Filter", x("Prefix", rule.prefix)), x("Status", rule.status), rule.days && x("Expiration", x("Days", rule.days)),
       rule.older && x("NoncurrentVersionExpiration", x("NoncurrentDays", rule.older)),
       rule.unfinished && x("AbortIncompleteMultipartUpload", x("DaysAfterInitiation", rule.unfinished))))),
+    warning: (before, after) => expirations(after).some((rule) => !expirations(before).includes(rule)) && {
+      title: "Save the lifecycle rules?", action: "Save rules",
+      text: "A new or changed rule expires objects, including those that already exist. Unless versioning keeps them, they are permanently deleted.",
+    },
   },
   events: {
     title: "Events", about: "Webhooks that hear of new and removed objects. The server has them by name, in HOLDFAST_WEBHOOKS.",
@@ -125,37 +174,49 @@ export const FORMS = {
         deletes: one(rule, "DeleteMarkerReplication", "Status") || "Disabled", status: one(rule, "Status"),
       };
     }),
-    write: (rules) => x("ReplicationConfiguration", x("Role", rules[0]?.role), rules.map((rule, at) => x("Rule",
-      some("ID", rule.id), x("Priority", rule.priority || at + 1), x("Filter", x("Prefix", rule.prefix)), x("Status", rule.status),
-      x("DeleteMarkerReplication", x("Status", rule.deletes)), x("Destination", x("Bucket", `arn:aws:s3:${rule.target}::${rule.bucket}`))))),
+    write: (rules) => {
+      if (rules.some((rule) => rule.role !== rules[0].role)) throw new Fault("All replication rules of a bucket must have the same IAM role.");
+      let highest = Math.max(0, ...rules.map((rule) => Number(rule.priority ?? 0)));
+      return x("ReplicationConfiguration", x("Role", rules[0]?.role), rules.map((rule) => x("Rule",
+        some("ID", rule.id), x("Priority", rule.priority || ++highest), x("Filter", x("Prefix", rule.prefix)), x("Status", rule.status),
+        x("DeleteMarkerReplication", x("Status", rule.deletes)), x("Destination", x("Bucket", `arn:aws:s3:${rule.target}::${rule.bucket}`)))));
+    },
   },
   website: {
     title: "Web site", about: "The bucket as a web site, where the server has HOLDFAST_WEBSITE_DOMAIN.", operation: "BucketWebsite", single: true,
     fields: [
-      { name: "index", label: "Page of a folder", required: true, start: "index.html" },
-      { name: "error", label: "Page for what is not there", hint: "As 404.html" },
+      { name: "status", label: "Static website hosting", options: STATUS },
+      { name: "index", label: "Index document", when: enabled, required: true, placeholder: "index.html" },
+      { name: "error", label: "Error document", when: enabled, placeholder: "error.html" },
     ],
-    read: (tree) => [{ index: one(tree, "IndexDocument", "Suffix"), error: one(tree, "ErrorDocument", "Key") }],
-    write: ([rule]) => x("WebsiteConfiguration", x("IndexDocument", x("Suffix", rule.index)), rule.error && x("ErrorDocument", x("Key", rule.error))),
+    read: (tree) => [{ status: tree ? "Enabled" : "", index: one(tree, "IndexDocument", "Suffix"), error: one(tree, "ErrorDocument", "Key") }],
+    write: ([rule]) => (enabled(rule) ? x("WebsiteConfiguration", x("IndexDocument", x("Suffix", rule.index)), rule.error && x("ErrorDocument", x("Key", rule.error))) : null),
   },
   logging: {
     title: "Access logs", about: "Who did what here, as objects in another bucket.", operation: "BucketLogging", empties: true, single: true,
-    fields: [{ name: "bucket", label: "Into the bucket", hint: "Nothing: none are written" }, { name: "prefix", label: "Their names begin with", start: "logs/" }],
-    read: (tree) => [{ bucket: one(tree, "LoggingEnabled", "TargetBucket"), prefix: one(tree, "LoggingEnabled", "TargetPrefix") }],
-    write: ([rule]) => x("BucketLoggingStatus", rule.bucket && x("LoggingEnabled", x("TargetBucket", rule.bucket), x("TargetPrefix", rule.prefix))),
+    fields: [
+      { name: "status", label: "Server access logging", options: STATUS },
+      { name: "bucket", label: "Destination bucket", when: enabled, required: true },
+      { name: "prefix", label: "Destination prefix", when: enabled, placeholder: "logs/" },
+    ],
+    read: (tree) => [{ status: tree?.LoggingEnabled ? "Enabled" : "", bucket: one(tree, "LoggingEnabled", "TargetBucket"), prefix: one(tree, "LoggingEnabled", "TargetPrefix") }],
+    write: ([rule]) => x("BucketLoggingStatus", enabled(rule) && x("LoggingEnabled", x("TargetBucket", rule.bucket), x("TargetPrefix", rule.prefix))),
   },
   block: {
-    title: "Public access", about: "Whatever policies and lists say, this holds above them.", operation: "PublicAccessBlock", single: true,
+    title: "Public access", about: "Block Public Access overrides bucket policies and access control lists (ACLs).", operation: "PublicAccessBlock", single: true,
     fields: [
-      { name: "BlockPublicPolicy", label: "Refuse policies that let anybody in", options: yes },
-      { name: "RestrictPublicBuckets", label: "Keep strangers out", options: yes },
-      { name: "BlockPublicAcls", label: "Refuse lists that let anybody in", options: yes },
-      { name: "IgnorePublicAcls", label: "Pass over such lists", options: yes },
+      { name: "BlockPublicAcls", label: "Block public access granted through new ACLs", options: ON_OFF },
+      { name: "IgnorePublicAcls", label: "Block public access granted through any ACLs", options: ON_OFF },
+      { name: "BlockPublicPolicy", label: "Block public access granted through new bucket policies", options: ON_OFF },
+      { name: "RestrictPublicBuckets", label: "Block public and cross-account access through any public bucket policies", options: ON_OFF },
     ],
     read: (tree) => [Object.fromEntries(FORMS.block.fields.map(({ name }) => [name, one(tree, name) || "false"]))],
     write: ([rule]) => x("PublicAccessBlockConfiguration", FORMS.block.fields.map(({ name }) => x(name, rule[name]))),
   },
 };
+
+/** Elements that mean the same as their absence when they have this content. */
+export const IMPLIED = { Prefix: "", Filter: "", ...Object.fromEntries(FORMS.block.fields.map(({ name }) => [name, "false"])) };
 
 /** The usual policies of a bucket. */
 export const POLICIES = {
