@@ -24,6 +24,13 @@ _NOT_SERVED = (
     "s3:PutObjectFanOut",
     "s3:ResetBucketReplicationState",
 )
+# The statements of MinIO's built-in policies that allow exactly what one of ours allows.
+ALL_OF_S3 = {"Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::*"]}
+ALL_OF_MINIO = (
+    {"Effect": "Allow", "Action": ["admin:*"]},
+    {"Effect": "Allow", "Action": ["kms:*"]},
+    ALL_OF_S3,
+)
 # What MinIO allows and Holdfast refuses, whatever the policies are.
 GENERAL_DIFFERENCES = (
     "every request with x-amz-bypass-governance-retention needs s3:BypassGovernanceRetention, and one that "
@@ -56,10 +63,13 @@ def listed(value: Any) -> list[Any]:
 
 
 def is_empty(document: Any) -> bool:
-    """Returns whether an access key with this policy has all the rights of its user."""
-    if isinstance(document, dict):
-        return not document.get("Statement") and not document.get("Version")
-    return not document
+    """Returns whether the policy has no statement."""
+    return not document or (isinstance(document, dict) and not document.get("Statement"))
+
+
+def inherits(document: Any) -> bool:
+    """Returns whether a new key with this policy has its user's rights. With a version and no statement it has none."""
+    return is_empty(document) and not (document and document.get("Version"))
 
 
 def translated(document: Any) -> Translated:
@@ -97,6 +107,15 @@ def shown(text: str) -> str:
         return text.replace(_MARK, "", 1)
     document = json.loads(text)
     return json.dumps(document) if document.pop(DIALECT, None) else text
+
+
+def built_in_shown(text: str) -> str:
+    """Returns a built-in policy in MinIO's grammar, which lacks the resource "*"."""
+    document = json.loads(text)
+    (statement,) = document["Statement"]
+    if statement["Action"] == ["*"]:
+        return json.dumps({**document, "Statement": ALL_OF_MINIO})
+    return json.dumps({**document, "Statement": [{**statement, "Resource": [f"{S3_ARN}*"]}]})
 
 
 def bucket_policy(source: bytes | str, bucket: str, *, into: str = "") -> Translated:

@@ -27,15 +27,17 @@ from .directory import (
     check_name,
     check_room,
 )
+from .earlier_policies import stored_earlier
 from .errors import IamError, MalformedPolicy
 from .foreign_policies import (
+    ALL_OF_MINIO,
+    ALL_OF_S3,
     GENERAL_DIFFERENCES,
     as_written,
     differences,
     says_the_same,
     translated,
 )
-from .minio.earlier import stored_earlier
 from .model import BUILT_IN_POLICIES, AccessKey, Directory, Group, KeyStatus, Policy, User
 from .policies import MAX_ATTACHED, MAX_POLICIES
 
@@ -45,13 +47,6 @@ _THEIR_BUILT_IN = frozenset({"consoleAdmin", "diagnostics", "readonly", "readwri
 _ALL_RIGHTS = "admin"
 SAME = {"consoleAdmin": _ALL_RIGHTS}
 _PREFIX = "minio-"  # for a policy of theirs whose name ours has for something else
-# The statements of MinIO's built-in policies that allow exactly what one of ours allows.
-ALL_OF_S3 = {"Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::*"]}
-ALL_OF_MINIO = (
-    {"Effect": "Allow", "Action": ["admin:*"]},
-    {"Effect": "Allow", "Action": ["kms:*"]},
-    ALL_OF_S3,
-)
 _EQUIVALENT = {"consoleAdmin": (ALL_OF_MINIO, ALL_OF_MINIO[::2]), "readwrite": ((ALL_OF_S3,),)}
 
 
@@ -213,14 +208,17 @@ class _Work:
             self.lost.append(f"the policy {name!r}, which is attached but not in the archive")
 
     def _take_policy(self, name: str, document: Any) -> None:
+        if _is_unchanged_built_in(name, document):
+            self._here[name] = SAME.get(name, name)
+            return
         try:
             text, lost = self._said(document)
         except MalformedPolicy as error:
             self.lost.append(f"the policy {name!r}: {error}")
             return
         built_in = BUILT_IN_POLICIES.get(name)
-        if (built_in and self._export.ours) or _is_unchanged_built_in(name, document):
-            self._here[name] = SAME.get(name, name)
+        if built_in and self._export.ours:
+            self._here[name] = name
             return
         ours = _PREFIX + name if built_in or name in SAME else name
         if not self._try(f"the policy {name!r}", lambda: check_name(OTHER_NAME, "policy", ours)):
@@ -501,7 +499,10 @@ def _is_same_group(there: Group, theirs: ForeignGroup, policies: tuple[str, ...]
 
 def _is_unchanged_built_in(name: str, document: Any) -> bool:
     """MinIO lets administrators overwrite its built-in policies, so the name alone proves nothing."""
-    return any(
-        says_the_same(translated(document).text, translated({"Statement": [*each]}).text)
-        for each in _EQUIVALENT.get(name, ())
-    )
+    try:
+        return any(
+            says_the_same(translated(document).text, translated({"Statement": [*each]}).text)
+            for each in _EQUIVALENT.get(name, ())
+        )
+    except MalformedPolicy:
+        return False

@@ -13,6 +13,7 @@ from .actions import CALLS, S3_ACTIONS
 OPERATION = "holdfast:operation"  # the name of the S3 operation, or the path of an `mc admin` call
 MAIN_ACTION = "holdfast:main-action"  # the action that AWS requires for that S3 operation
 COPY_SOURCE = "holdfast:copy-source"  # the header as the client wrote it
+DEFAULT_ENCRYPTION = "holdfast:default-encryption"  # of the bucket, when a write sets a retention
 STORED_TAG_KEYS = "holdfast:stored-tag-keys"
 SERVICE_ACCOUNT = (
     "holdfast:service-account"  # present for every key but the one with its user's name
@@ -49,6 +50,7 @@ Alternatives = tuple[tuple[Permission, ...], ...]
 _GET, _PUT, _LIST = "s3:GetObject", "s3:PutObject", "s3:ListBucket"
 _GET_POLICY, _PUT_POLICY = "s3:GetBucketPolicy", "s3:PutBucketPolicy"
 _COPIES = ("CopyObject", "UploadPartCopy")
+_SIGNED_ONLY = ("PutObjectRetention", "PostObject")
 _RENAMED = {
     "s3:GetObjectVersion": _GET,
     "s3:GetObjectVersionTagging": "s3:GetObjectTagging",
@@ -110,7 +112,7 @@ def _for_s3(request: Request) -> Alternatives:
         return ((Permission(_AS_BUCKET_POLICY[action], bucket),),)
     if operation == "DeleteBucketCors":
         action = "s3:DeleteBucketCors"
-    if operation == "PutObjectRetention" and not request.principal:
+    if operation in _SIGNED_ONLY and not request.principal:
         return ((Permission(NEVER, resource),),)
     action = _RENAMED.get(action, action)
     action = _INCLUDED.get((main, action), action)
@@ -167,6 +169,9 @@ class MinioContext(Context):
             return inner.get(COPY_SOURCE) or inner.get(key)
         if self._is_withheld(key):
             return ()
+        if key == "s3:x-amz-server-side-encryption":
+            # MinIO has applied the bucket's default by the time it authorizes the retention of a write.
+            return inner.get(key) or inner.get(DEFAULT_ENCRYPTION)
         if key == _TAG_KEYS or key.startswith((OBJECT_TAGS, _REQUEST_TAGS)):
             return self._tags(key)
         return inner.get(key)

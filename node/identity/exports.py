@@ -15,8 +15,8 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 
 from iam.errors import DirectoryError
-from iam.foreign_policies import is_empty
-from iam.imports import ALL_OF_MINIO, Export, ForeignGroup, ForeignKey, ForeignUser
+from iam.foreign_policies import built_in_shown, inherits
+from iam.imports import SAME, Export, ForeignGroup, ForeignKey, ForeignUser
 from iam.model import BUILT_IN_POLICIES, Directory, Holder, InlinePolicy, KeyStatus, User
 from node.model.archives import InvalidArchive, pack, unpack
 
@@ -143,7 +143,7 @@ def _key(name: str, key: _Key) -> ForeignKey:
         owner=key.parent,
         secret=key.secret_key,
         enabled=_is_on(name, key.status),
-        policy=None if is_empty(policy) else policy,
+        policy=None if inherits(policy) else policy,
         expires_s=max(0.0, _seconds(name, key.expiration)),
         title=key.name,
         description=key.description,
@@ -175,7 +175,6 @@ def written(directory: Directory) -> bytes:
     """All users, groups, their access keys and their policies. DirectoryError where the layout has no room for what
     keeps somebody from something."""
     policies = {each.name: json.loads(each.document) for each in directory.policies}
-    of_all = {"Version": "2012-10-17", "Statement": ALL_OF_MINIO}
     of_users: dict[str, Any] = {}
     of_groups: dict[str, Any] = {}
     for holders, mapping in ((directory.users, of_users), (directory.groups, of_groups)):
@@ -185,8 +184,8 @@ def written(directory: Directory) -> bytes:
             if names:
                 mapping[holder.name] = {"version": 1, "policy": ",".join(names)}
             for name in attached.keys() - policies.keys():
-                found = directory.policy_index.get(name)
-                policies[name] = of_all if found is None else json.loads(found.document)
+                found = BUILT_IN_POLICIES[SAME.get(name, name)]
+                policies[name] = json.loads(built_in_shown(found.document))
     texts = {
         _POLICIES: policies,
         _USERS: {user.name: _user_out(user) for user in directory.users},

@@ -9,6 +9,7 @@ import msgspec
 
 from node.buckets.quota import quota_of, set_quota
 from node.console import models
+from node.errors import Unavailable
 from node.madmin.shapes import Call, Refused, time
 from node.model.buckets import BucketInfo, BucketUsage, Quota
 
@@ -70,19 +71,31 @@ def _uptime_s(node: models.Node, now_s: float) -> int:
     return max(0, int(now_s - node.incarnation / 1000)) if is_running else 0
 
 
+async def _totals(call: Call, buckets: list[str]) -> dict[str, Any]:
+    """The state of the nodes matters most when these cannot be counted, so that is no error of the call."""
+    try:
+        found = await call.services.store.usage(buckets, deadline=call.deadline) if buckets else {}
+    except Unavailable as error:
+        return {member: {"error": str(error)} for member in ("objects", "versions", "usage")}
+    objects = sum(each.objects for each in found.values())
+    return {
+        "objects": {"count": objects},
+        "versions": {"count": objects + sum(each.older_versions for each in found.values())},
+        "usage": {"size": sum(each.size_bytes + each.older_bytes for each in found.values())},
+    }
+
+
 async def info(call: Call) -> Any:
     call.check("admin:GetCluster")
     facts = call.services.view.cluster()
     buckets = await call.services.store.list_buckets(deadline=call.deadline)
-    holds = facts.holds or models.Holds(objects=0, size_bytes=0)
     states = {node.name: _ONLINE if node.state == "up" else "offline" for node in facts.nodes}
     return {
         "mode": _ONLINE if facts.ready else "initializing",
         "region": call.services.region,
         "deploymentID": facts.cluster_id,
         "buckets": {"count": len(buckets)},
-        "objects": {"count": holds.objects},
-        "usage": {"size": holds.size_bytes},
+        **await _totals(call, [bucket.name for bucket in buckets]),
         "backend": _backend(facts),
         "servers": [
             {
@@ -202,7 +215,8 @@ async def service(call: Call) -> Any:
 # ---- quotas -----------------------------------------------------------------------------------------
 def _told(info: BucketInfo) -> dict[str, Any]:
     size = quota_of(info.settings).size_bytes
-    return {"quota": size, "size": size, "rate": 0, "requests": 0, "quotatype": "hard"}
+    kind = "hard" if size else ""
+    return {"quota": size, "size": size, "rate": 0, "requests": 0, "quotatype": kind}
 
 
 async def quota(call: Call) -> Any:

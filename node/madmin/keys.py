@@ -10,9 +10,9 @@ import msgspec
 
 from iam import directory as ops
 from iam.errors import NoSuchAccessKey, NoSuchUser
-from iam.foreign_policies import is_empty, shown
+from iam.foreign_policies import inherits, is_empty, shown
 from iam.model import AccessKey, Directory, Holder, KeyStatus, PrincipalKind, User
-from node.madmin.policies import taken
+from node.madmin.policies import taken, text_of
 from node.madmin.shapes import Allowed, Call, Refused, time, wrong
 
 _STATUS = {"on": KeyStatus.ACTIVE, "off": KeyStatus.INACTIVE}
@@ -39,9 +39,9 @@ class _Change(msgspec.Struct, rename="camel"):
 
 
 def _policy(raw: msgspec.Raw) -> str:
-    """ "" where it names no rights of its own: Terraform's provider sends a policy without statements then."""
+    """Returns "" for a key without a policy: Terraform's provider sends one without statements then."""
     source = bytes(raw)
-    return "" if not source or is_empty(msgspec.json.decode(source)) else taken(source)
+    return "" if not source or inherits(msgspec.json.decode(source)) else taken(source)
 
 
 def _seconds(when: datetime | None) -> float:
@@ -98,7 +98,10 @@ async def update(call: Call) -> None:
     if wanted.new_expiration is not None:
         change["expires_s"] = _seconds(wanted.new_expiration)
     if bytes(wanted.new_policy):
-        change["policy"] = _policy(wanted.new_policy)
+        document = msgspec.json.decode(wanted.new_policy)
+        # As at MinIO, a policy with a version and no statement leaves the key's policy as it is.
+        if inherits(document) or not is_empty(document):
+            change["policy"] = _policy(wanted.new_policy)
 
     def modify(directory: Directory) -> Directory:
         _, key = _key_of(directory, call["accessKey"])
@@ -187,6 +190,8 @@ async def one(call: Call) -> Any:
         policy = _implied(allowed, owner)
     return {
         **_shown(owner, key),
+        # In a list, clients read 1970 as "never". Here they would show it as a date.
+        "expiration": time(key.expires_s) if key.expires_s else None,
         "AccessKey": key.id,
         "policy": policy,
         "userType": "Service Account",
@@ -200,7 +205,7 @@ def _implied(allowed: Allowed, owner: User) -> str:
     holders: tuple[Holder, ...] = (owner, *directory.groups_of.get(owner.name, ()))
     texts = [each.document for holder in holders for each in holder.inline]
     for name in dict.fromkeys(name for holder in holders for name in holder.policies):
-        texts.append(directory.policy_index[name].document)
+        texts.append(text_of(directory.policy_index[name]))
     statements: list[Any] = []
     for text in texts:
         listed = json.loads(text)["Statement"]

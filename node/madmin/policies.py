@@ -9,7 +9,7 @@ import msgspec
 from iam import policies as ops
 from iam.directory import holder_of
 from iam.errors import MalformedPolicy, NoSuchPolicy, PolicyExists
-from iam.foreign_policies import shown, translated_text
+from iam.foreign_policies import built_in_shown, shown, translated_text
 from iam.model import Directory, Holder, Policy
 from node.madmin import names
 from node.madmin.shapes import Call, Refused, time, wrong
@@ -32,11 +32,16 @@ def taken(source: bytes) -> str:
     return text
 
 
+def text_of(policy: Policy) -> str:
+    """Returns the policy's document as these clients read it."""
+    return built_in_shown(policy.document) if policy.built_in else shown(policy.document)
+
+
 # ---- documents --------------------------------------------------------------------------------------
 async def every(call: Call) -> Any:
     allowed = await call.identities("iam:ListPolicies")
     return {
-        names.theirs(name): msgspec.Raw(shown(policy.document).encode())
+        names.theirs(name): msgspec.Raw(text_of(policy).encode())
         for name, policy in allowed.directory.policy_index.items()
         if allowed.may("iam:GetPolicyVersion", PolicyName=name)
     }
@@ -48,15 +53,12 @@ async def one(call: Call) -> Any:
     found = allowed.directory.policy_index.get(names.ours(name))
     if found is None:
         raise NoSuchPolicy(name)
-    document = msgspec.Raw(shown(found.document).encode())
+    document = msgspec.Raw(text_of(found).encode())
     if call.get("v") != "2":
         return document
-    return {
-        "PolicyName": name,
-        "Policy": document,
-        "CreateDate": time(found.created_s),
-        "UpdateDate": time(found.changed_s or found.created_s),
-    }
+    dates = {"CreateDate": found.created_s, "UpdateDate": found.changed_s or found.created_s}
+    known = {member: time(seconds) for member, seconds in dates.items() if seconds}
+    return {"PolicyName": name, "Policy": document, **known}
 
 
 async def put(call: Call) -> None:

@@ -14,9 +14,10 @@ import pytest
 from iam import directory as ops
 from iam import policies, stored
 from iam.decide import authorize, lookup, may_assume
-from iam.errors import MalformedPolicy
+from iam.document import PolicyKind, parse
+from iam.errors import LimitExceeded, MalformedPolicy
 from iam.evaluate import Decision, Request
-from iam.foreign_policies import translated
+from iam.foreign_policies import bucket_policy, translated
 from iam.imports import Plan, plan
 from iam.model import AccessKey, Directory, KeyStatus, Role
 from node import limits
@@ -174,20 +175,80 @@ def test_what_has_no_counterpart_is_named() -> None:
     archive["users"]["a/b"] = {"secretKey": "long-enough", "status": "enabled"}
     archive["users"]["brief"] = {"secretKey": "short", "status": "enabled"}
     archive["policies"]["tiers"] = allow("admin:SetTier", "admin:ServerInfo")
-    archive["policies"]["ldap"] = allow("s3:GetObject")
-    archive["policies"]["ldap"]["Statement"][0]["Condition"] = {"StringEquals": {"ldap:user": "x"}}
-    archive["user_mappings"]["dora"] = {"policy": "ldap,readwrite"}
     archive["stsuser_mappings"] = {"uid=eva,dc=example": {"policy": "readwrite"}}
     archive["groups"]["press"]["status"] = "disabled"
     found = planned(archive)
     said = "\n".join(found.lost)
-    for each in ("'a/b'", "'brief'", "nobody does admin:SetTier here", "'ldap:user'", "uid=eva"):
+    for each in ("'a/b'", "'brief'", "does not serve admin:SetTier", "uid=eva", "group 'press'"):
         assert each in said
-    # What is lost may have been the part that denies.
-    assert "all policies of the user 'dora'" in said
-    assert found.directory.user_index["dora"].policies == ()
     assert found.directory.group_index["press"].policies == ()
     assert found.conflicts == ()
+
+
+@pytest.mark.parametrize("through", ["user", "group", "group with an invalid name"])
+def test_a_deny_that_is_not_imported_disables_the_users_whom_it_binds(through: str) -> None:
+    """Their other policies would allow what it denies."""
+    archive = identities()
+    deny = {**allow("s3:GetObject")["Statement"][0], "Effect": "Deny"}
+    if through != "group with an invalid name":
+        deny["Condition"] = {"StringEquals": {"new:key": "x"}}
+    archive["policies"]["careful"] = {"Version": "2012-10-17", "Statement": [deny]}
+    if through == "user":
+        archive["user_mappings"]["carla"]["policy"] += ",careful"
+    else:
+        archive["groups"][through] = {"status": "enabled", "members": ["carla"]}
+        archive["group_mappings"][through] = {"policy": "careful"}
+    found = planned(archive)
+    assert lookup(found.directory, "carla") is None and lookup(found.directory, "CARLAKEY") is None
+    assert "the user 'carla', who is disabled here" in "\n".join(found.lost)
+    assert planned(archive, found.directory).deeds == ()
+    # A user who was imported before gets nothing that the lost Deny might have limited.
+    archive["user_mappings"]["carla"]["policy"] += ",readwrite"
+    archive["svcaccts"]["NEWKEY"] = key("carla", "NEWKEY")
+    later = planned(archive, planned().directory)
+    assert "carla" not in " ".join(deed.said for deed in later.deeds)
+    assert "the user 'carla' is enabled here" in later.surplus[0]
+
+
+@pytest.mark.parametrize("name", ["consoleAdmin", "readwrite"])
+def test_an_edited_built_in_policy_is_not_taken_for_ours(name: str) -> None:
+    archive = identities()
+    archive["policies"][name]["Statement"][-1]["Resource"] = ["arn:aws:s3:::other/*"]
+    archive["user_mappings"]["carla"] = {"policy": name}
+    new = planned(archive).directory
+    assert new.user_index["carla"].policies == (f"minio-{name}",)
+    assert decided(new, "carla", READ) is Decision.IMPLICIT_DENY
+
+
+def test_the_order_within_a_policy_makes_no_conflict() -> None:
+    def archive(order: int, last: str = "b/") -> dict[str, Any]:
+        statements = [
+            {
+                "Effect": effect,
+                "Action": ["s3:ListBucket", "s3:ListBucketVersions"][::order],
+                "Resource": ["arn:aws:s3:::a", "arn:aws:s3:::b"][::order],
+                "Condition": {"StringLike": {"s3:prefix": [effect, last][::order]}},
+            }
+            for effect in ("Allow", "Deny")[::order]
+        ]
+        found, document = identities(), {"Version": "2012-10-17", "Statement": statements}
+        found["policies"]["reports"] = found["svcaccts"]["CARLAKEY"]["sessionPolicy"] = document
+        return found
+
+    first = planned(archive(1)).directory
+    again = planned(archive(-1), first)
+    assert (again.deeds, again.conflicts, again.outdated) == ((), (), ())
+    assert len(planned(archive(-1, "c/"), first).conflicts) == 2
+
+
+def test_lists_above_a_limit_are_refused() -> None:
+    archive = identities()
+    names = [f"p{number}" for number in range(policies.MAX_ATTACHED + 1)]
+    archive["policies"] |= dict.fromkeys(names, allow("s3:GetObject"))
+    for mappings, holder in (("user_mappings", "carla"), ("group_mappings", "press")):
+        assert planned({**archive, mappings: {holder: {"policy": ",".join(names[1:])}}}).lost == ()
+        with pytest.raises(LimitExceeded):
+            planned({**archive, mappings: {holder: {"policy": ",".join(names)}}})
 
 
 # ---- access keys that may less -------------------------------------------------------------------------
@@ -232,15 +293,68 @@ def test_such_keys_are_stored_so_that_older_nodes_refuse_them() -> None:
 
 
 # ---- policies ------------------------------------------------------------------------------------------
-def test_what_a_policy_gives_never_grows() -> None:
-    both = {"Effect": "Allow", "Action": ["s3:GetObject", "admin:ListUsers"], "Resource": "*"}
-    text, lost = translated({"Statement": [{"Sid": "a", **both}]})
-    first, second = json.loads(text)["Statement"]
-    assert lost == ()
-    assert (first["Action"], first["Resource"]) == (["s3:GetObject"], "arn:aws:s3:::*")
-    assert second["Resource"] == "*" and "iam:ListUsers" in second["Action"]
-    everything = json.loads(translated(allow("*", resource="*")).text)["Statement"][0]
-    assert (everything["Action"], everything["Resource"]) == (["s3:*"], ["arn:aws:s3:::*"])
+def with_policy(*statements: dict[str, Any]) -> Directory:
+    """Returns the imported identities, in which carla has these statements and nothing else."""
+    archive = identities()
+    archive["policies"]["only"] = {"Version": "2012-10-17", "Statement": list(statements)}
+    archive["user_mappings"]["carla"] = {"policy": "only"}
+    return planned(archive).directory
+
+
+@pytest.mark.parametrize(
+    ("element", "action", "administers"),
+    [("Action", "admin:ListUsers", True), ("Action", "*", False), ("NotAction", "s3:Put*", False)],
+)
+def test_only_administrative_actions_allow_administration(
+    element: str, action: str, administers: bool
+) -> None:
+    new = with_policy({"Effect": "Allow", element: [action], "Resource": "*"})
+    assert (decided(new, "carla", Request("iam:ListUsers", "*")) is Decision.ALLOW) is administers
+    assert (decided(new, "carla", READ) is Decision.ALLOW) is not administers
+    assert decided(new, "carla", Request("iam:CreateUser", "*")) is Decision.IMPLICIT_DENY
+
+
+def test_a_deny_of_minio_also_binds_what_an_aws_policy_allows() -> None:
+    deny = {**allow("s3:DeleteObject")["Statement"][0], "Effect": "Deny"}
+    purge = Request("s3:DeleteObjectVersion", READ.resource)
+    new = policies.attach(with_policy(deny), "admin", user="carla")
+    assert decided(new, "carla", purge) is Decision.EXPLICIT_DENY
+    assert decided(new, "carla", READ) is Decision.ALLOW
+    as_at_aws = policies.put_policy(new, "only", json.dumps({"Statement": [deny]}))
+    assert decided(as_at_aws, "carla", purge) is Decision.ALLOW
+
+
+def test_the_dialect_is_stored_so_that_older_nodes_refuse_it() -> None:
+    text = translated(allow("s3:*")).text
+    plain = ops.add_user(Directory(), "ann", now_s=1.0)
+    own = AccessKey(id="NEW", secret="long-enough", created_s=1.0, policy=text)
+    for directory in (
+        policies.put_policy(plain, "p", text),
+        policies.put_policy(plain, "p", text.replace("Dialect", "\\u0044ialect")),
+        policies.put_inline(plain, plain.users[0], "p", text),
+        ops.add_access_key(plain, "ann", own),
+    ):
+        assert stored.format_of(directory) == 4
+        assert stored.decode(stored.encode(directory)) == directory
+
+
+def test_a_bucket_policy_moves_with_its_bucket_and_leaves_out_what_minio_ignores() -> None:
+    public = {
+        **allow("s3:GetObject", resource="arn:aws:s3:::old/old/*")["Statement"][0],
+        "Principal": "*",
+    }
+    named = {**public, "Principal": {"AWS": ["carla"]}}
+    text, lost = bucket_policy(json.dumps({"Statement": [named, public]}), "old", into="new")
+    assert [each["Resource"] for each in json.loads(text)["Statement"]] == [
+        ["arn:aws:s3:::new/old/*"]
+    ]
+    assert len(lost) == 1 and "statement 1" in lost[0]
+    assert bucket_policy(json.dumps({"Statement": [named]}), "old").text == ""
+    with pytest.raises(MalformedPolicy, match="anonymous requests only"):
+        parse(
+            text.replace('"Principal":"*"', '"Principal":{"AWS":"000000000000"}'),
+            PolicyKind.RESOURCE,
+        )
 
 
 @pytest.mark.parametrize(
@@ -249,8 +363,6 @@ def test_what_a_policy_gives_never_grows() -> None:
         "text",
         {},
         {"Statement": ["x"]},
-        allow("admin:SetTier"),
-        {"Statement": [{"Effect": "Allow", "NotAction": ["admin:Heal"], "Resource": "*"}]},
         allow("s3:GetObject", resource=None),
     ],
 )
@@ -297,6 +409,7 @@ def test_files_that_people_packed_again_are_read() -> None:
         (b"users", "no whole zip archive"),
         (packed({"photos/versioning.xml": "<a/>"}), "settings of buckets"),
         (packed({"notes.txt": "hello"}), "no export of identities"),
+        (packed({"a/users.json": "{}", "b/users.json": "{}"}), "in two folders"),
         (iam_archive({"users": ["carla"]}), "iam-assets/users.json"),
         (iam_archive({"users": {"carla": {"status": "asleep"}}}), "asleep"),
     ],

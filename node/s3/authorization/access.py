@@ -18,11 +18,12 @@ from iam.document import PolicyKind, parse
 from iam.errors import AuthError, MalformedPolicy
 from iam.evaluate import Decision, compiled, load
 from iam.ids import with_ids
-from iam.minio.requests import STORED_TAG_KEYS
+from iam.minio.requests import DEFAULT_ENCRYPTION, STORED_TAG_KEYS
 from iam.model import canonical_id, owner_shown
 from iam.patterns import OBJECT_TAGS, ObjectTagsNeeded
 from iam.public import is_public
 from node import limits
+from node.buckets.encryption import default_of
 from node.errors import CodedError, IsDeleteMarker, NoSuchKey, NoSuchVersion, Unavailable
 from node.model.buckets import BucketInfo
 from node.model.grants import ACL
@@ -269,6 +270,9 @@ class Access:
             context |= {"aws:ResourceAccount": account, "s3:ResourceAccount": account}
         if target.key is not None:
             context[OBJECT_TAGS] = ""
+        if action == "s3:PutObjectRetention" and _writes_data(request):
+            default = default_of(await request.info())
+            context[DEFAULT_ENCRYPTION] = () if default is None else default.method
 
         def decide() -> Decision:
             return self._identity.decide(

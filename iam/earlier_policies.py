@@ -8,9 +8,9 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from ..actions import KNOWN
-from ..foreign_policies import listed, plain
-from .actions import counterparts, is_administrative, service_of
+from .actions import KNOWN
+from .foreign_policies import listed, plain
+from .minio.actions import counterparts, is_administrative, service_of
 
 
 def stored_earlier(document: dict[str, Any]) -> str:
