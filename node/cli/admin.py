@@ -15,8 +15,8 @@ from iam.actions import doubts_of
 from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, ask_all, print_json, rows_of
 from node.cli.buckets import bucket_app
 from node.cli.heal import heal_app
+from node.cli.identities import iam_app
 from node.cli.migrate import migrate_app
-from node.cli.moving_in import iam_app
 from node.cli.nodes import node_app
 from node.cli.pools import pool_app
 from node.cli.recent import logs, trace

@@ -49,6 +49,10 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
         "holdfast iam import --dry-run --root minioadmin iam-info.zip",
         "holdfast iam import --root minioadmin iam-info.zip",
     ),
+    "iam correct": (
+        "holdfast iam correct --dry-run iam-info.zip",
+        "holdfast iam correct bucket-metadata.zip",
+    ),
     "account list": ("holdfast account list",),
     "account add": ("holdfast account add research --json",),
     "account remove": ("holdfast account remove research",),
