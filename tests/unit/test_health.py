@@ -184,6 +184,7 @@ def test_a_peer_that_beats_but_is_not_linked_yet_serves_no_read() -> None:
                 lock_servers=names,
                 views=[view],
                 online=lambda _view: frozenset(range(16)),
+                filling=lambda _view: frozenset(),
             ),
             lock_servers=lambda: 4,
             identity=SimpleNamespace(ready=True),
