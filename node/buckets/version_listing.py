@@ -7,11 +7,12 @@ for a moment is named once. The cursor names a version, so it survives the loss 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from node.buckets.listing import Lister, decoded
 from node.model.listings import ListedVersion, VersionListing
-from node.model.versions import VERSION_PREFIX, place_of, public_id
+from node.model.versions import VERSION_PREFIX, has_id, is_source_id, place_of, public_id
 from node.protocol.record import Record
 from node.quorum.sets import SYSTEM_BUCKET
 
@@ -136,20 +137,25 @@ async def _next_key(*sources: _Source) -> bytes | None:
 
 async def _of_key(key: bytes, current: _Source, kept: _Source, skip: str) -> list[ListedVersion]:
     """All versions of a key behind the one with the id `skip`."""
-    found: list[tuple[str, ListedVersion]] = []
+    found: list[ListedVersion] = []
     newest = await current.take(key)
     if newest is not None:
-        found.append((place_of(newest), listed(key, newest, latest=True)))
+        found.append(listed(key, newest, latest=True))
     while (record := await kept.take(key)) is not None:
         if newest is None or public_id(record) != public_id(newest):
-            found.append((place_of(record), listed(key, record, latest=False)))
-    if not skip:
-        return [version for _, version in found]
-    for number, (_, version) in enumerate(found):
-        if version.version_id == skip:
-            return [version for _, version in found[number + 1 :]]
-    # It was deleted between the pages: its id says where it stood.
-    return [version for place, version in found if place > skip and not version.is_latest]
+            found.append(listed(key, record, latest=False))
+    return versions_after(found, skip) if skip else found
+
+
+def versions_after(versions: Sequence[ListedVersion], marker: str) -> list[ListedVersion]:
+    """Returns the versions of one key that follow the version with the id `marker`."""
+    for number, version in enumerate(versions):
+        if has_id(version.record, marker):
+            return list(versions[number + 1 :])
+    # The version was deleted between the pages. Only an id of this cluster says where it stood.
+    if is_source_id(marker):
+        return list(versions)
+    return [one for one in versions if place_of(one.record) > marker and not one.is_latest]
 
 
 def listed(key: bytes, record: Record, *, latest: bool) -> ListedVersion:

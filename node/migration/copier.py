@@ -1,163 +1,323 @@
-"""Copies one version as it is at the source: data, parts and ETag, headers, metadata, tags, retention, legal hold.
+"""Copies one version as it is at the source: data, parts, ETag, checksum, encryption, headers, tags and protection.
 
-To copy it again changes nothing, so a node that lost power over it leaves no trace: the version is known by its place.
+Copying it again changes nothing, because a version is identified by its place. So a node that loses power in the middle
+leaves no trace. An attribute that cannot be kept is named in the result and in the copy's annotations.
 """
 
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 
+from iam.errors import DirectoryError
 from node.errors import ClientError, CodedError, HoldfastError, NoSuchUpload
-from node.limits import MIGRATION_WRITE_S, MIN_PART_BYTES
-from node.migration.importer import ORIGIN, Importer
+from node.limits import MIGRATION_WRITE_S
+from node.migration.importer import ETAG, LOST, Importer, is_outdated, up_to_date
 from node.migration.source import Changed, Source, SourceReading
+from node.migration.source_description import encryption_of, kept_headers
+from node.migration.source_parts import part_count
 from node.migration.source_versions import SourceVersion
+from node.model import cold
+from node.model.checksums import COMPOSITE, FULL_OBJECT, combine
+from node.model.encryption import KEY_ID, METHOD, VAULT_PREFIX
 from node.model.listings import CompletedPart
 from node.model.objects import BodyResult, NewObject
-from node.model.replication import Replica, arriving
+from node.model.replication import Replica, arriving, replica_of
+from node.model.versions import ORIGIN, public_id
+from node.objects.service import Objects
 from node.objects.upload_records import UploadRecords
 from node.protocol.record import Part, Record
 from node.runtime.ports import Clock
 from node.shards.bodies import ReadingBody
 
-
-class OtherDigest(CodedError):
-    """The data has another MD5 than its ETag says."""
-
-    def __init__(self, found: str) -> None:
-        super().__init__("BadDigest", "the data does not fit its ETag")
-        self.found = found
-
-
-class _Body(ReadingBody):
-    """Held against the MD5 that it should have, "" where nobody knows, before anything is committed."""
-
-    def __init__(self, reading: SourceReading, md5_hex: str) -> None:
-        super().__init__(reading)
-        self._expected = md5_hex
-
-    async def finish(self) -> BodyResult:
-        result = await super().finish()
-        if self._expected and result.md5_hex != self._expected:
-            raise OtherDigest(result.md5_hex)
-        return result
+# Creates the master key with this name before the deadline, unless it exists.
+CreateKey = Callable[[str, float], Awaitable[object]]
 
 
 @dataclass(frozen=True, slots=True)
 class Copied:
-    """`etag`: whether it has the one that it has there."""
+    """`etag` says whether the copy has the source's ETag. `lost` names the attributes that it lacks."""
 
     size: int
     etag: bool
+    lost: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class _Digests:
+    """The ETag that S3 computes for some data, and its checksum or ""."""
+
+    etag: str
+    checksum: str
+
+
+class OtherDigest(CodedError):
+    """The data does not have the digests that were expected."""
+
+    def __init__(self, found: _Digests) -> None:
+        super().__init__("BadDigest", "the source returned different data each time it was read")
+        self.found = found
+
+
+@dataclass(frozen=True, slots=True)
+class _Plan:
+    """How a version is stored, and what its data must match before it is committed."""
+
+    new: NewObject
+    parts: tuple[Part, ...]
+    expected: _Digests
+    lost: tuple[str, ...]
+    is_etag_opaque: bool  # the source's ETag cannot be computed from the data
+
+    def check(self, found: _Digests) -> None:
+        is_proven = self.is_etag_opaque and found.checksum == self.expected.checksum != ""
+        if found != self.expected and not is_proven:
+            raise OtherDigest(found)
+
+    def expecting(self, found: _Digests) -> _Plan:
+        """Returns the plan for data that does not have the digests that the source states."""
+        lost = self.lost
+        if found.etag != self.expected.etag and not self.is_etag_opaque:
+            lost += (
+                f"the ETag {self.expected.etag} does not match the data and became {found.etag}",
+            )
+        if found.checksum != self.expected.checksum:
+            name = self.new.checksum_algorithm
+            lost += (f"the {name} checksum does not match the data and was computed again",)
+        return replace(self, expected=found, lost=lost)
+
+
+class _Body(ReadingBody):
+    """Computes one checksum beside the MD5, and passes both to `check` before anything is committed."""
+
+    def __init__(
+        self,
+        reading: SourceReading,
+        algorithm: str,
+        check: Callable[[_Digests], None] | None = None,
+    ) -> None:
+        super().__init__(reading)
+        self.checksum = algorithm
+        self._check = check
+
+    async def finish(self) -> BodyResult:
+        result = await super().finish()
+        if self._check is not None:
+            self._check(_Digests(result.md5_hex, result.checksums.get(self.checksum, "")))
+        return result
 
 
 class Copier:
-    """Into buckets of this cluster."""
+    """Copies versions into buckets of this cluster."""
 
-    def __init__(self, importer: Importer, uploads: UploadRecords, clock: Clock) -> None:
+    def __init__(
+        self,
+        objects: Objects,
+        importer: Importer,
+        uploads: UploadRecords,
+        create_key: CreateKey,
+        clock: Clock,
+    ) -> None:
+        self._objects = objects
         self._importer = importer
         self._uploads = uploads
+        self._create_key = create_key
         self._clock = clock
 
     def _deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_WRITE_S
 
     async def copy(self, source: Source, bucket: str, one: SourceVersion) -> Copied:
-        """Superseded where a client wrote here. Changed; CodedError where the source or the bucket refuses it."""
-        system = arriving(Replica(one.place, one.mtime_ns, exact=True)) | {ORIGIN: one.etag}
+        """Raises Superseded if a client wrote the key here, Changed, or CodedError if either side refuses it."""
         if one.is_marker:
-            await self._importer.delete(bucket, one.key, system=system, deadline=self._deadline())
+            await self._importer.delete(
+                bucket, one.key, system=self._annotations(one), deadline=self._deadline()
+            )
             return Copied(0, True)
         reading = await source.open(one)
-        there = reading.record
+        plan = self._plan(one, reading, await source.parts(one))
+        return await self._carry_out(self._importer, bucket, reading, plan)
+
+    async def repair(
+        self, source: Source, bucket: str, one: SourceVersion, record: Record
+    ) -> Copied | None:
+        """Stores the copy `record` again if it lacks an attribute that can be kept. Returns None if it lacks none.
+
+        The copy keeps its id, and the tags, retention and legal hold that it has here. Raises as `copy` does.
+        """
+        reading = await source.open(one)
+        plan = self._plan(one, reading, await source.parts(one))
+        if _fulfills(cold.whole(record), plan):
+            checked = partial(up_to_date, one=one)
+            await self._objects.replicated(
+                bucket, one.key, public_id(record), checked, deadline=self._deadline()
+            )
+            return None
+        if cold.place_of(record) is not None:
+            raise CodedError("InvalidObjectState", "its data is in a cold storage class")
+        return await self._carry_out(self._importer.over(record), bucket, reading, plan)
+
+    def _annotations(self, one: SourceVersion) -> dict[str, str]:
+        return arriving(_replica(one)) | self._importer.identity(one)
+
+    def _plan(self, one: SourceVersion, reading: SourceReading, parts: tuple[Part, ...]) -> _Plan:
+        there, lost = reading.record, reading.lost
+        algorithm, checksum = next(iter(there.checksums.items()), ("", ""))
+        lacks_parts = bool(part_count(one.etag)) and not parts
+        if lacks_parts:
+            lost += ("the source does not reveal its parts, so it is stored as one part",)
+            if "-" in checksum:
+                lost += (f"the composite {algorithm} checksum became one of the whole object",)
+                checksum = ""
+        system = {name: text for name, text in there.system.items() if name not in (METHOD, KEY_ID)}
+        system |= self._annotations(one)
+        is_etag_opaque = lacks_parts or METHOD in there.system
+        if is_etag_opaque and self._importer.keeps_source_names and _is_plain(one.etag):
+            system[ETAG] = one.etag
         new = NewObject(
-            headers=there.headers,
+            headers=kept_headers(there),
             metadata=there.metadata,
             tags=there.tags,
-            system=there.system | system,
+            checksum_algorithm=algorithm if checksum else "",
+            checksum_type=(COMPOSITE if "-" in checksum else FULL_OBJECT) if checksum else "",
+            system=system,
+            encryption=encryption_of(there),
         )
-        parts = await source.parts(one) if "-" in one.etag else ()
-        if any(part.size < MIN_PART_BYTES for part in parts[:-1]):
-            parts = ()
-        expected = one.etag if parts or len(one.etag) == 32 else ""
+        is_etag_opaque = ETAG in system
+        return _Plan(new, parts, _Digests(one.etag, checksum), lost, is_etag_opaque)
+
+    async def _carry_out(
+        self, importer: Importer, bucket: str, reading: SourceReading, plan: _Plan
+    ) -> Copied:
         try:
-            record = await self._store(bucket, new, reading, parts, expected)
+            record = await self._store_encrypted(importer, bucket, reading, plan)
         except OtherDigest as error:
-            # Some endpoints have ETags of another kind. What is read the same way twice is the data.
-            record = await self._store(bucket, new, reading.anew(), parts, error.found)
-        return Copied(one.size, record.etag == one.etag)
+            # Nothing else proves this data, so it must read the same twice.
+            plan = plan.expecting(error.found)
+            record = await self._store_encrypted(importer, bucket, reading.anew(), plan)
+        return Copied(record.size, record.etag == reading.record.etag, plan.lost)
+
+    async def _store_encrypted(
+        self, importer: Importer, bucket: str, reading: SourceReading, plan: _Plan
+    ) -> Record:
+        """Creates the version's master key if that is missing. Without the key the version is not stored."""
+        try:
+            return await self._store(importer, bucket, reading, plan)
+        except CodedError as error:
+            name = plan.new.encryption.key_id if plan.new.encryption else ""
+            if error.code != "KMS.NotFoundException" or not name or name.startswith(VAULT_PREFIX):
+                raise
+        try:
+            await self._create_key(name, self._deadline())
+        except DirectoryError as error:
+            raise CodedError(
+                "KMS.NotFoundException", f"its master key cannot be created: {error}"
+            ) from None
+        return await self._store(importer, bucket, reading, plan)
 
     async def _store(
-        self,
-        bucket: str,
-        new: NewObject,
-        reading: SourceReading,
-        parts: tuple[Part, ...],
-        expected: str,
+        self, importer: Importer, bucket: str, reading: SourceReading, plan: _Plan
     ) -> Record:
-        """OtherDigest where its ETag is not the `expected` one; "": any."""
-        if parts:
-            return await self._in_parts(bucket, reading.key, new, reading, parts, expected)
-        body = _Body(reading, expected)
-        return await self._importer.put(bucket, reading.key, body, new, deadline=self._deadline())
+        new = plan.new
+        if plan.lost:
+            new = replace(new, system={**new.system, LOST: "\n".join(plan.lost)})
+        if plan.parts:
+            return await self._in_parts(importer, bucket, reading, plan, new)
+        body = _Body(reading, new.checksum_algorithm, plan.check)
+        return await importer.put(bucket, reading.key, body, new, deadline=self._deadline())
 
     async def _in_parts(
-        self,
-        bucket: str,
-        key: str,
-        new: NewObject,
-        reading: SourceReading,
-        parts: tuple[Part, ...],
-        expected: str,
+        self, importer: Importer, bucket: str, reading: SourceReading, plan: _Plan, new: NewObject
     ) -> Record:
-        importer = self._importer
-        await self._clear(bucket, key)
+        key = reading.key
         upload = await importer.create_upload(bucket, key, new, deadline=self._deadline())
         try:
             done, start = [], 0
-            for part in parts:
-                body = _Body(reading.part(start, start + part.size), "")
+            for part in plan.parts:
+                body = _Body(reading.part(start, start + part.size), new.checksum_algorithm)
                 stored = await importer.upload_part(
                     bucket, key, upload.upload_id, part.number, body, deadline=self._deadline()
                 )
-                done.append(CompletedPart(number=part.number, etag=stored.etag))
+                done.append(Part(part.number, part.size, b"", 1, stored.etag, stored.checksums))
                 start += part.size
-            if (found := _composite(done)) != expected:
-                raise OtherDigest(found)
-            return await importer.complete_upload(
+            plan.check(_digests_of(done, new))
+            record = await importer.complete_upload(
                 bucket,
                 key,
                 upload.upload_id,
-                tuple(done),
+                tuple(
+                    CompletedPart(number=part.number, etag=part.etag, checksums=part.checksums)
+                    for part in done
+                ),
                 checksums={},
                 deadline=self._deadline(),
             )
         except NoSuchUpload:
-            raise Changed() from None  # another node goes on with it
+            return await self._copied_meanwhile(bucket, reading)
         except HoldfastError:  # what is called off in its middle is found by `_clear`
             with suppress(HoldfastError):
                 await importer.abort_upload(
                     bucket, key, upload.upload_id, deadline=self._deadline()
                 )
             raise
+        await self._clear(bucket, reading.version)
+        return record
 
-    async def _clear(self, bucket: str, key: str) -> None:
-        """Ends what a node that lost power had begun."""
+    async def _copied_meanwhile(self, bucket: str, reading: SourceReading) -> Record:
+        """Returns the copy that a concurrent attempt completed before it aborted this one. Raises Changed."""
+        there = reading.record
+        record = await self._objects.version(
+            bucket, reading.key, public_id(there), deadline=self._deadline()
+        )
+        if record is None or is_outdated(record) or record.system.get(ORIGIN) != there.etag:
+            raise Changed()
+        return record
+
+    async def _clear(self, bucket: str, one: SourceVersion) -> None:
+        """Aborts the other uploads of a version that is complete: concurrent ones, and those cut off by a crash."""
+        key, replica = one.key, _replica(one)
         page = await self._importer.list_uploads(bucket, prefix=key, deadline=self._deadline())
         for upload in page.uploads:
             if upload.key != key:
                 continue
             with suppress(ClientError):
                 record = await self._uploads.find(bucket, key, upload.upload_id, self._deadline())
-                if ORIGIN in record.system:
+                if replica_of(record) == replica:
                     await self._importer.abort_upload(
                         bucket, key, upload.upload_id, deadline=self._deadline()
                     )
 
 
-def _composite(parts: list[CompletedPart]) -> str:
-    """The ETag of an object that is made of these."""
-    digests = b"".join(bytes.fromhex(part.etag) for part in parts)
-    return f"{hashlib.md5(digests, usedforsecurity=False).hexdigest()}-{len(parts)}"
+def _replica(one: SourceVersion) -> Replica:
+    return Replica(one.place, one.mtime_ns, exact=True)
+
+
+def _is_plain(etag: str) -> bool:
+    """Returns whether an ETag can go into headers and XML as it is."""
+    return etag.isascii() and etag.replace("-", "").isalnum() and len(etag) <= 128
+
+
+def _digests_of(parts: list[Part], new: NewObject) -> _Digests:
+    """Returns the digests of the object that consists of these parts."""
+    md5 = hashlib.md5(b"".join(bytes.fromhex(part.etag) for part in parts), usedforsecurity=False)
+    checksums = combine(new.checksum_algorithm, new.checksum_type, parts, {})
+    return _Digests(f"{md5.hexdigest()}-{len(parts)}", checksums.get(new.checksum_algorithm, ""))
+
+
+def _fulfills(record: Record, plan: _Plan) -> bool:
+    """Returns whether storing the version again would change nothing that clients see."""
+    new, expected = plan.new, plan.expected
+    wanted, system = new.encryption, record.system
+    layout = [(part.number, part.size) for part in plan.parts]
+    return (
+        record.etag == expected.etag
+        and record.checksums.get(new.checksum_algorithm, "") == expected.checksum
+        and (not layout or layout == [(part.number, part.size) for part in record.parts])
+        and (wanted is None or wanted.method == system.get(METHOD))
+        and (wanted is None or wanted.key_id in ("", system.get(KEY_ID)))
+        and record.metadata == new.metadata
+        and (record.headers == new.headers or cold.place_of(record) is not None)
+    )

@@ -20,7 +20,7 @@ from node.migration.key_diff import KeyDiff, VersionState
 from node.migration.key_scanner import KeyScanner
 from node.migration.source import Source, Sources
 from node.migration.source_versions import SourceVersion
-from node.model.versions import NULL
+from node.model.versions import NULL, place_of
 from node.quorum.sets import Cluster
 
 
@@ -79,11 +79,12 @@ class Fetcher:
         return self._sources.of(job)
 
     async def missing(
-        self, bucket: str, key: str, version: str, *, deadline: float
+        self, bucket: str, key: str, version: str, *, deleting: bool = False, deadline: float
     ) -> Wanted | None:
         """The version that a client asks for, "" for the current one, where it is there and not here.
 
-        None: there is none. Unavailable where nobody knows, unless all had come already.
+        None: there is none. Unavailable where nobody knows, unless all had come already. `deleting`: the version is
+        about to be deleted, so the one that may become current must be here too.
         """
         job = await self.job(bucket, deadline=deadline)
         if job is None:
@@ -100,7 +101,8 @@ class Fetcher:
             if job.whole:
                 return None
             raise
-        return _wanted(source, diff, version)
+        wanted = _wanted(source, diff, version)
+        return _with_successor(source, diff, wanted) if deleting else wanted
 
     async def fetch(self, bucket: str, wanted: Wanted, *, deadline: float) -> None:
         """DeadlineExceeded: it comes all the same."""
@@ -131,13 +133,24 @@ class Fetcher:
                 await self._copier.copy(wanted.source, bucket, one)
 
 
+def _with_successor(source: Source, diff: KeyDiff, wanted: Wanted | None) -> Wanted | None:
+    """Adds the newest other missing version if an older one is here, which would become current in its place."""
+    coming = (*wanted.first, wanted.one) if wanted else ()
+    for one, state, _ in diff.states():
+        if state is VersionState.MISSING and one not in coming:
+            if any(place_of(local.record) > one.place for local in diff.local):
+                return Wanted(source, one, coming)
+            break
+    return wanted
+
+
 def _wanted(source: Source, diff: KeyDiff, version: str) -> Wanted | None:
     """What would be the current version here comes before any older one, or that would be taken for it."""
     missing = [one for one, state, _ in diff.states() if state is VersionState.MISSING]
     if not version:
         return Wanted(source, missing[0]) if missing and not diff.local else None
     for one in missing:
-        if version == (NULL if one.is_null else one.place):
+        if version in ((NULL,) if one.is_null else (one.place, one.version)):
             first = () if diff.local or one is missing[0] else (missing[0],)
             return Wanted(source, one, first)
     return None

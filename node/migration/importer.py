@@ -11,27 +11,48 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any
+from uuid import UUID
 
 from node.buckets.quota import Quotas
-from node.errors import PreconditionFailed
+from node.config.levels import SOURCE_NAMES
+from node.errors import CodedError, PreconditionFailed
 from node.migration.source_versions import SourceVersion, mark_of
 from node.model.buckets import BucketInfo
+from node.model.conditions import write_condition
+from node.model.encryption import CONTEXT, KEY_ID, METHOD, SEALS, WRAPPED
+from node.model.objects import NO_CONDITIONS, Conditions
 from node.model.replication import arrived, replica_of
-from node.model.versions import VERSIONING
+from node.model.versions import (
+    NULL,
+    ORIGIN,
+    SHOWS_SOURCE_ID,
+    SOURCE_ID,
+    VERSIONING,
+    is_source_id,
+    place_of,
+)
 from node.objects.commits import Commits
 from node.objects.use_cases.deleting import Deletes
 from node.objects.use_cases.parts import Parts
 from node.objects.use_cases.uploading import Uploads
 from node.objects.use_cases.writing import Writes
+from node.objects.versions import Home
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
 from node.quorum.coordinator import Make
 from node.quorum.sets import SetView
 
-# In the annotations of a version that is as the source has it: its ETag there; and of one that clients wrote here and
-# that was copied back, which version it is there.
-ORIGIN, RETURNED = "origin", "returned"
+# Annotations beside those in node.model.versions.
+RETURNED = (
+    "returned"  # of a version that a client wrote here and that was copied back: its version there
+)
+RETURNED_ID = "returned-id"  # the id of that version
+LOST = "lost"  # what could not be kept, one attribute a line
+ETAG = "source-etag"  # until the commit: the ETag to store instead of the computed one
+_OF_DATA = frozenset(
+    {METHOD, WRAPPED, KEY_ID, CONTEXT, SEALS, SOURCE_ID, LOST, "upload_id", "checksum_type"}
+)
 
 
 class Superseded(PreconditionFailed):
@@ -59,32 +80,130 @@ def origin_of(record: Record) -> Origin | None:
 
 def returned(record: Record, there: SourceVersion) -> Record:
     """A version that the source has now, too: from now on the source says what becomes of it."""
-    note = {ORIGIN: there.etag, RETURNED: f"{there.mark} {there.mtime_ns}"}
+    note = {
+        ORIGIN: there.etag,
+        RETURNED: f"{there.mark} {there.mtime_ns}",
+        RETURNED_ID: "" if there.is_null else there.version,
+    }
     return records.replace(record, system={**record.system, **note})
 
 
 def by_client(system: Mapping[str, str]) -> dict[str, str]:
     """The annotations of a version that a client describes anew: changes at the source do not overwrite it."""
-    return {name: text for name, text in system.items() if name not in (ORIGIN, RETURNED)}
+    kept = {name: text for name, text in system.items() if name != ORIGIN}
+    return {SOURCE_ID: "", **kept} if ORIGIN in system else kept  # the source's id keeps working
+
+
+def source_version_of(record: Record) -> str:
+    """Returns the id that a copy has at the source, or "" for the null version.
+
+    A copy by commit ebd8a24 has only its mark, which gives the id if that was a UUID.
+    """
+    if RETURNED_ID in record.system:
+        return record.system[RETURNED_ID]
+    mark = record.system.get(RETURNED, "").partition(" ")[0]
+    if not mark and (source_id := record.system.get(SOURCE_ID)):
+        return source_id
+    uuid = UUID(mark or mark_of(record))
+    return str(uuid) if uuid.int and record.version_id else ""
+
+
+def is_outdated(record: Record) -> bool:
+    """Returns whether a copy was made without encryption, exact parts and checksums. Copier.repair corrects it."""
+    system = record.system
+    is_copy = record.kind == Kind.OBJECT and ORIGIN in system and RETURNED not in system
+    return is_copy and SOURCE_ID not in system
+
+
+def up_to_date(record: Record, one: SourceVersion) -> Record:
+    """Returns an outdated copy that was found to lack nothing, so that it is not examined again."""
+    if not is_outdated(record) or record.mtime_ns != one.mtime_ns:
+        return record
+    source_id = "" if one.is_null else one.version
+    return records.replace(record, system={**record.system, SOURCE_ID: source_id})
+
+
+def losses_of(record: Record) -> tuple[str, ...]:
+    """Names what the version has at the source and its copy lacks."""
+    return tuple(record.system.get(LOST, "").splitlines())
+
+
+def _with_etag(record: Record) -> Record:
+    """Applies the annotation ETAG. Each part keeps the MD5 of its data."""
+    if ETAG not in record.system:
+        return record
+    system = dict(record.system)
+    return records.replace(record, etag=system.pop(ETAG), system=system)
 
 
 class _Commits(Commits):
-    """Of versions that are copied."""
+    """Commits copies of versions."""
 
     async def commit(
         self, view: SetView, info: BucketInfo, key: str, make: Make, **how: Any
     ) -> Record | None:
         replica = replica_of(make(ep.ZERO, ep.ZERO))
-        if replica is None or VERSIONING in info.settings:
+        if replica is None:
             return await super().commit(view, info, key, make, **how)
 
+        def exact(epoch: bytes, base: bytes) -> Record:
+            return _with_etag(make(epoch, base))
+
+        if VERSIONING in info.settings:
+            return await super().commit(view, info, key, exact, **how)
+
         def only_ours(there: Record | None) -> None:
-            if there is not None and ORIGIN not in there.system:
+            if there is None:
+                return
+            if ORIGIN not in there.system:
                 raise Superseded()
+            has_versions = there.version_id or replica.public_id != NULL
+            if has_versions and place_of(there) < replica.version_id:
+                raise CodedError(
+                    "InvalidBucketState",
+                    "the bucket here has no versioning, so it can hold only the newest version",
+                )
 
         how["condition"] = only_ours
         return await super().commit(
-            view, info, key, lambda epoch, base: arrived(make(epoch, base), replica), **how
+            view, info, key, lambda epoch, base: arrived(exact(epoch, base), replica), **how
+        )
+
+
+class _Rewrites(Commits):
+    """Commits new data for the copy `old`, which keeps its id, time, tags, access list and protection."""
+
+    def __init__(self, parts: Parts, old: Record) -> None:
+        super().__init__(parts.buckets, parts.writer, parts.versions)
+        self._old = old
+
+    async def commit(
+        self, view: SetView, info: BucketInfo, key: str, make: Make, **how: Any
+    ) -> Record | None:
+        def rewritten(epoch: bytes, base: bytes, stored: Record) -> Record:
+            new = make(epoch, base)
+            replica = replica_of(new)
+            assert replica is not None
+            new = _with_etag(arrived(new, replica))
+            data = {n: text for n, text in new.system.items() if n in _OF_DATA}
+            rest = {n: text for n, text in stored.system.items() if n not in _OF_DATA}
+            return records.replace(
+                new,
+                bucket_generation=stored.bucket_generation,
+                version_id=stored.version_id,
+                mtime_ns=stored.mtime_ns,
+                owner=stored.owner,
+                tags=stored.tags,
+                system=rest | data,
+            )
+
+        return await self._versions.rewrite(
+            Home(view, info.name, key),
+            self._old,
+            rewritten,
+            shards=how.get("shards"),
+            staged=how.get("staged"),
+            deadline=how["deadline"],
         )
 
 
@@ -96,11 +215,11 @@ class _NoQuotas(Quotas):
 class Importer:
     """The use cases of writing, for versions that are copied."""
 
-    def __init__(self, parts: Parts) -> None:
+    def __init__(self, parts: Parts, commits: Commits | None = None) -> None:
         self._parts = parts
         importing = replace(
             parts,
-            commits=_Commits(parts.buckets, parts.writer, parts.versions),
+            commits=commits or _Commits(parts.buckets, parts.writer, parts.versions),
             quotas=_NoQuotas(parts.usages, parts.cluster.clock),
         )
         self.put = Writes(importing).put
@@ -110,7 +229,28 @@ class Importer:
         self.complete_upload, self.abort_upload = uploads.complete_upload, uploads.abort_upload
         self.list_uploads = uploads.list_uploads
 
-    async def hide(self, bucket: str, key: str, *, deadline: float) -> Record:
+    @property
+    def keeps_source_names(self) -> bool:
+        """Whether copies may carry the source's version id and an ETag that is not an MD5.
+
+        An older node would refuse that id, and would send that ETag to a replication target as Content-MD5.
+        """
+        return self._parts.cluster.supports(SOURCE_NAMES)
+
+    def identity(self, one: SourceVersion) -> dict[str, str]:
+        """Returns the annotations that tie a copy to its version at the source."""
+        found = {ORIGIN: one.etag, SOURCE_ID: "" if one.is_null else one.version}
+        if is_source_id(one.version) and self.keeps_source_names:
+            found[SHOWS_SOURCE_ID] = ""
+        return found
+
+    def over(self, old: Record) -> Importer:
+        """Returns an importer whose writes replace the data of the copy `old`."""
+        return Importer(self._parts, _Rewrites(self._parts, old))
+
+    async def hide(
+        self, bucket: str, key: str, *, conditions: Conditions = NO_CONDITIONS, deadline: float
+    ) -> Record:
         """Deletes a key of a bucket without versions, and whatever would be copied there later; -> as `delete`."""
         parts = self._parts
         info = await parts.buckets.get(bucket, deadline=deadline)
@@ -121,6 +261,8 @@ class Importer:
             return records.replace(gone, kind=Kind.MARKER)
 
         view = parts.cluster.view(bucket, key)
-        written = await parts.commits.commit(view, info, key, make, deadline=deadline)
+        written = await parts.commits.commit(
+            view, info, key, make, condition=write_condition(conditions), deadline=deadline
+        )
         assert written is not None
         return records.replace(written, kind=Kind.TOMBSTONE)

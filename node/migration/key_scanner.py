@@ -6,7 +6,8 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from itertools import groupby
 
-from node.limits import MIGRATION_DEADLINE_S
+from node.limits import MIGRATION_BATCH, MIGRATION_DEADLINE_S
+from node.migration.importer import origin_of
 from node.migration.job import Job
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff
@@ -50,6 +51,10 @@ class KeyScanner:
             if end is None or (until and end.encode() >= until.encode()):
                 end, more = until, False
             keys = {key for key in (*there, *local) if _between(key, after, end)}
+            for key in keys - there.keys():
+                # No copy counts as deleted at the source on the word of one listing.
+                if any(origin_of(one.record) for one in local[key]):
+                    there[key] = await source.key(key)
             diffs = tuple(
                 KeyDiff(
                     key=key,
@@ -64,14 +69,12 @@ class KeyScanner:
 
     async def diff(self, source: Source, job: Job, key: str) -> KeyDiff:
         """One key, as it is now."""
-        page = await self._objects.list_versions(
-            job.bucket, prefix=key, limit=_PAGE, deadline=self._deadline()
-        )
+        local = await local_versions(self._objects, job.bucket, key, self._deadline())
         deleted = await self._job_store.deleted_of(job.bucket, key, deadline=self._deadline())
         return KeyDiff(
             key=key,
             source=await source.key(key),
-            local=tuple(one for one in page.versions if one.key == key),
+            local=local,
             deleted=frozenset(deleted),
         )
 
@@ -80,8 +83,11 @@ class KeyScanner:
     ) -> dict[str, tuple[SourceVersion, ...]]:
         found: dict[str, tuple[SourceVersion, ...]] = {}
         cursor: str | None = after
+        limit = (
+            MIGRATION_BATCH if until else _PAGE
+        )  # a range with an end was cut from a page of this size
         while cursor is not None and (not until or cursor.encode() < until.encode()):
-            page = await source.page(cursor)
+            page = await source.page(cursor, limit=limit)
             found |= {k: v for k, v in page.keys.items() if _between(k, after, until)}
             cursor = page.after
         return found
@@ -104,6 +110,22 @@ class KeyScanner:
                 found.popitem()
                 return found, next(reversed(found))
             key, version = page.next_key, page.next_version
+
+
+async def local_versions(
+    objects: Objects, bucket: str, key: str, deadline: float
+) -> tuple[ListedVersion, ...]:
+    """Returns all versions that one key has here, the newest first."""
+    found: list[ListedVersion] = []
+    after, version = "", ""
+    while True:
+        page = await objects.list_versions(
+            bucket, prefix=key, after=after, after_version=version, limit=_PAGE, deadline=deadline
+        )
+        found += [one for one in page.versions if one.key == key]
+        if page.next_key != key:
+            return tuple(found)
+        after, version = key, page.next_version
 
 
 def _between(key: str, after: str, until: str) -> bool:

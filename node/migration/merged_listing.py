@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from node.buckets.registry import Buckets
+from node.buckets.version_listing import versions_after
 from node.migration.fetcher import Fetcher
+from node.migration.importer import Importer
 from node.migration.job import Job
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionState
+from node.migration.key_scanner import local_versions
 from node.migration.source import Source
+from node.migration.source_description import REDUCED
 from node.migration.source_versions import SourceVersion
 from node.model.listings import ListedObject, ListedVersion, Listing, VersionListing
 from node.model.versions import NULL, NULL_PLACE, PLACE, place_of
 from node.objects.service import Objects
 from node.protocol import epoch as ep
-from node.protocol.record import Kind, Record, storage_class_of
+from node.protocol.record import CLASS_HEADER, Kind, Record, storage_class_of
 
 Row = str | tuple[ListedVersion, ...]  # a common prefix, or a key with its versions as they will be
 
@@ -47,12 +51,14 @@ class MergedListing:
         objects: Objects,
         buckets: Buckets,
         job_store: JobStore,
+        importer: Importer,
         fetcher: Fetcher,
         migrates: Callable[[str, float], Awaitable[bool]],
     ) -> None:
         self._objects = objects
         self._buckets = buckets
         self._job_store = job_store
+        self._importer = importer
         self._fetcher = fetcher
         self._migrates = migrates
 
@@ -133,20 +139,29 @@ class MergedListing:
         while last is not None and len(rows) <= limit:
             page = await self._page(job, asked, last)
             for row in page.rows:
-                rows += [row] if isinstance(row, str) else row
+                if isinstance(row, str):
+                    rows.append(row)
+                else:  # without versioning, a delete marker only hides the source's object
+                    rows += [one for one in row if job.versioned or not one.is_marker]
             last = page.after
-        if not job.versioned:
-            rows = [row for row in rows if isinstance(row, str) or not row.is_marker]
         return _version_page(rows, limit)
 
     async def _rest_of_key(
         self, job: Job, asked: _Asked, key: str, after_version: str
     ) -> tuple[ListedVersion, ...]:
         """The versions of a key behind one of them."""
-        page = await self._page(job, replace(asked, prefix=key, limit=1), "")
-        versions = next((r for r in page.rows if not isinstance(r, str) and r[0].key == key), ())
-        ids = [one.version_id for one in versions]
-        return versions[ids.index(after_version) + 1 :] if after_version in ids else ()
+        cut = key.find(asked.delimiter, len(asked.prefix)) if asked.delimiter else -1
+        if cut >= 0 or not key.startswith(asked.prefix):
+            return ()
+        diff = KeyDiff(
+            key=key,
+            source=await self._fetcher.source(job).key(key),
+            local=await local_versions(self._objects, job.bucket, key, asked.deadline),
+            deleted=frozenset(
+                await self._job_store.deleted_of(job.bucket, key, deadline=asked.deadline)
+            ),
+        )
+        return tuple(versions_after(self._as_one(diff), after_version))
 
     async def _page(self, job: Job, asked: _Asked, after: str) -> _Merged:
         """Up to where both sides' pages reach."""
@@ -163,15 +178,12 @@ class MergedListing:
             deadline=asked.deadline,
         )
         ends = [end for end in (there.after, here.next_key or None) if end is not None]
-        # A page that ends within the versions of a key ends before it, unless it has no other.
-        cut = here.next_key if here.next_version else ""
         until = min(ends, key=str.encode, default=None)
         local: dict[str, list[ListedVersion]] = {}
         for one in here.versions:
             local.setdefault(one.key, []).append(one)
-        if cut and until == cut and len(local) > 1:
-            del local[cut]
-            until = next(reversed(local))
+        if here.next_version and until == here.next_key:  # the page ends within this key
+            local[until] = [*await local_versions(self._objects, job.bucket, until, asked.deadline)]
         deleted = await self._job_store.deleted(
             job.bucket, after, until or "", deadline=asked.deadline
         )
@@ -187,31 +199,34 @@ class MergedListing:
                     local=tuple(local.get(key, ())),
                     deleted=frozenset(deleted.get(key, ())),
                 )
-                if versions := _as_one(diff):
+                if versions := self._as_one(diff):
                     rows[key] = versions
         return _Merged(tuple(rows[name] for name in sorted(rows, key=str.encode)), until)
+
+    def _as_one(self, diff: KeyDiff) -> tuple[ListedVersion, ...]:
+        """All versions of a key, wherever they are now, the newest first."""
+        missing = [
+            _record_of(one, self._importer.identity(one))
+            for one, state, _ in diff.states()
+            if state is VersionState.MISSING
+        ]
+        every = sorted([*missing, *(one.record for one in diff.local)], key=place_of)
+        return tuple(
+            ListedVersion(
+                key=diff.key,
+                version_id=record.version_id or NULL,
+                is_latest=number == 0,
+                record=record,
+            )
+            for number, record in enumerate(every)
+        )
 
 
 def _reaches(name: str, until: str | None) -> bool:
     return until is None or name.encode() <= until.encode()
 
 
-def _as_one(diff: KeyDiff) -> tuple[ListedVersion, ...]:
-    """All versions of a key, wherever they are now, the newest first."""
-    missing = [_record_of(one) for one, state, _ in diff.states() if state is VersionState.MISSING]
-    every = sorted([*missing, *(one.record for one in diff.local)], key=place_of)
-    return tuple(
-        ListedVersion(
-            key=diff.key,
-            version_id=record.version_id or NULL,
-            is_latest=number == 0,
-            record=record,
-        )
-        for number, record in enumerate(every)
-    )
-
-
-def _record_of(one: SourceVersion) -> Record:
+def _record_of(one: SourceVersion, system: dict[str, str]) -> Record:
     """A version there, as far as its listing shows it."""
     return Record(
         epoch=ep.ZERO,
@@ -221,7 +236,8 @@ def _record_of(one: SourceVersion) -> Record:
         version_id="" if one.is_null else one.place,
         size=one.size,
         etag=one.etag,
-        system={PLACE: one.place.removesuffix(NULL_PLACE)} if one.is_null else {},
+        headers={CLASS_HEADER: REDUCED} if one.storage_class == REDUCED else {},
+        system=system | ({PLACE: one.place.removesuffix(NULL_PLACE)} if one.is_null else {}),
     )
 
 

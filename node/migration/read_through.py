@@ -11,9 +11,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast
 
+from node.buckets.encryption import check_customer_key
 from node.buckets.registry import Buckets
 from node.errors import (
     CodedError,
@@ -26,18 +28,19 @@ from node.errors import (
 )
 from node.limits import MIGRATION_AT_ONCE, MIGRATION_PASSED_BYTES
 from node.migration.fetcher import Fetcher, Wanted
-from node.migration.importer import Importer, by_client, origin_of
+from node.migration.importer import Importer, by_client
 from node.migration.job import MIGRATION
 from node.migration.job_store import JobStore
+from node.migration.key_diff import marks_of
 from node.migration.merged_listing import MergedListing
-from node.migration.source_versions import mark_of
+from node.migration.source_description import kept_headers
 from node.model.conditions import check_read
 from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, Deletion, Gone, Reading
-from node.model.versions import VERSIONING
+from node.model.versions import NULL, VERSIONING
 from node.objects.reader import resolve_range
 from node.objects.service import Objects
 from node.protocol import record as records
-from node.protocol.record import Record
+from node.protocol.record import Part, Record
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -62,7 +65,7 @@ class ReadThrough:
         self._job_store = job_store
         self._importer = importer
         self._fetcher = fetcher
-        listing = MergedListing(objects, buckets, job_store, fetcher, self._migrates)
+        listing = MergedListing(objects, buckets, job_store, importer, fetcher, self._migrates)
         self.list_objects, self.list_versions = listing.objects, listing.versions
         self.protect = self._of_version(objects.protect)
         self.copy_part = self._of_version(objects.copy_part)
@@ -135,22 +138,30 @@ class ReadThrough:
         except (NoSuchKey, NoSuchVersion) as error:
             if not await self._migrates(bucket, deadline):
                 raise
-            if isinstance(error, Deleted):
-                if await self._has_versions(bucket, deadline):
-                    raise
-                raise NoSuchKey(key=key) from None  # see Importer.hide
-            wanted = await self._fetcher.missing(bucket, key, version, deadline=deadline)
-            if wanted is None:
-                raise
-        if pass_on is not None and wanted.one.size > MIGRATION_PASSED_BYTES:
-            return await pass_on(wanted)
-        await self._fetcher.fetch(bucket, wanted, deadline=deadline)
+            is_deleted = isinstance(error, Deleted)
+        if not is_deleted and (
+            wanted := await self._fetcher.missing(bucket, key, version, deadline=deadline)
+        ):
+            if pass_on is not None and wanted.one.size > MIGRATION_PASSED_BYTES:
+                return await pass_on(wanted)
+            await self._fetcher.fetch(bucket, wanted, deadline=deadline)
+            with suppress(NoSuchKey, NoSuchVersion):
+                return await ask()
+            if await self._fetcher.missing(bucket, key, version, deadline=deadline):
+                raise Unavailable(f"{key} changed at the source while it was being copied")
         try:
-            return await ask()
-        except (NoSuchKey, NoSuchVersion):
-            if await self._fetcher.missing(bucket, key, version, deadline=deadline) is None:
+            return (
+                await ask()
+            )  # nothing is missing now, but it may have arrived since the last attempt
+        except Deleted:
+            if await self._has_versions(bucket, deadline):
                 raise
-            raise Unavailable(f"{key} is being copied by another node") from None
+            raise NoSuchKey(key=key) from None  # see Importer.hide
+
+    def _as_copied(self, wanted: Wanted, there: Record) -> Record:
+        """Returns a version at the source as clients will see its copy."""
+        system = there.system | self._importer.identity(wanted.one)
+        return records.replace(there, headers=kept_headers(there), system=system)
 
     # ---- reading --------------------------------------------------------------------------------
     async def head(
@@ -168,9 +179,7 @@ class ReadThrough:
             )
 
         async def pass_on(wanted: Wanted) -> Record:
-            record = await wanted.source.describe(wanted.one)
-            if "-" in wanted.one.etag:
-                record = records.replace(record, parts=await wanted.source.parts(wanted.one))
+            record = self._as_copied(wanted, await wanted.source.describe(wanted.one))
             check_read(record, conditions)
             return record
 
@@ -203,9 +212,11 @@ class ReadThrough:
         async def pass_on(wanted: Wanted) -> Reading:
             self._fetcher.begin(bucket, wanted)
             reading = await wanted.source.open(wanted.one)
+            reading.record = self._as_copied(wanted, reading.record)
             check_read(reading.record, conditions)
-            if part_number is not None and "-" in wanted.one.etag:
-                parts = await wanted.source.parts(wanted.one)
+            check_customer_key(reading.record, customer_key)
+            if part_number is not None:
+                parts = await wanted.source.parts(wanted.one) or (Part(1, wanted.one.size, b"", 1),)
                 reading.record = records.replace(reading.record, parts=parts)
             return reading.part(*resolve_range(reading.record, byte_range, part_number))
 
@@ -260,18 +271,17 @@ class ReadThrough:
             return await delete()
         await self._copy_for(bucket, key, conditions, deadline)
         if not await self._has_versions(bucket, deadline):
-            if conditions:
-                await delete()
-            return await self._importer.hide(bucket, key, deadline=deadline)
+            if version not in ("", NULL):  # no such version exists, and the key must stay
+                return await delete()
+            return await self._importer.hide(bucket, key, conditions=conditions, deadline=deadline)
         if not version:
             return await delete()
-        wanted = await self._fetcher.missing(bucket, key, version, deadline=deadline)
+        wanted = await self._fetcher.missing(bucket, key, version, deleting=True, deadline=deadline)
         if wanted is not None:  # it may be retained, which has to be known here
             await self._fetcher.fetch(bucket, wanted, deadline=deadline)
         there = await self._objects.version(bucket, key, version, deadline=deadline)
-        origin = None if there is None else origin_of(there)
-        if there is not None and origin is not None:
-            for mark in {mark_of(there), origin.mark}:
+        if there is not None:
+            for mark in marks_of(there):
                 await self._job_store.note_deleted(bucket, key, mark, deadline=deadline)
         return await delete()
 

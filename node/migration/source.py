@@ -1,44 +1,34 @@
 """The bucket that is migrated, at its endpoint: lists, reads, describes. Nothing here writes there.
 
-An object is read in ranges, each a request of its own: every wait is bounded, a break costs one range, and the ETag
-is a condition, so bytes of two versions never mix. Who asks too much is rejected with 503 SlowDown and asks again,
-slower; where the endpoint fails for good, a breaker keeps others from waiting for it. Who reads for a client does not
-try again.
+An object is read in ranges, each a request of its own: every wait is bounded and a break costs one range. The ETag of
+each response is checked, so the bytes of two versions never mix. Background work repeats a request that the source
+rejects with 503 SlowDown; a read for a client does not. A breaker keeps requests from waiting for a dead source.
 """
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from dataclasses import dataclass, replace
+from functools import partial
 
 from node.errors import CodedError, PreconditionFailed, TargetFailed
 from node.features.remote import Endpoints, Pairs, RemoteBucket, UnknownEndpoint, refusal
-from node.limits import MIB, MIGRATION_KEY_VERSIONS, MIGRATION_RANGE_BYTES
+from node.limits import MIB, MIGRATION_RANGE_BYTES
 from node.migration.job import Job
-from node.migration.source_listing import RawPage, document, page_of, time_ns
-from node.migration.source_versions import SourceVersion, by_key
+from node.migration.source_description import losses_in, record_of
+from node.migration.source_listing import document
+from node.migration.source_pages import PLAIN, SourcePages
+from node.migration.source_parts import part_count, parts_of
+from node.migration.source_versions import SourceVersion
 from node.model.objects import MemoryCredit
-from node.model.protection import UNPROTECTED, Mode, Protection, written_with
-from node.protocol import epoch as ep
-from node.protocol.record import Kind, Part, Record
+from node.protocol import record as records
+from node.protocol.record import Part, Record
 from node.runtime.http import Answer
 from node.runtime.ports import Clock
-from node.s3.messages import headers as wire
+from node.s3.messages.codec import strip_etag
 
-_LISTING_BYTES = 8 * MIB
 _GONE = (404, 405, 412)  # the version that was listed is there no more, or is another one
 _DENIED = b"<Code>AccessDenied</Code>"
-_PLAIN = {"accept-encoding": "identity"}
-
-
-@dataclass(frozen=True, slots=True)
-class Page:
-    """Whole keys with all their versions; it goes on behind `after`, None: nowhere."""
-
-    keys: dict[str, tuple[SourceVersion, ...]]
-    prefixes: tuple[str, ...]
-    after: str | None
-
+_WITH_CHECKSUM = {"x-amz-checksum-mode": "ENABLED"}
 
 Rest = Callable[[float], Awaitable[None]]
 
@@ -71,100 +61,64 @@ class Source:
         self.versioned = versioned
         self._rest = rest
         self._clock = clock
+        pages = SourcePages(name, bucket, versioned)
+        self.page, self.key = pages.page, pages.key
 
-    # ---- listing --------------------------------------------------------------------------------
-    async def page(
-        self, after: str = "", *, prefix: str = "", delimiter: str = "", limit: int = 1000
-    ) -> Page:
-        """The versions of a key are never cut apart."""
-        raw = await self._raw(after, "", prefix, delimiter, limit)
-        versions = list(raw.versions)
-        while raw.next_key is not None:
-            last = versions[-1].key if versions else ""
-            whole = [one for one in versions if one.key != last]
-            if not self.versioned or raw.next_key != last:
-                return Page(by_key(versions), raw.prefixes, raw.next_key)
-            if whole or raw.prefixes:
-                behind = max([one.key for one in whole[-1:]] + [*raw.prefixes], key=str.encode)
-                return Page(by_key(whole), raw.prefixes, behind)
-            if len(versions) > MIGRATION_KEY_VERSIONS:
-                raise CodedError("InvalidRequest", f"{last} has too many versions")
-            raw = await self._raw(last, raw.next_version, prefix, delimiter, 1000)
-            versions += raw.versions
-        return Page(by_key(versions), raw.prefixes, None)
-
-    async def key(self, key: str) -> tuple[SourceVersion, ...]:
-        """All versions of one key, the newest first."""
-        found: list[SourceVersion] = []
-        after, version = "", ""
-        while len(found) <= MIGRATION_KEY_VERSIONS:
-            raw = await self._raw(after, version, key, "", 100)
-            found += [one for one in raw.versions if one.key == key]
-            if raw.next_key is None or raw.next_key != key or not self.versioned:
-                break
-            after, version = raw.next_key, raw.next_version
-        return by_key(found).get(key, ())
-
-    async def _raw(
-        self, after: str, version: str, prefix: str, delimiter: str, limit: int
-    ) -> RawPage:
-        asked = {"encoding-type": "url", "max-keys": str(limit), "prefix": prefix}
-        if delimiter:
-            asked["delimiter"] = delimiter
-            if after.endswith(delimiter):  # behind all that is in a folder
-                after += "\U0010ffff"
-        if self.versioned:
-            asked |= {"versions": "", "key-marker": after, "version-id-marker": version}
-        else:
-            asked |= {"list-type": "2", "start-after": after}
-        query = tuple((name, text) for name, text in asked.items() if text or name == "versions")
-        answer = await self.bucket.call("GET", "", query, _PLAIN, max_bytes=_LISTING_BYTES)
-        try:
-            return page_of(answer.body, with_versions=self.versioned)
-        except TargetFailed as error:
-            raise TargetFailed(f"{self.name} {error}") from None
-
-    # ---- objects --------------------------------------------------------------------------------
     async def open(self, one: SourceVersion) -> SourceReading:
-        """The version with its headers and its first bytes. Changed; CodedError: it is not for us."""
-        end = min(one.size, MIGRATION_RANGE_BYTES)
-        headers = {} if end == one.size else {"range": f"bytes=0-{end - 1}"}
-        answer = await self._object("GET", one, (), headers)
-        if len(answer.body) != end:
+        """Returns the version with its description. Raises Changed, or CodedError if the source refuses it.
+
+        A small object costs one request. A large one starts with a HEAD, because a range comes without the checksum.
+        """
+        is_small = one.size <= MIGRATION_RANGE_BYTES
+        answer = await self._object("GET" if is_small else "HEAD", one, _WITH_CHECKSUM)
+        if is_small and len(answer.body) != one.size:
             raise Changed()
         record = await self._described(one, answer.headers)
-        return SourceReading(self, one, record, 0, record.size, answer.body)
+        return SourceReading(self, one, record, 0, one.size, answer.body, losses_in(answer.headers))
 
     async def may_read(self, one: SourceVersion) -> bool:
-        answer = await self.bucket.ask("HEAD", one.key, _version(one), _PLAIN)
+        answer = await self._ask(one, "HEAD", (), {})
         return answer.status not in (401, 403)
 
     async def describe(self, one: SourceVersion) -> Record:
-        return await self._described(one, (await self._object("HEAD", one)).headers)
+        """Returns the version's headers, metadata, tags, protection, encryption, checksum and parts."""
+        answer = await self._object("HEAD", one, _WITH_CHECKSUM)
+        record = await self._described(one, answer.headers)
+        return records.replace(record, parts=await self.parts(one))
+
+    async def parts(self, one: SourceVersion) -> tuple[Part, ...]:
+        """Returns the parts of a multipart object, or () for any other or if the source does not reveal them."""
+        count = part_count(one.etag)
+        return await parts_of(partial(self._ask, one), one.size, count) if count else ()
 
     async def range(self, one: SourceVersion, start: int, end: int) -> bytes:
         began = self._clock.monotonic()
-        answer = await self._object("GET", one, (), {"range": f"bytes={start}-{end - 1}"})
+        answer = await self._object("GET", one, {"range": f"bytes={start}-{end - 1}"})
         if len(answer.body) != end - start:
             raise Changed()
         await self._rest(self._clock.monotonic() - began)
         return answer.body
 
-    async def _object(
-        self,
-        method: str,
-        one: SourceVersion,
-        query: Pairs = (),
-        headers: Mapping[str, str] | None = None,
+    async def _ask(
+        self, one: SourceVersion, method: str, query: Pairs, headers: Mapping[str, str]
     ) -> Answer:
-        same = {"if-match": f'"{one.etag}"'} if one.etag and not query else {}
-        answer = await self.bucket.ask(
+        return await self.bucket.ask(
             method,
             one.key,
             (*query, *_version(one)),
-            {**_PLAIN, **same, **(headers or {})},
+            {**PLAIN, **headers},
             max_bytes=MIGRATION_RANGE_BYTES + MIB,
         )
+
+    async def _object(self, method: str, one: SourceVersion, headers: Mapping[str, str]) -> Answer:
+        # SeaweedFS compares If-Match with the current version, whichever version the request names.
+        same = {"if-match": f'"{one.etag}"'} if one.etag and not one.version else {}
+        answer = self._successful(await self._ask(one, method, (), {**same, **headers}))
+        if one.etag and strip_etag(answer.headers.get("etag") or one.etag) != one.etag:
+            raise Changed()
+        return answer
+
+    def _successful(self, answer: Answer) -> Answer:
         if 200 <= answer.status < 300:
             return answer
         error = refusal(answer)
@@ -172,65 +126,20 @@ class Source:
             raise CodedError("AccessDenied", f"{self.name} {error}")
         if isinstance(error, TargetFailed):
             raise TargetFailed(f"{self.name} {error}")
+        if answer.status == 400:
+            hint = "an object with SSE-C cannot be read without the client's key"
+            raise CodedError(error.code, f"{self.name} {error}; {hint}")
         raise Changed() if answer.status in _GONE else error
 
     async def _described(self, one: SourceVersion, headers: Mapping[str, str]) -> Record:
         tags: dict[str, str] = {}
         if headers.get("x-amz-tagging-count", "0") != "0":
-            answer = await self._object("GET", one, (("tagging", ""),))
+            answer = self._successful(await self._ask(one, "GET", (("tagging", ""),), {}))
             tags = {
                 tag.findtext("{*}Key", ""): tag.findtext("{*}Value", "")
                 for tag in document(answer.body).iterfind("{*}TagSet/{*}Tag")
             }
-        return Record(
-            epoch=ep.ZERO,
-            base=ep.ZERO,
-            kind=Kind.OBJECT,
-            mtime_ns=one.mtime_ns,
-            version_id="" if one.is_null else one.place,
-            size=one.size,
-            etag=one.etag,
-            headers=wire.stored_headers(headers),
-            metadata=wire.metadata(headers),
-            tags=tags,
-            system=written_with(protection_of(headers)),
-        )
-
-    async def parts(self, one: SourceVersion) -> tuple[Part, ...]:
-        """Of an object that came in parts; () where the endpoint does not tell them apart.
-
-        Most have parts of one size and a rest: then two questions say it all, and the ETag proves it.
-        """
-        count = int(one.etag.rpartition("-")[2])
-        first = await self._part_size(one, 1, count)
-        if first is None:
-            return ()
-        rest = one.size - first * (count - 1)
-        sizes = [first] * (count - 1) + [rest]
-        last = first if count == 1 else await self._part_size(one, count, count)
-        if last != rest:
-            others = [await self._part_size(one, number, count) for number in range(2, count + 1)]
-            sizes = [first] + [size or 0 for size in others]
-        if sum(sizes) != one.size or min(sizes) < 0:
-            return ()
-        return tuple(Part(number, size, b"", 1) for number, size in enumerate(sizes, start=1))
-
-    async def _part_size(self, one: SourceVersion, number: int, count: int) -> int | None:
-        answer = await self._object("HEAD", one, (("partNumber", str(number)),))
-        if answer.headers.get("x-amz-mp-parts-count") != str(count):
-            return None
-        return int(answer.headers.get("content-length", "0"))
-
-
-def protection_of(headers: Mapping[str, str]) -> Protection:
-    """What an object's headers say of its retention and legal hold."""
-    mode = headers.get("x-amz-object-lock-mode")
-    until = headers.get("x-amz-object-lock-retain-until-date")
-    hold = headers.get("x-amz-object-lock-legal-hold")
-    found = UNPROTECTED
-    if mode and until:
-        found = replace(found, mode=Mode(mode), until_ns=time_ns(until))
-    return replace(found, legal_hold=hold == "ON") if hold else found
+        return record_of(one, headers, tags)
 
 
 def _version(one: SourceVersion) -> Pairs:
@@ -248,26 +157,28 @@ class SourceReading:
         start: int,
         end: int,
         head: bytes = b"",
+        lost: tuple[str, ...] = (),
     ) -> None:
-        """`head`: the object's first bytes, where they came along."""
+        """`head`: the object's first bytes, where they came along. `lost`: attributes that a copy cannot have."""
+        self.lost = lost
         self.record = record
         self.start = start
         self.end = end
         self.least_bytes = min(end - start, MIGRATION_RANGE_BYTES)
         self._source = source
-        self._one = one
+        self.version = one
         self._head = head
 
     @property
     def key(self) -> str:
-        return self._one.key
+        return self.version.key
 
     def part(self, start: int, end: int) -> SourceReading:
-        return SourceReading(self._source, self._one, self.record, start, end, self._head)
+        return SourceReading(self._source, self.version, self.record, start, end, self._head)
 
     def anew(self) -> SourceReading:
         """All of it, read once more."""
-        return SourceReading(self._source, self._one, self.record, 0, self.record.size)
+        return SourceReading(self._source, self.version, self.record, 0, self.record.size)
 
     async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
         at = self.start
@@ -278,7 +189,7 @@ class SourceReading:
         self._head = b""
         while at < self.end:
             upto = min(at + MIGRATION_RANGE_BYTES, self.end)
-            yield await self._source.range(self._one, at, upto)
+            yield await self._source.range(self.version, at, upto)
             at = upto
 
     async def close(self) -> None:

@@ -1,4 +1,4 @@
-"""What ListObjectVersions and ListObjectsV2 answer, as values. Endpoints differ in small things; see each remark."""
+"""Parses the responses of ListObjectVersions and ListObjectsV2. No I/O."""
 
 from __future__ import annotations
 
@@ -13,19 +13,29 @@ from node.errors import TargetFailed
 from node.migration.source_versions import SourceVersion
 from node.s3.messages.codec import strip_etag
 
+Markers = tuple[tuple[str, str], ...]
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RawPage:
-    """`next_key` None: it was the last one."""
+    """One response, in the source's order.
+
+    `markers` are the query parameters that request the next page, or None on the last page. Their values are opaque:
+    MinIO's NextKeyMarker, for example, is not a key.
+    """
 
     versions: tuple[SourceVersion, ...]
-    prefixes: tuple[str, ...] = ()
-    next_key: str | None = None
-    next_version: str = ""
+    prefixes: tuple[str, ...]
+    markers: Markers | None
+
+    @property
+    def names(self) -> list[str]:
+        """The keys and common prefixes."""
+        return [*(one.key for one in self.versions), *self.prefixes]
 
 
 def document(data: bytes) -> Element:
-    """TargetFailed where it is none: a proxy in between, or an answer that was cut off."""
+    """Raises TargetFailed if the data is not XML, such as a proxy's error page or a response that was cut off."""
     try:
         root: Element = fromstring(data)
     except ParseError:
@@ -34,48 +44,70 @@ def document(data: bytes) -> Element:
 
 
 def page_of(data: bytes, *, with_versions: bool) -> RawPage:
+    """Raises TargetFailed unless the response says whether and where the listing continues."""
     root = document(data)
-    decode = unquote_plus if _text(root, "EncodingType") == "url" else str
-    names = ("Version", "DeleteMarker") if with_versions else ("Contents",)
-    found = [
-        _version(element, decode(_text(element, "Key")))
-        for element in root
-        if element.tag.rpartition("}")[2] in names
-    ]
-    # Delete markers stand among the versions, or all behind them.
-    versions = tuple(sorted(found, key=lambda one: one.key.encode()))
-    prefixes = tuple(decode(_text(one, "Prefix")) for one in root.iterfind("{*}CommonPrefixes"))
-    if _text(root, "IsTruncated").lower() != "true":
-        return RawPage(versions=versions, prefixes=prefixes)
-    last = max([one.key for one in versions] + list(prefixes), key=str.encode, default="")
-    following = decode(_text(root, "NextKeyMarker")) or last
-    if not following:
-        raise TargetFailed("cut a listing off without saying where it goes on")
-    version = _text(root, "NextVersionIdMarker")
-    return RawPage(versions=versions, prefixes=prefixes, next_key=following, next_version=version)
+    fields = _fields(root)
+    truncated = fields.get("IsTruncated", "").strip().lower()
+    if truncated not in ("true", "false"):
+        raise TargetFailed("returned a listing that does not say whether it is complete")
+    decode = unquote_plus if fields.get("EncodingType") == "url" else str
+    wanted = ("Version", "DeleteMarker") if with_versions else ("Contents",)
+    versions, prefixes = [], []
+    for element in root:
+        if (name := _name(element)) in wanted:
+            entry = _fields(element)
+            versions.append(_version(entry, decode(entry.get("Key", "")), name == "DeleteMarker"))
+        elif name == "CommonPrefixes":
+            prefixes += [decode(one.text or "") for one in element if _name(one) == "Prefix"]
+    markers: Markers | None = None
+    if truncated == "true":
+        if with_versions:
+            markers = (
+                ("key-marker", decode(fields.get("NextKeyMarker", ""))),
+                ("version-id-marker", fields.get("NextVersionIdMarker", "")),
+            )
+        else:
+            markers = (("continuation-token", fields.get("NextContinuationToken", "")),)
+        if not markers[0][1]:
+            raise TargetFailed("truncated a listing without a continuation marker")
+    return RawPage(versions=tuple(versions), prefixes=tuple(prefixes), markers=markers)
 
 
-def _version(element: Element, key: str) -> SourceVersion:
+def _version(fields: dict[str, str], key: str, is_marker: bool) -> SourceVersion:
+    if not key:
+        raise TargetFailed("listed an object without a key")
     return SourceVersion(
         key=key,
-        version=_text(element, "VersionId"),
-        etag=strip_etag(_text(element, "ETag")),
-        size=int(_text(element, "Size") or 0),
-        mtime_ns=time_ns(_text(element, "LastModified")),
-        is_marker=element.tag.endswith("DeleteMarker"),
-        is_latest=_text(element, "IsLatest").lower() != "false",
+        version=fields.get("VersionId", ""),
+        etag=strip_etag(fields.get("ETag", "")),
+        size=integer(fields.get("Size") or "0"),
+        mtime_ns=time_ns(fields.get("LastModified", "")),
+        is_marker=is_marker,
+        is_latest=fields.get("IsLatest", "").lower() != "false",
+        storage_class=fields.get("StorageClass", ""),
     )
 
 
+def integer(text: str) -> int:
+    """Parses a size or a count. Raises TargetFailed if the text is not one."""
+    if not (text.isascii() and text.strip().isdigit() and len(text) <= 20):
+        raise TargetFailed(f"returned an invalid number: {text[:40]!r}")
+    return int(text)
+
+
 def time_ns(text: str) -> int:
-    """Of an ISO date, exact to what it says."""
+    """Parses an ISO date without rounding it."""
     try:
         when = datetime.fromisoformat(text)
     except ValueError:
-        raise TargetFailed(f"names a date that is none: {text[:40]!r}") from None
+        raise TargetFailed(f"returned an invalid date: {text[:40]!r}") from None
     when = when if when.tzinfo else when.replace(tzinfo=UTC)
     return int(when.timestamp()) * 1_000_000_000 + when.microsecond * 1000
 
 
-def _text(element: Element, name: str) -> str:
-    return (element.findtext(f"{{*}}{name}") or "").strip("\n")
+def _name(element: Element) -> str:
+    return element.tag.rpartition("}")[2]
+
+
+def _fields(element: Element) -> dict[str, str]:
+    return {_name(child): child.text or "" for child in element}

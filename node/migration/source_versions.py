@@ -7,16 +7,22 @@ and however often, makes the same one. Versions of one moment are set a microsec
 
 from __future__ import annotations
 
-import hashlib
-import re
-from collections.abc import Iterable, Sequence
+import heapq
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
-from uuid import UUID
 
-from node.model.versions import LAST, NULL, NULL_PLACE, place_of, time_of
+from node.model.versions import (
+    LAST,
+    NULL,
+    NULL_PLACE,
+    is_own_id,
+    mark_in,
+    place_of,
+    source_mark,
+    time_of,
+)
 from node.protocol.record import Record
 
-_OWN = re.compile(r"[0-9a-f]{48}")
 _NO_MARK = "0" * 32
 
 
@@ -31,12 +37,13 @@ class SourceVersion:
     mtime_ns: int
     is_marker: bool = False
     is_latest: bool = False
+    storage_class: str = ""
     place: str = ""
 
     @property
     def mark(self) -> str:
         """What tells it from the other versions of its key."""
-        return self.place[16:48]
+        return mark_in(self.place)
 
     @property
     def is_null(self) -> bool:
@@ -45,41 +52,42 @@ class SourceVersion:
 
 def mark_of(record: Record) -> str:
     """The same of a version here."""
-    return place_of(record)[16:48]
+    return mark_in(place_of(record))
 
 
 def placed(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, ...]:
-    """All versions of one key, the newest first, each with its place."""
+    """Returns all versions of one key, the newest first, each with its place. They come in the listing's order."""
     known = list(versions)
-    if all(_OWN.fullmatch(one.version) for one in known):
+    if all(is_own_id(one.version) for one in known):
         found = [replace(one, place=one.version) for one in known]
         return tuple(sorted(found, key=lambda one: one.place))
-    known.sort(key=lambda one: (one.mtime_ns, one.is_latest), reverse=True)
     result: list[SourceVersion] = []
     moment = 0
-    for one in reversed(known):
+    for one in reversed(_newest_first(known)):
         moment = max(one.mtime_ns // 1000, moment + 1)
-        if _OWN.fullmatch(one.version):  # beside a null version, of before they were on
+        if is_own_id(
+            one.version
+        ):  # beside a null version, or beside versions that were migrated there
             moment = max(moment, time_of(one.version))
             place = one.version
         else:
-            place = f"{LAST - moment:016x}{_mark(one.version)}"
+            place = f"{LAST - moment:016x}{_NO_MARK if one.is_null else source_mark(one.version)}"
         result.append(replace(one, place=place + (NULL_PLACE if one.is_null else "")))
     return tuple(reversed(result))
 
 
-def _mark(version: str) -> str:
-    if version in ("", NULL):
-        return _NO_MARK
-    try:
-        return UUID(version).hex  # as MinIO has them: an operator finds one again by it
-    except ValueError:
-        return hashlib.blake2b(version.encode(), digest_size=16).hexdigest()
+def _newest_first(listed: list[SourceVersion]) -> list[SourceVersion]:
+    """Keeps the listing's order, which holds even where times are equal or a clock went back.
 
-
-def by_key(versions: Sequence[SourceVersion]) -> dict[str, tuple[SourceVersion, ...]]:
-    """Those of each key, with their places, in the order of the keys."""
-    found: dict[str, list[SourceVersion]] = {}
-    for one in versions:
-        found.setdefault(one.key, []).append(one)
-    return {key: placed(found[key]) for key in sorted(found, key=str.encode)}
+    Some sources list delete markers or the null version apart from the others, so these are merged in by time.
+    """
+    if len(listed) == 1:
+        return listed
+    runs: dict[tuple[bool, bool], list[tuple[int, SourceVersion]]] = {}
+    for position, one in enumerate(listed):
+        runs.setdefault((one.is_marker, one.is_null), []).append((position, one))
+    for run in runs.values():
+        if run[-1][1].is_latest and not run[0][1].is_latest:  # the source lists the oldest first
+            run[:] = [(-position, one) for position, one in reversed(run)]
+    merged = heapq.merge(*runs.values(), key=lambda each: (-each[1].mtime_ns, each[0]))
+    return sorted((one for _, one in merged), key=lambda one: not one.is_latest)

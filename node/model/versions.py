@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
+import re
 from typing import TypeGuard
+from uuid import UUID
 
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
@@ -25,10 +28,57 @@ NULL_PLACE = "n"  # behind the place of a null version
 
 PLACE = "place"  # of a null version that was written after others, in its annotations
 
+# Annotations of a version that a migration copied: its ETag at the source, its id there, and a flag that clients see
+# this id. Commit ebd8a24 wrote only the first.
+ORIGIN, SOURCE_ID, SHOWS_SOURCE_ID = "origin", "source-id", "source-id-shown"
+
+_OWN_ID = re.compile(r"[0-9a-f]{48}")
+# The ids of other servers: MinIO's UUIDs, and the 31 or more characters of SeaweedFS, Ceph and AWS.
+_SOURCE_ID = re.compile(r"[A-Za-z0-9._+/=-]{31,1024}")
+
 
 def public_id(record: Record) -> str:
-    """A version's id as clients know it."""
+    """Returns the id by which every node finds a version. Responses to clients carry `shown_id`."""
     return record.version_id or NULL
+
+
+def shown_id(record: Record) -> str:
+    """Returns the id that clients see, which for a migrated version is the one it had at the source."""
+    if SHOWS_SOURCE_ID in record.system:
+        return record.system[SOURCE_ID]
+    return record.version_id or NULL
+
+
+def is_own_id(version_id: str) -> bool:
+    return _OWN_ID.fullmatch(version_id) is not None
+
+
+def is_source_id(version_id: str) -> bool:
+    """Returns whether the text can be an id that another server gave a version."""
+    return not is_own_id(version_id) and _SOURCE_ID.fullmatch(version_id) is not None
+
+
+def source_mark(source_id: str) -> str:
+    """Returns the 32 hex digits that stand for a source's id in the place of the copy."""
+    try:
+        return UUID(source_id).hex
+    except ValueError:
+        return hashlib.blake2b(source_id.encode(), digest_size=16).hexdigest()
+
+
+def mark_in(place: str) -> str:
+    """Returns the part of a place that distinguishes a version from the others of its key."""
+    return place[16:48]
+
+
+def has_id(record: Record, version_id: str) -> bool:
+    """Returns whether `version_id` names this version, either here or at the source that it was migrated from."""
+    if public_id(record) == version_id:
+        return True
+    if source_id := record.system.get(SOURCE_ID):
+        return source_id == version_id
+    is_copy = ORIGIN in record.system or SOURCE_ID in record.system
+    return is_copy and mark_in(record.version_id) == source_mark(version_id)
 
 
 def is_version(record: Record | None) -> TypeGuard[Record]:

@@ -43,6 +43,7 @@ from node.model.checksums import (
 from node.model.encryption import SEALS
 from node.model.listings import CompletedPart, PartInfo, UploadInfo
 from node.model.objects import Body, NewObject
+from node.model.versions import ORIGIN
 from node.objects.upload_records import ID_BYTES, UploadRecords, part_name, upload_info, upload_name
 from node.protocol import record as records
 from node.protocol.record import Kind, Part, Record
@@ -168,6 +169,7 @@ class Multipart:
         check_algorithm(algorithm, body.checksum)
         body.want(algorithm or DEFAULT)
         check_customer_key(upload, customer_key, writes=True)
+        await self._encrypter.verify(upload)
         object_key = await self._encrypter.key_of(upload, customer_key)
         sealing = None if object_key is None else self._encrypter.sealing(body, object_key)
         view = self._cluster.view(bucket, key)
@@ -245,11 +247,13 @@ class Multipart:
         algorithm = upload.system.get("checksum_algorithm", "")
         made_for = upload.system.get("checksum_type", "")
         check_completion(algorithm, made_for, kind, ((p.number, p.checksums) for p in parts))
+        # A migration keeps the parts that the source has, and some servers accept smaller ones than S3.
+        least_bytes = 0 if ORIGIN in upload.system else MIN_PART_BYTES
         try:
             there = await self._uploads.parts(upload_id, deadline)
-            self._chosen(parts, there)
+            self._chosen(parts, there, least_bytes)
             await self._carry_home(view, info.name, key, upload_id, parts, there, deadline)
-            found = self._chosen(parts, there)
+            found = self._chosen(parts, there, least_bytes)
         except InvalidPart:
             # A repetition may meet its own clean-up half done, or one that a power-off cut short.
             with suppress(NoSuchUpload):
@@ -258,7 +262,9 @@ class Multipart:
                 return done
             raise
         check_size(sum(part.size for part in found), size)
-        encrypted = completed(upload, (there[part.number] for part in parts))
+        encrypted = await self._encrypter.renewed(
+            completed(upload, (there[part.number] for part in parts))
+        )
         combined = upload.checksums or combine(algorithm, made_for, found, checksums)
         kept = tuple(
             records.replace(
@@ -371,7 +377,9 @@ class Multipart:
         return record
 
     @staticmethod
-    def _chosen(parts: tuple[CompletedPart, ...], there: dict[int, Record]) -> list[Part]:
+    def _chosen(
+        parts: tuple[CompletedPart, ...], there: dict[int, Record], least_bytes: int
+    ) -> list[Part]:
         if not parts:
             raise InvalidPart()
         numbers = [part.number for part in parts]
@@ -392,7 +400,7 @@ class Multipart:
             else:  # an empty part has no shard files that the object could name
                 found.append(Part(wanted.number, 0, b"", 1, record.etag, record.checksums))
         for part in found[:-1]:
-            if part.size < MIN_PART_BYTES:
+            if part.size < least_bytes:
                 raise EntityTooSmall(part=str(part.number), size=str(part.size))
         if sum(part.size for part in found) > MAX_OBJECT_BYTES:
             raise EntityTooLarge()

@@ -20,9 +20,9 @@ from node.model.objects import Gone
 from node.model.protection import OBJECT_LOCK, at_birth
 from node.model.versions import (
     ENABLED,
-    NULL,
     VERSION_PREFIX,
     VERSIONING,
+    is_own_id,
     is_version,
     place_of,
     public_id,
@@ -258,7 +258,7 @@ class VersionRemovals:
             elif is_version(older.record):
                 if CLAIMED not in older.record.system and is_settled_base(older):
                     versions[number] = _Version(older, older.record, False)
-            elif one.version != NULL:  # a kept null version has a place of its own
+            elif is_own_id(one.version):  # "null" and the ids of a source do not give the place
                 absent.add(number)
         return versions, absent
 

@@ -23,7 +23,7 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
 from node.buckets.listing import Lister, decoded
-from node.errors import LockContended
+from node.errors import LockContended, PreconditionFailed
 from node.limits import COMMIT_ATTEMPTS
 from node.model.buckets import BucketInfo
 from node.model.conditions import Condition, Overtaken, unchanged
@@ -36,12 +36,15 @@ from node.model.versions import (
     PLACE,
     VERSION_PREFIX,
     VERSIONING,
+    has_id,
+    is_source_id,
     is_version,
     next_id,
     place_of,
     public_id,
 )
 from node.objects.same_data import SameData, Shards
+from node.objects.source_ids import SourceIds
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
@@ -131,6 +134,7 @@ class Versions:
         self._lister = lister
         self._same_data = same_data
         self._migrator = migrator
+        self._source_ids = SourceIds(lister)
 
     # ---- writing --------------------------------------------------------------------------------
     async def replace(
@@ -209,6 +213,46 @@ class Versions:
         assert written is not None
         return written
 
+    async def rewrite(
+        self,
+        home: Home,
+        old: Record,
+        make: Callable[[bytes, bytes, Record], Record],
+        *,
+        shards: Mapping[int, bytes] | None = None,
+        staged: Collection[int] | None = None,
+        deadline: float,
+    ) -> Record:
+        """Stores a version again under the same id. `make(epoch, base, stored)` returns its new record.
+
+        The version exists throughout. Raises PreconditionFailed if it was deleted or overwritten meanwhile.
+        """
+        async with self._in_queue(home, deadline):
+            found = await self._at_home(home, deadline)
+            if not is_version(found.record) or public_id(found.record) != public_id(old):
+                name = SYSTEM_BUCKET, kept_name(home.bucket, home.key, place_of(old))
+                found = await self._at_home(home, deadline, name)
+            stored = found.record
+            if not is_version(stored) or (stored.mtime_ns, stored.etag) != (old.mtime_ns, old.etag):
+                raise PreconditionFailed()
+            try:
+                if found.key != home.catalog_key:
+                    await self.stay(home, stored, deadline=deadline)
+                written = await self._writer.write(
+                    home.view,
+                    records.split_catalog_key(found.key),
+                    lambda epoch, base: make(epoch, base, stored),
+                    shards=shards,
+                    staged=staged,
+                    condition=unchanged(stored),
+                    former=home.former,
+                    deadline=deadline,
+                )
+            except Overtaken:
+                raise LockContended("another request changed the version") from None
+        assert written is not None
+        return written
+
     async def delete(
         self, home: Home, info: BucketInfo, version_id: str, judge: Judge, *, deadline: float
     ) -> Record | None:
@@ -220,7 +264,7 @@ class Versions:
         async with self._in_queue(home, deadline):
             for _attempt in range(COMMIT_ATTEMPTS):
                 there = (await self._at_home(home, deadline)).record
-                current = is_version(there) and public_id(there) == version_id
+                current = is_version(there) and has_id(there, version_id)
                 kept = await self._kept(home, version_id, deadline=deadline)
                 version = there if current else kept.record if kept is not None else None
                 if version is None and looked_again:
@@ -390,7 +434,7 @@ class Versions:
                 home.view, home.catalog_key, home.former, inline=inline, deadline=deadline
             )
             there = found.record
-            if is_version(there) and public_id(there) == version_id:
+            if is_version(there) and has_id(there, version_id):
                 return found
             kept = await self._kept(home, version_id, inline=inline, deadline=deadline)
             if kept is not None:
@@ -400,6 +444,8 @@ class Versions:
     async def _kept(
         self, home: Home, version_id: str, *, inline: bool = False, deadline: float
     ) -> Found | None:
+        if is_source_id(version_id):
+            return await self._kept_copy(home, version_id, inline, deadline)
         key: bytes | None = _kept_key(home, version_id)
         if version_id == NULL:
             key = await self._null_key(home, deadline)
@@ -409,6 +455,20 @@ class Versions:
             home.view, key, home.former, inline=inline, deadline=deadline
         )
         return found if is_version(found.record) else None
+
+    async def _kept_copy(
+        self, home: Home, source_id: str, inline: bool, deadline: float
+    ) -> Found | None:
+        """Returns the noncurrent version that had this id at the source of a migration."""
+
+        async def at(place: str | None) -> Found | None:
+            found = place and await self._kept(home, place, inline=inline, deadline=deadline)
+            return found if found and found.record and has_id(found.record, source_id) else None
+
+        prefix = kept_name(home.bucket, home.key, "")
+        return await at(self._source_ids.remembered(prefix, source_id)) or await at(
+            await self._source_ids.listed(prefix, source_id, deadline=deadline)
+        )
 
     async def _null_key(self, home: Home, deadline: float) -> bytes | None:
         async for name, _record in self.kept(home, deadline=deadline):

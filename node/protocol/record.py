@@ -211,13 +211,11 @@ def summary_of(data: bytes) -> Record | Summary:
     return decode(data) if data[0] != FORMAT else _summaries.decode(memoryview(data)[1:-8])
 
 
-CLASS_HEADER = "x-amz-storage-class"  # among the headers of an object whose data lies elsewhere
+CLASS_HEADER = "x-amz-storage-class"  # among the headers of an object whose class is not STANDARD
 
 
 def storage_class_of(record: Record | Summary) -> str:
-    """ "" of an object whose data is here."""
-    if record.inline or not record.size:
-        return ""
+    """Returns the object's storage class, or "" for STANDARD."""
     headers = record.headers
     if isinstance(headers, msgspec.Raw):
         if CLASS_HEADER.encode() not in bytes(headers):

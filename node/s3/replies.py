@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from base64 import b64encode
 from collections.abc import Mapping
 from functools import lru_cache
@@ -13,6 +12,7 @@ from iam.model import canonical_id, owner_shown
 from node.errors import CodedError
 from node.features.description import text_of
 from node.model.replication import status
+from node.model.versions import NULL, is_own_id, is_source_id, shown_id
 from node.protocol.record import Record
 from node.s3.messages import codec
 from node.s3.messages.codec import Headers, text_header
@@ -133,14 +133,11 @@ def owner_element(owner: str, tag: str = "Owner") -> str:
     return f"<{tag}><ID>{canonical_id(owner)}</ID><DisplayName>{name}</DisplayName></{tag}>"
 
 
-_VERSION = re.compile(r"null|[0-9a-f]{48}")
-
-
 def version_asked(version_id: str | None) -> str:
     """The version a request names, "" for the current one. InvalidArgument for what never was an id."""
     if version_id is None:
         return ""
-    if _VERSION.fullmatch(version_id):
+    if version_id == NULL or is_own_id(version_id) or is_source_id(version_id):
         return version_id
     raise CodedError(
         "InvalidArgument",
@@ -156,4 +153,4 @@ def own_headers(record: Record) -> Headers:
 
 
 def version_header(record: Record) -> Headers:
-    return [(b"x-amz-version-id", record.version_id.encode())] if record.version_id else []
+    return [(b"x-amz-version-id", shown_id(record).encode())] if record.version_id else []

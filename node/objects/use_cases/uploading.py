@@ -9,7 +9,7 @@ from node.errors import CodedError, PreconditionFailed
 from node.model.conditions import check_source, write_condition
 from node.model.listings import CompletedPart, PartInfo, PartListing, UploadInfo, UploadListing
 from node.model.objects import NO_CONDITIONS, Body, ByteRange, Conditions, NewObject
-from node.model.versions import VERSIONING
+from node.model.versions import VERSIONING, shown_id
 from node.objects.reader import resolve_range
 from node.objects.use_cases.parts import Parts
 from node.protocol import epoch as ep
@@ -90,7 +90,7 @@ class Uploads:
             )
         finally:
             await reading.close()
-        return replace(part, source_version=source.version_id)
+        return replace(part, source_version=shown_id(source) if source.version_id else "")
 
     async def complete_upload(
         self,

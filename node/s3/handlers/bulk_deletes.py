@@ -7,7 +7,7 @@ from node.errors import ClientError, HoldfastError, NoSuchKey, PreconditionFaile
 from node.model import names
 from node.model.notifications import removal
 from node.model.objects import Conditions, Deletion, Gone
-from node.model.versions import public_id
+from node.model.versions import shown_id
 from node.protocol.record import Kind, Record
 from node.s3 import errors
 from node.s3.handlers import object_lock
@@ -77,6 +77,6 @@ def _said(entry: documents.DeleteEntry, outcome: Gone | AuthError, quiet: bool) 
     if outcome is not None and outcome.kind == Kind.MARKER:
         name += (
             "<DeleteMarker>true</DeleteMarker>"
-            f"<DeleteMarkerVersionId>{public_id(outcome)}</DeleteMarkerVersionId>"
+            f"<DeleteMarkerVersionId>{shown_id(outcome)}</DeleteMarkerVersionId>"
         )
     return f"<Deleted>{name}</Deleted>"

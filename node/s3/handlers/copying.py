@@ -8,6 +8,7 @@ from node import limits
 from node.errors import CodedError, IsDeleteMarker, NoSuchKey, NoSuchVersion
 from node.model import names
 from node.model.objects import NewObject
+from node.model.versions import shown_id
 from node.protocol.record import Record
 from node.s3.handlers.common.announcing import announce
 from node.s3.handlers.common.records import reveal_missing
@@ -86,7 +87,7 @@ async def copy_object(request: Request) -> Reply:
     async def describe(source: Record) -> NewObject:
         """What the copy is: as the request says, and the rest as its source."""
         nonlocal version
-        version = source.version_id or version
+        version = shown_id(source) if source.version_id else version
         new = given
         if not replace_metadata:
             redirect = given.headers.get(wire.REDIRECT_LOCATION)  # never taken from the source

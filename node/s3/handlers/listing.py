@@ -9,6 +9,7 @@ from node import limits
 from node.errors import CodedError
 from node.model.cold import storage_class
 from node.model.listings import ListedObject, ListedVersion, Listing
+from node.model.versions import shown_id
 from node.s3.messages import codec
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.replies import checksum_kinds, owner_element, version_asked
@@ -177,7 +178,7 @@ async def list_versions(request: Request) -> Reply:
 
 def _version(one: ListedVersion, spell: Callable[[str], str], bucket_owner: str) -> str:
     text = (
-        f"<Key>{spell(one.key)}</Key><VersionId>{one.version_id}</VersionId>"
+        f"<Key>{spell(one.key)}</Key><VersionId>{shown_id(one.record)}</VersionId>"
         f"<IsLatest>{'true' if one.is_latest else 'false'}</IsLatest>"
         f"<LastModified>{codec.iso_date(one.mtime_ns)}</LastModified>"
     )

@@ -10,7 +10,7 @@ from node.errors import (
 )
 from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, NewObject
 from node.model.replication import REPLICA_HEADER
-from node.model.versions import public_id
+from node.model.versions import shown_id
 from node.protocol.record import Kind, Record
 from node.s3.handlers import acl, object_lock
 from node.s3.handlers.common.announcing import announce, announce_removal
@@ -245,7 +245,7 @@ async def delete(request: Request) -> Reply:
     if gone is not None and gone.kind == Kind.MARKER:
         headers.append((b"x-amz-delete-marker", b"true"))
     if gone is not None and gone.kind != Kind.TOMBSTONE:
-        headers.append((b"x-amz-version-id", public_id(gone).encode()))
+        headers.append((b"x-amz-version-id", shown_id(gone).encode()))
     elif version:
         headers.append((b"x-amz-version-id", version.encode()))
     return Reply(status=204, headers=headers)

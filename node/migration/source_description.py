@@ -1,0 +1,102 @@
+"""Turns the response headers of a version at the source into a record, and names what cannot be kept. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from node.errors import CodedError
+from node.migration.source_listing import time_ns
+from node.migration.source_parts import part_count
+from node.migration.source_versions import SourceVersion
+from node.model.checksums import ALGORITHMS, COMPOSITE
+from node.model.cold import STANDARD
+from node.model.encryption import KEY_ID, METHOD, Encryption, Method, key_name
+from node.model.protection import UNPROTECTED, Mode, Protection, written_with
+from node.protocol import epoch as ep
+from node.protocol.record import CLASS_HEADER, Kind, Record
+from node.s3.messages import headers as wire
+
+_SSE = "x-amz-server-side-encryption"
+REDUCED = "REDUCED_REDUNDANCY"
+_KEPT_CLASSES = (STANDARD, REDUCED)
+
+
+def record_of(one: SourceVersion, headers: Mapping[str, str], tags: dict[str, str]) -> Record:
+    """Returns the version as the source describes it. Raises CodedError if its metadata exceeds a limit here."""
+    stored = wire.stored_headers(headers)
+    if (storage_class := headers.get(CLASS_HEADER) or STANDARD) != STANDARD:
+        stored[CLASS_HEADER] = storage_class
+    return Record(
+        epoch=ep.ZERO,
+        base=ep.ZERO,
+        kind=Kind.OBJECT,
+        mtime_ns=one.mtime_ns,
+        version_id="" if one.is_null else one.place,
+        size=one.size,
+        etag=one.etag,
+        headers=stored,
+        metadata=wire.metadata(headers),
+        checksums=_checksums(headers, part_count(one.etag)),
+        tags=tags,
+        system=written_with(protection_of(headers)) | _encryption(headers),
+    )
+
+
+def protection_of(headers: Mapping[str, str]) -> Protection:
+    """Returns the retention and the legal hold that the headers state."""
+    mode = headers.get("x-amz-object-lock-mode")
+    until = headers.get("x-amz-object-lock-retain-until-date")
+    hold = headers.get("x-amz-object-lock-legal-hold")
+    found = UNPROTECTED
+    if mode and until:
+        if mode.upper() not in (*Mode,):
+            raise CodedError("InvalidRequest", f"its retention mode {mode[:40]!r} is unknown")
+        found = replace(found, mode=Mode(mode.upper()), until_ns=time_ns(until))
+    return replace(found, legal_hold=hold.upper() == "ON") if hold else found
+
+
+def _encryption(headers: Mapping[str, str]) -> dict[str, str]:
+    """Any method that the source names keeps the object encrypted, including one that is unknown here."""
+    method = headers.get(_SSE)
+    if not method:
+        return {}
+    if not method.startswith(Method.KMS):
+        return {METHOD: Method.S3.value}
+    key_id = key_name(headers.get(f"{_SSE}-aws-kms-key-id", ""))
+    return {METHOD: Method.KMS.value, KEY_ID: key_id}
+
+
+def _checksums(headers: Mapping[str, str], parts: int) -> dict[str, str]:
+    for header, algorithm in wire.CHECKSUM_HEADERS.items():
+        if value := headers.get(header):
+            # Garage sends a composite checksum without its type and without the number of parts.
+            kind = headers.get("x-amz-checksum-type") or ALGORITHMS[algorithm].kinds[0]
+            if parts and kind == COMPOSITE and "-" not in value:
+                value += f"-{parts}"
+            return {algorithm: value}
+    return {}
+
+
+def encryption_of(there: Record) -> Encryption | None:
+    """Returns how the copy of a version must be encrypted, or None if the bucket decides."""
+    if METHOD not in there.system:
+        return None
+    return Encryption(method=there.system[METHOD], key_id=there.system.get(KEY_ID, ""))
+
+
+def kept_headers(there: Record) -> dict[str, str]:
+    """Returns the headers of the copy. A class such as GLACIER would tell clients that the data is not available."""
+    if there.headers.get(CLASS_HEADER, STANDARD) in _KEPT_CLASSES:
+        return there.headers
+    return {name: text for name, text in there.headers.items() if name != CLASS_HEADER}
+
+
+def losses_in(headers: Mapping[str, str]) -> tuple[str, ...]:
+    """Names the attributes in the source's headers that a copy does not have."""
+    lost = []
+    if (storage_class := headers.get(CLASS_HEADER) or STANDARD) not in _KEPT_CLASSES:
+        lost.append(f"the storage class {storage_class[:40]} became {STANDARD}")
+    if (missing := headers.get("x-amz-missing-meta", "0")) != "0":
+        lost.append(f"the source withheld {missing[:10]} metadata entries")
+    return tuple(lost)

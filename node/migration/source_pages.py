@@ -1,0 +1,220 @@
+"""Lists a source bucket in pages that are in byte order and hold every version of each of their keys.
+
+A listing starts after a key and continues with the source's own markers, which are passed back unchanged.
+
+SeaweedFS walks directories instead of sorting keys: it visits the directory `a/` before `a-b` and `a.txt`, and in a
+versioned bucket it visits the key `a` after all three. When it truncates a page there, the page has gaps, and a version
+listing never returns to them. For such a source, the few prefixes that can hold a gap are listed separately.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import dataclass, field
+from itertools import pairwise
+
+from node.errors import TargetFailed
+from node.features.remote import RemoteBucket
+from node.limits import MIB, MIGRATION_KEY_VERSIONS
+from node.migration.source_listing import Markers, RawPage, page_of
+from node.migration.source_versions import SourceVersion, placed
+
+PLAIN = {"accept-encoding": "identity"}
+_LISTING_BYTES = 16 * MIB
+_PAGE = 1000
+_SHORT_PAGE = 10  # for a look at the first entries under a prefix
+_MOST_REQUESTS = 10_000  # for one page, however little each response holds
+_BEFORE_SLASH = tuple(map(chr, range(1, ord("/"))))
+_SEAWEEDFS_ID = re.compile(r"[0-9a-f]{32}")
+
+Versions = tuple[SourceVersion, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """Keys with all their versions. `after` is the last key or common prefix, or None on the last page."""
+
+    keys: dict[str, Versions]
+    prefixes: tuple[str, ...]
+    after: str | None
+
+
+@dataclass(slots=True)
+class _Found:
+    """Everything under a prefix up to and including `until`, or to the end if that is None."""
+
+    keys: dict[str, Versions] = field(default_factory=dict)
+    prefixes: set[str] = field(default_factory=set)
+    until: str | None = None
+
+    def add(self, other: _Found) -> None:
+        self.keys |= other.keys
+        self.prefixes |= other.prefixes
+        if other.until is not None and self.reaches(other.until):
+            self.until = other.until
+
+    def reaches(self, name: str) -> bool:
+        return self.until is None or name <= self.until
+
+
+class SourcePages:
+    """Lists one bucket. Strings compare by code point, which is the byte order of UTF-8."""
+
+    def __init__(self, name: str, bucket: RemoteBucket, versioned: bool) -> None:
+        self._name = name
+        self._bucket = bucket
+        self._versioned = versioned
+        self._walks_directories = False
+
+    async def page(
+        self, after: str = "", *, prefix: str = "", delimiter: str = "", limit: int = _PAGE
+    ) -> Page:
+        """Returns about `limit` versions of the keys after `after`."""
+        found = await self._under(prefix, after, delimiter, limit)
+        keys: dict[str, Versions] = {}
+        prefixes: set[str] = set()
+        for name in sorted(filter(found.reaches, {*found.keys, *found.prefixes})):
+            if (group := _group(name, prefix, delimiter)) is not None:
+                prefixes.add(group)
+            elif name in found.keys:
+                keys[name] = found.keys[name]
+        return Page(keys, tuple(sorted(prefixes - {after})), found.until)
+
+    async def key(self, key: str) -> Versions:
+        """Returns all versions of one key, the newest first."""
+        limit = _SHORT_PAGE
+        while True:
+            found: dict[str, SourceVersion] = {}
+            async for raw in self._responses(key, "", "/", limit):
+                found |= {one.version: one for one in raw.versions if one.key == key}
+                if len(found) > MIGRATION_KEY_VERSIONS:
+                    raise TargetFailed(
+                        f"{self._name} has more than {MIGRATION_KEY_VERSIONS} versions of {key}"
+                    )
+                last = max(raw.names, default=key)
+                if raw.markers is None or (last > key and self._has_passed(key, last)):
+                    return placed(found.values())
+                if last > key:
+                    break  # the markers would skip the key, so only a longer page can reach it
+            limit *= 10
+            if limit > MIGRATION_KEY_VERSIONS:
+                raise TargetFailed(f"{self._name} cannot list {key}: too many keys start with it")
+
+    def _has_passed(self, key: str, last: str) -> bool:
+        return not (self._versioned and self._walks_directories) or last > key + "/"
+
+    async def _under(self, prefix: str, after: str, delimiter: str, limit: int) -> _Found:
+        found = await self._first(prefix, after, delimiter, limit)
+        if not self._walks_directories:
+            return found
+        last = found.until or ""
+        if not self._versioned:  # the source has left a/ behind when it starts after a-b
+            for stem, following in _stems(after, prefix):
+                if following != "/" and found.reaches(stem + "/"):
+                    found.add(await self._under(stem + "/", "", delimiter, limit))
+        for stem, following in _stems(last, prefix):
+            if self._versioned and stem > after and found.reaches(stem):
+                found.keys.pop(stem, None)
+                if versions := await self.key(stem):
+                    found.keys[stem] = versions
+            if following == "/" and after < stem + "/":
+                for sibling in await self._siblings(stem):
+                    if found.reaches(sibling) and _may_follow(sibling, after):
+                        found.add(await self._under(sibling, after, delimiter, limit))
+        return found
+
+    async def _first(self, prefix: str, after: str, delimiter: str, limit: int) -> _Found:
+        """Returns the first response that has anything after `after`, with all versions of its last key."""
+        async for raw in self._responses(
+            prefix, after if after >= prefix else "", delimiter, limit
+        ):
+            listed: dict[str, list[SourceVersion]] = {}
+            for one in raw.versions:
+                if one.key > after:
+                    listed.setdefault(one.key, []).append(one)
+            found = _Found(
+                {key: placed(versions) for key, versions in listed.items()},
+                {name for name in raw.prefixes if _may_follow(name, after)},
+            )
+            if raw.markers is None:
+                return found
+            if (last := max(raw.names, default="")) > after:
+                found.until = last
+                if self._versioned and last in found.keys:
+                    del found.keys[last]
+                    if versions := await self.key(last):
+                        found.keys[last] = versions
+                return found
+        raise AssertionError("the last response has no markers")
+
+    async def _siblings(self, stem: str) -> list[str]:
+        """Returns the prefixes of the keys that sort between `stem` and its directory."""
+        raw = await self._request(stem, (), "/", _SHORT_PAGE)
+        if raw.markers is not None and max(raw.names, default="") <= stem + "/":
+            return [stem + character for character in _BEFORE_SLASH]
+        starts = {name[: len(stem) + 1] for name in raw.names}
+        return sorted(start for start in starts if stem < start < stem + "/")
+
+    async def _responses(
+        self, prefix: str, after: str, delimiter: str, limit: int
+    ) -> AsyncIterator[RawPage]:
+        """Follows the source's markers to the end of the listing."""
+        markers: Markers | None = (("key-marker" if self._versioned else "start-after", after),)
+        seen: set[Markers] = set()
+        while markers is not None:
+            if markers in seen:
+                raise TargetFailed(f"{self._name} repeated a continuation marker of a listing")
+            if len(seen) >= _MOST_REQUESTS:
+                raise TargetFailed(f"{self._name} returned {len(seen)} pages without progress")
+            seen.add(markers)
+            raw = await self._request(prefix, markers, delimiter, limit)
+            yield raw
+            markers, limit = raw.markers, max(limit, _PAGE)
+
+    async def _request(self, prefix: str, markers: Markers, delimiter: str, limit: int) -> RawPage:
+        asked = (("prefix", prefix), ("delimiter", delimiter), *markers)
+        query = (
+            ("versions", "") if self._versioned else ("list-type", "2"),
+            ("encoding-type", "url"),
+            ("max-keys", str(limit)),
+            *((name, text) for name, text in asked if text),
+        )
+        answer = await self._bucket.call("GET", "", query, PLAIN, max_bytes=_LISTING_BYTES)
+        try:
+            raw = page_of(answer.body, with_versions=self._versioned)
+            if answer.headers.get("server", "").startswith("SeaweedFS") or _shows_directories(raw):
+                self._walks_directories = True
+        except TargetFailed as error:
+            raise TargetFailed(f"{self._name} {error}") from None
+        return raw
+
+
+def _shows_directories(raw: RawPage) -> bool:
+    """Recognizes a source that walks directories where a proxy hides its name.
+
+    Raises TargetFailed for any other order, because a range of keys means nothing at such a source.
+    """
+    keys = [one.key for one in raw.versions if not one.is_marker]  # some sources list markers last
+    if all(first <= second for first, second in pairwise(keys)):
+        return any(_SEAWEEDFS_ID.fullmatch(one.version) for one in raw.versions)
+    if all(first.split("/") <= second.split("/") for first, second in pairwise(keys)):
+        return True
+    raise TargetFailed("does not list its keys in order")
+
+
+def _stems(name: str, prefix: str) -> Iterator[tuple[str, str]]:
+    """Yields each beginning of `name` where directory order can differ from byte order, and the next character."""
+    for at in range(max(len(prefix), 1), len(name)):
+        if name[at] <= "/" and name[at - 1] != "/":
+            yield name[:at], name[at]
+
+
+def _may_follow(prefix: str, after: str) -> bool:
+    """Returns whether a key with this prefix can sort after `after`."""
+    return prefix > after or after.startswith(prefix)
+
+
+def _group(name: str, prefix: str, delimiter: str) -> str | None:
+    cut = name.find(delimiter, len(prefix)) if delimiter else -1
+    return name[: cut + len(delimiter)] if cut >= 0 else None

@@ -1,0 +1,84 @@
+"""Finds the numbers and sizes of the parts of a multipart object at the source.
+
+No single request works everywhere. Garage ignores GetObjectAttributes, MinIO reports the encrypted sizes there, and
+SeaweedFS answers a HEAD for a part with the size of the whole object.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+from node.errors import TargetFailed
+from node.features.remote import Pairs
+from node.limits import MAX_PARTS, MIGRATION_AT_ONCE
+from node.migration.source_listing import document, integer
+from node.protocol.record import Part
+from node.runtime.http import Answer
+
+# Sends (method, query, headers) for one version, and returns the response whatever its status.
+Ask = Callable[[str, Pairs, Mapping[str, str]], Awaitable[Answer]]
+
+
+def part_count(etag: str) -> int:
+    """Returns the number of parts that an ETag states, or 0 for an object that was not uploaded in parts."""
+    _, dash, count = etag.rpartition("-")
+    return int(count) if dash and count.isascii() and count.isdigit() and len(count) <= 5 else 0
+
+
+async def parts_of(ask: Ask, size: int, count: int) -> tuple[Part, ...]:
+    """Returns the parts in order, or () if the source does not reveal them."""
+    sizes = await _listed(ask, count)
+    if sum(sizes.values()) != size or len(sizes) != count:
+        numbers = sorted(sizes) if len(sizes) == count else range(1, MAX_PARTS + 1)
+        sizes = await _probed(ask, numbers, size, count)
+    if sum(sizes.values()) != size or len(sizes) != count:
+        return ()
+    return tuple(Part(number, sizes[number], b"", 1) for number in sorted(sizes))
+
+
+async def _listed(ask: Ask, count: int) -> dict[int, int]:
+    """Returns the sizes by part number, as far as GetObjectAttributes gives them."""
+    sizes: dict[int, int] = {}
+    # The range keeps a source that ignores the subresource from sending the whole object.
+    headers = {"x-amz-object-attributes": "ObjectParts", "range": "bytes=0-0"}
+    while len(sizes) < count:
+        answer = await ask("GET", (("attributes", ""),), headers)
+        try:
+            root = document(answer.body if answer.status == 200 else b"")
+        except TargetFailed:
+            break
+        page = {
+            integer(part.findtext("{*}PartNumber", "")): integer(part.findtext("{*}Size") or "0")
+            for part in root.iterfind("{*}ObjectParts/{*}Part")
+        }
+        marker = root.findtext("{*}ObjectParts/{*}NextPartNumberMarker")
+        is_new = page.keys() - sizes.keys()
+        sizes |= page
+        if not is_new or not marker:
+            break
+        headers["x-amz-part-number-marker"] = marker
+    return sizes
+
+
+async def _probed(ask: Ask, numbers: Sequence[int], size: int, count: int) -> dict[int, int]:
+    """Returns the sizes by part number, from a HEAD for each number until the parts cover the object."""
+    sizes: dict[int, int] = {}
+    at = 0
+    while at < len(numbers) and len(sizes) < count and sum(sizes.values()) < size:
+        batch = numbers[at : at + min(MIGRATION_AT_ONCE, count - len(sizes))]
+        at += len(batch)
+        answers = await asyncio.gather(
+            *(ask("HEAD", (("partNumber", str(number)),), {}) for number in batch)
+        )
+        for number, answer in zip(batch, answers, strict=True):
+            if answer.status in (400, 416):  # there is no such part, or it is empty
+                continue
+            if answer.status >= 300 or answer.headers.get("x-amz-mp-parts-count") != str(count):
+                return {}
+            sizes[number] = integer(answer.headers.get("content-length", "0"))
+    # MinIO refuses the HEAD for an empty part, and only the last part can be empty there.
+    if len(sizes) == count - 1:
+        last = max(sizes, default=0)
+        sizes |= dict.fromkeys(numbers[numbers.index(last) + 1 if last else 0 :][:1], 0)
+    return sizes

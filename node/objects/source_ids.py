@@ -1,0 +1,48 @@
+"""Finds a noncurrent version of a migrated object by the id that it had at the source.
+
+A version is stored under its place: its time, followed by a mark that is derived from the source's id. The id alone
+does not give the time, so the places of the key are listed once and remembered.
+"""
+
+from __future__ import annotations
+
+from node.buckets.listing import Lister
+from node.model.versions import mark_in, source_mark
+from node.quorum.sets import SYSTEM_BUCKET
+
+_KEYS_REMEMBERED = 8  # so that visiting every version of a key does not list the key each time
+_PAGE = 1000
+
+
+class SourceIds:
+    """Maps source ids to places. `prefix` is what the names of one key's noncurrent versions start with."""
+
+    def __init__(self, lister: Lister) -> None:
+        self._lister = lister
+        self._places: dict[str, dict[str, str]] = {}
+
+    def remembered(self, prefix: str, source_id: str) -> str | None:
+        """Returns the place from the last listing. The caller checks that the version is still there."""
+        return self._places.get(prefix, {}).get(source_mark(source_id))
+
+    async def listed(self, prefix: str, source_id: str, *, deadline: float) -> str | None:
+        """Returns the place, or None if no noncurrent version has this id."""
+        places: dict[str, str] = {}
+        cursor: bytes | None = b""
+        while cursor is not None:
+            entries, cursor = await self._lister.entries(
+                SYSTEM_BUCKET,
+                prefix=prefix.encode(),
+                after=cursor,
+                limit=_PAGE,
+                markers=True,
+                deadline=deadline,
+            )
+            for entry in entries:
+                place = entry.key.decode().removeprefix(prefix)
+                places[mark_in(place)] = place
+        self._places.pop(prefix, None)
+        self._places[prefix] = places
+        if len(self._places) > _KEYS_REMEMBERED:
+            del self._places[next(iter(self._places))]
+        return places.get(source_mark(source_id))
