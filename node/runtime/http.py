@@ -11,12 +11,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from node.errors import Unavailable
+from node.runtime.downloads import Downloads
 
 if TYPE_CHECKING:
     import httpx
 
 _CONNECT_S, _WRITE_S, _ANSWER_S = 10.0, 30.0, 300.0  # to complete a large upload takes its time
 _CONNECTIONS = 32
+_PROXY_VARIABLES = ("http_proxy", "https_proxy", "all_proxy")
 
 
 async def fetch(url: str, *, max_bytes: int, headers: Mapping[str, str] | None = None) -> bytes:
@@ -73,6 +75,9 @@ class Requests:
 
     def __init__(self) -> None:
         self._client: httpx.AsyncClient | None = None
+        # Only httpx follows the proxy variables.
+        uses_proxy = any(name.lower() in _PROXY_VARIABLES for name in os.environ)
+        self._downloads = None if uses_proxy else Downloads(trust_store)
 
     async def send(
         self,
@@ -87,6 +92,13 @@ class Requests:
 
         Who asks for the encoding "identity" gets the bytes as they came: an object may be compressed by itself.
         """
+        as_it_came = headers.get("accept-encoding") == "identity"
+        if self._downloads and as_it_came and method in ("GET", "HEAD"):
+            try:
+                return Answer(*await self._downloads.send(method, url, headers, max_bytes))
+            except OSError as error:
+                raise Unavailable(f"cannot be reached ({_cause(error)})") from None
+
         import httpx
 
         if self._client is None:
@@ -99,7 +111,6 @@ class Requests:
                 limits=httpx.Limits(max_connections=_CONNECTIONS),
             )
         encoded = [(name.encode(), value.encode()) for name, value in headers.items()]
-        as_it_came = headers.get("accept-encoding") == "identity"
         found = bytearray()
         try:
             async with self._client.stream(method, url, headers=encoded, content=body) as answer:
@@ -107,6 +118,7 @@ class Requests:
                     found += chunk
                     if len(found) > max_bytes:
                         raise Unavailable(f"answered with more than {max_bytes} bytes")
+                answer.headers.encoding = "latin-1"  # keeps the bytes, as the S3 API stores them
                 return Answer(answer.status_code, dict(answer.headers), bytes(found))
         except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
             raise Unavailable(f"cannot be reached ({_cause(error)})") from None
