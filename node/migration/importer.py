@@ -189,7 +189,8 @@ class _Rewrites(Commits):
             rest = {n: text for n, text in stored.system.items() if n not in _OF_DATA}
             return records.replace(
                 new,
-                bucket_generation=stored.bucket_generation,
+                # Drives refuse the generation from before a change of settings. Older versions have none.
+                bucket_generation=info.generation if stored.bucket_generation else 0,
                 version_id=stored.version_id,
                 mtime_ns=stored.mtime_ns,
                 owner=stored.owner,
