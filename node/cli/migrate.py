@@ -329,12 +329,12 @@ def _round(
 ) -> dict[str, Any]:
     """Requests the task and waits for its report. The task continues if this command is interrupted."""
     row = ask("POST", _path(bucket, f"/tasks/{task}"), options, endpoint=endpoint, console=console)
-    before = row["reports"].get(task)
+    before = row["reports"].get(task) if task in row.get("wanted", ()) else None
 
     def is_pending() -> bool:
         """A run that began before this request ends first, and its report is not the answer."""
         is_running = row["task"] == task and row["state"] in ("working", "waiting")
-        return task in row["wanted"] or is_running or row["reports"].get(task) == before
+        return task in row.get("wanted", ()) or is_running or row["reports"].get(task) == before
 
     terminal, clock = Console(stderr=True), SystemClock()
     well_at, pause_s = clock.monotonic(), _FIRST_POLL_S

@@ -55,7 +55,6 @@ class MigrationService:
             scanner,
             TaskRunner(
                 objects,
-                scanner,
                 copier,
                 Verifier(objects, self.job_store, clock),
                 WayBack(objects, self.job_store, write_back, clock),

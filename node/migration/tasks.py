@@ -14,7 +14,6 @@ from node.migration.existence import source_has
 from node.migration.importer import RETURNED, RETURNED_ID, origin_of, source_version_of
 from node.migration.job import Job, Task
 from node.migration.key_diff import KeyDiff, VersionState
-from node.migration.key_scanner import KeyScanner
 from node.migration.outcome import Outcome
 from node.migration.source import Changed, Source
 from node.migration.source_versions import SourceVersion
@@ -37,14 +36,12 @@ class TaskRunner:
     def __init__(
         self,
         objects: Objects,
-        scanner: KeyScanner,
         copier: Copier,
         verifier: Verifier,
         way_back: WayBack,
         clock: Clock,
     ) -> None:
         self._objects = objects
-        self._scanner = scanner
         self._copier = copier
         self._verifier = verifier
         self._clock = clock
@@ -64,22 +61,7 @@ class TaskRunner:
         outcome = Outcome(diff.key)
         if job.task is not Task.REPAIR or diff.key.startswith(job.prefix):
             await self._work[job.task](job, source, diff, outcome)
-        if job.of_minio and job.task in (Task.VERIFY, Task.CONTENT, Task.REPAIR) and diff.source:
-            await self._run_below(job, source, diff.key, outcome)
         return outcome
-
-    async def _run_below(self, job: Job, source: Source, key: str, outcome: Outcome) -> None:
-        """MinIO omits `a/b` from its listings while an object `a` exists, unless the prefix is `a/`."""
-        after: str | None = None if key.endswith("/") else ""
-        while after is not None:
-            page = await source.page(after, prefix=f"{key}/")
-            for hidden, versions in page.keys.items():
-                diff = replace(await self._scanner.diff(source, job, hidden), source=versions)
-                if not any(origin_of(one.record) for one in diff.local):  # else the scanner has it
-                    below = await self.run(job, source, diff)
-                    outcome.tally += below.tally
-                    outcome.named += below.named
-            after = page.after
 
     # ---- copying --------------------------------------------------------------------------------
     async def _copy(self, job: Job, source: Source, diff: KeyDiff, outcome: Outcome) -> None:

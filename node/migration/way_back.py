@@ -172,7 +172,7 @@ class WayBack:
                 record, unexpired(protection, self._clock.now()), aspects, str
             )
             described = await source.describe(there)
-        dropped = [*self._aspects(described, record, protection)]
+        dropped: list[str] = [*self._aspects(described, record, protection)]
         dropped += comparison.description_differences(described, record)
         if (
             METHOD in record.system
