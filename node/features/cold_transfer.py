@@ -23,6 +23,7 @@ from node.objects.cold import ColdReading
 from node.protocol.record import Record
 
 _PLAIN = {"accept-encoding": "identity"}
+_RESPONSE_BYTES = COLD_BLOCK_BYTES + MIB
 
 Open = Callable[[], Awaitable[Reading]]
 
@@ -41,7 +42,7 @@ class ColdReads:
         target, _, bucket = place.target.partition("/")
         there = self._endpoints.bucket(target, bucket, row="read_source")
         headers = {**_PLAIN, "range": f"bytes={start}-{end - 1}"}
-        answer = await there.ask("GET", place.name, (), headers, max_bytes=COLD_BLOCK_BYTES + MIB)
+        answer = await there.ask("GET", place.name, (), headers, max_bytes=_RESPONSE_BYTES)
         if answer.status in (200, 206):
             return answer.body
         if answer.status == 416:
@@ -112,10 +113,10 @@ class ColdTransfer:
             await reading.close()
         # Reading the last byte also proves that the key may read, and that the target serves ranges.
         last = record.size - 1
-        seen = await there.call("GET", place.name, (), {**_PLAIN, "range": f"bytes={last}-{last}"})
-        if seen.headers.get("content-range") != f"bytes {last}-{last}/{record.size}":
-            raise CodedError("BadDigest", "reports another size than was uploaded")
-        if seen.headers.get("etag", "").strip('"') != digests.md5:
+        headers = {**_PLAIN, "range": f"bytes={last}-{last}"}
+        seen = await there.call("GET", place.name, (), headers, max_bytes=_RESPONSE_BYTES)
+        has_size = seen.headers.get("content-range") == f"bytes {last}-{last}/{record.size}"
+        if not has_size or seen.headers.get("etag", "").strip('"') != digests.md5:
             try:
                 await self.verify(record, place)
             except DataCorrupt:

@@ -169,7 +169,9 @@ class Lifecycle:
 
     def _report(self) -> None:
         failure = self._failure or min(self._failed.values(), default="")
-        problem = self._problem or self._cold.status.problem or failure
+        of_targets = self._cold.status.problem
+        both = (failure, "" if of_targets in failure else of_targets)
+        problem = self._problem or "; ".join(filter(None, both))
         if problem and problem != self.status.problem:
             self._log.warning("the lifecycle of objects waits", reason=problem)
         self.status.problem = problem
