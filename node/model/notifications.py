@@ -21,7 +21,7 @@ from iam.model import canonical_id
 from node.errors import CodedError
 from node.limits import MAX_KEY_BYTES
 from node.model.buckets import BucketInfo
-from node.model.versions import public_id
+from node.model.versions import shown_id
 from node.protocol.record import Kind, Record
 
 NOTIFICATION = "notification"  # the bucket's setting
@@ -213,7 +213,7 @@ def _entry(
     if event.startswith("ObjectCreated:"):
         about |= {"size": record.size, "eTag": record.etag}
     if record.version_id:
-        about["versionId"] = public_id(record)
+        about["versionId"] = shown_id(record)
     when = datetime.fromtimestamp(now_s, UTC).isoformat(timespec="milliseconds")
     return {
         "eventVersion": "2.5",

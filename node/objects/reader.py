@@ -20,7 +20,7 @@ from node.errors import (
 from node.model import cold
 from node.model.encryption import METHOD
 from node.model.objects import ByteRange, Reading
-from node.model.versions import public_id
+from node.model.versions import shown_id
 from node.objects.cold import ColdData, ColdReading
 from node.objects.versions import Home, Versions
 from node.protocol import verbs
@@ -81,7 +81,7 @@ class Reader:
             found = await self._lookup.locate(view, name, former, inline=inline, deadline=deadline)
         record = found.record
         if record is not None and record.kind == Kind.MARKER:
-            raise Deleted(key, public_id(record))
+            raise Deleted(key, shown_id(record))
         if record is None or record.kind != Kind.OBJECT:
             await self._buckets.get(bucket, deadline=deadline)  # or NoSuchBucket
             raise NoSuchKey(key=key)
