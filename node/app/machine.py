@@ -87,6 +87,8 @@ class Machine:
     fetch: Callable[..., Awaitable[bytes]] = fetch
     post: Callable[[str, bytes], Awaitable[int]] = post
     request: Callable[..., Awaitable[Answer]] = field(default_factory=lambda: Requests().send)
+    # Its own connections: a write needs Vault while migration or replication may hold all the others.
+    vault_request: Callable[..., Awaitable[Answer]] = field(default_factory=lambda: Requests().send)
     certificates: Certificates | None = None
     smart: Callable[[str], Awaitable[bool | None]] = nothing_known  # a path -> it expects to fail
     memory: Callable[[], int] = int  # bytes that the node takes with its drives' processes

@@ -23,6 +23,7 @@ _RETRY_PAUSES_S = (1.0, 2.0, 4.0)
 class _Pass:
     newest_version: int = 0
     in_use: Counter[int] = field(default_factory=Counter)
+    older_nodes: bool = False
     rewrapped: int = 0
     failed: int = 0
 
@@ -66,7 +67,7 @@ def _run_pass(route: str, name: str, endpoint: str | None, console: str | None) 
     total, after = _Pass(), None
     while True:
         step = _step(route, {"name": name, "after": after}, endpoint, console)
-        total.newest_version = step["newest_version"]
+        total.newest_version, total.older_nodes = step["newest_version"], step["older_nodes"]
         total.in_use.update({int(version): count for version, count in step["in_use"].items()})
         total.rewrapped += step["rewrapped"]
         total.failed += len(step["failures"])
@@ -94,6 +95,13 @@ def _step(route: str, body: object, endpoint: str | None, console: str | None) -
 def _print(name: str, found: _Pass, as_json: bool) -> None:
     in_use = dict(sorted(found.in_use.items()))
     safe = min([found.newest_version, *in_use])
+    if found.older_nodes:
+        typer.echo(
+            "warning: some nodes are below feature level 4. Older nodes write under the previous key version "
+            "for five minutes after a rotation, and longer while they cannot reach Vault. Upgrade them and "
+            "run this again before you raise min_decryption_version.",
+            err=True,
+        )
     if as_json:
         print_json(
             {

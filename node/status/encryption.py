@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
+from node.config import levels
 from node.console import models
 from node.errors import ClientError, VaultUnavailable
 from node.features.rewrap import Position, Rewrapper
@@ -38,6 +39,7 @@ async def key_step(
     return models.KeyStep(
         newest_version=step.newest_version,
         in_use=step.in_use,
+        older_nodes=not engine.cluster.supports(levels.VAULT_CONFIRMS),
         rewrapped=step.rewrapped,
         failures=tuple(models.KeyFailure(**asdict(at), reason=why) for at, why in step.failures),
         next=None if step.next is None else models.KeyPosition(**asdict(step.next)),

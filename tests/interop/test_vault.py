@@ -299,6 +299,7 @@ def test_vault_keys_need_feature_level_3(node, vault):
         ):
             assert said.startswith("400 InvalidRequest") and "feature level 3" in said
         assert read(node, encrypted, "k") == b"x"
+        assert "below feature level 4" in node.command("encryption", "usage", f"vault/{name}")
         s3.put_bucket_tagging(Bucket=encrypted, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
         s3.delete_bucket_encryption(Bucket=encrypted)
     finally:

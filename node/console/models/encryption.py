@@ -34,10 +34,14 @@ class KeyFailure(KeyPosition):
 
 
 class KeyStep(Facts):
-    """`in_use` counts versions and uploads by the key version that they were found under."""
+    """`in_use` counts versions and uploads by the key version that they were found under.
+
+    `older_nodes`: some node may still write under the previous version for minutes after a rotation.
+    """
 
     newest_version: int
     in_use: dict[int, int]
+    older_nodes: bool = False
     rewrapped: int = 0
     failures: tuple[KeyFailure, ...] = ()
     next: KeyPosition | None = None
