@@ -158,10 +158,12 @@ def test_a_drained_pool_is_removed_and_a_rollback_cannot_swap_it_back_in(release
     release.helm("install", ONE)
     release.wait_for_policy()
     release.helm("upgrade", TWO)
+    release.pods(8)
     release.helm("upgrade", {"pools": [pool("pool1")], "removedPools": ["pool0"]})
     before = release.sets()
     assert list(before) == ["holdfast-pool1"]
-    assert len(release.get("persistentvolumeclaims")) >= 4
+    release.pods(4)
+    assert len(release.get("persistentvolumeclaims")) == 8, "the volumes must stay"
 
     (first,) = (each for each in release.render(ONE) if each["kind"] == "StatefulSet")
     dry_run = ([first], "--dry-run=server")
