@@ -27,7 +27,6 @@ from typing import NamedTuple
 from .document import Document
 from .evaluate import CompiledPolicy, Decision, Request, by_permissions, evaluate, load
 from .ids import load_trust
-from .minio.requests import SERVICE_ACCOUNT
 from .model import (
     ANONYMOUS,
     BUILT_IN_POLICIES,
@@ -224,8 +223,6 @@ def _asked(
         context["aws:MultiFactorAuthPresent"] = "true" if principal.mfa_s else "false"
     if principal.mfa_s and isinstance(now_s := request.context.get("aws:EpochTime"), str):
         context["aws:MultiFactorAuthAge"] = str(max(0, int(now_s) - int(principal.mfa_s)))
-    if principal.service_account or principal.session is not None:
-        context[SERVICE_ACCOUNT] = "true"
     identifier = str(own.get("aws:userid", ""))
     of_role = principal.kind is PrincipalKind.ROLE
     return Request(

@@ -246,7 +246,6 @@ class Principal(msgspec.Struct, frozen=True, kw_only=True):
     mfa_s: float = 0.0  # when it gave the code of an MFA device; 0: it did not
     session: Session | None = None  # whose credentials are temporary
     key_policy: str = ""  # of the access key that it used
-    service_account: bool = False  # that key is not the one with the user's name
 
     @property
     def is_root(self) -> bool:
@@ -409,7 +408,6 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
                     account=self.account,
                     owner=self.owner or user.first_name,
                     key_policy=key.policy,
-                    service_account=key.id != user.name,
                 ),
                 access_key_id=key.id,
                 secret=key.secret,

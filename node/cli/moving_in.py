@@ -1,4 +1,4 @@
-"""`holdfast iam import`: users, groups, policies and access keys of another server; and how archives are taken in."""
+"""Sends an archive of another server to a node, and prints what the import does."""
 
 from __future__ import annotations
 
@@ -7,10 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.cli.asking import ConsoleOption, Endpoint, ask
-from node.cli.client import access_from
-from node.cli.corrections import bucket_policies_in, correct_bucket_policies
-from node.config.sources import environment
+from node.cli.asking import ask
 from node.errors import ConfigError
 from node.limits import ARCHIVE_BYTES, MIB
 
@@ -20,76 +17,6 @@ DryRun = Annotated[
 Partial = Annotated[
     bool, typer.Option("--partial", help="Import also where something is not carried over.")
 ]
-
-
-def iam_app() -> typer.Typer:
-    app = typer.Typer(
-        no_args_is_help=True,
-        help="Identities of MinIO and RustFS.",
-        pretty_exceptions_enable=False,
-    )
-    app.command(name="import")(_import)
-    app.command(name="correct")(_correct)
-    return app
-
-
-def _import(
-    archive: Annotated[
-        Path,
-        typer.Argument(help="What `mc admin cluster iam export` wrote: a zip file."),
-    ],
-    dry_run: DryRun = False,
-    root: Annotated[
-        str,
-        typer.Option(
-            help="The name of the root there, MINIO_ROOT_USER: its access keys become those of a user with all rights."
-        ),
-    ] = "",
-    partial: Partial = False,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
-) -> None:
-    """Take in users, groups, policies and access keys, with the secrets that applications have: all of them or none."""
-    take_in(
-        "/identities/import",
-        archive,
-        (("root", root),),
-        dry_run=dry_run,
-        partial=partial,
-        endpoint=endpoint,
-        console=console,
-    )
-
-
-def _correct(
-    archive: Annotated[
-        Path,
-        typer.Argument(
-            help="What `mc admin cluster iam export` or `mc admin cluster bucket export` wrote: a zip file."
-        ),
-    ],
-    dry_run: DryRun = False,
-    root: Annotated[str, typer.Option(help="The value of --root in the import.")] = "",
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
-) -> None:
-    """Replace the policies that an earlier version imported with other rights than they had at MinIO.
-
-    Policies that were edited since are listed and left alone.
-    """
-    data = read_archive(archive)
-    if (policies := bucket_policies_in(data)) is not None:
-        access = access_from(environment(), endpoint=endpoint, console=console)
-        found = correct_bucket_policies(access, policies, dry_run=dry_run)
-    else:
-        query = (("root", root), ("dry_run", str(dry_run).lower()))
-        path = "/identities/correct"
-        found = ask("POST", path, data, endpoint=endpoint, console=console, query=query)
-    tell("would be replaced" if dry_run else "replaced", found["done"])
-    tell("differs from the archive and was left alone", found["conflicts"])
-    tell("to review", found["differences"])
-    if not found["done"]:
-        typer.echo("No policy of this archive is stored as an earlier version imported it.")
 
 
 def take_in(

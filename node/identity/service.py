@@ -16,6 +16,7 @@ from iam import decide, ids, sigv4
 from iam.document import Document as PolicyDocument
 from iam.errors import AuthError
 from iam.evaluate import CompiledPolicy, Decision, Request
+from iam.minio.requests import SERVICE_ACCOUNT
 from iam.model import ROOT, Directory, Ids
 from iam.sigv4 import Authentication, PostPolicy, RequestParts
 from node.config.levels import DIALECT
@@ -207,6 +208,8 @@ class Identity:
         context asks for that."""
         if caller.is_root and caller.principal.session is None:
             return Decision.ALLOW
+        if caller.access_key != caller.principal.name:
+            context = {**context, SERVICE_ACCOUNT: "true"}
         return decide.authorize(
             self._directory,
             caller.principal,
