@@ -5,6 +5,9 @@ A listing starts after a key and continues with the source's own markers, which 
 SeaweedFS walks directories instead of sorting keys: it visits the directory `a/` before `a-b` and `a.txt`, and in a
 versioned bucket it visits the key `a` after all three. When it truncates a page there, the page has gaps, and a version
 listing never returns to them. For such a source, the few prefixes that can hold a gap are listed separately.
+
+MinIO can end a listing early when it starts inside the directory `a/`: the keys of `a-b/` that it skips count
+against the size of the page. So the end of such a listing is confirmed one directory at a time.
 """
 
 from __future__ import annotations
@@ -54,6 +57,14 @@ class _Found:
         if other.until is not None and self.reaches(other.until):
             self.until = other.until
 
+    def within(self, prefix: str) -> _Found:
+        """Returns the entries with this prefix, of a listing that started among them."""
+        return _Found(
+            {key: versions for key, versions in self.keys.items() if key.startswith(prefix)},
+            {name for name in self.prefixes if name.startswith(prefix)},
+            self.until if self.until is not None and self.until.startswith(prefix) else None,
+        )
+
     def reaches(self, name: str) -> bool:
         return self.until is None or name <= self.until
 
@@ -79,7 +90,10 @@ class SourcePages:
                 prefixes.add(group)
             elif name in found.keys:
                 keys[name] = found.keys[name]
-        return Page(keys, tuple(sorted(prefixes - {after})), found.until)
+        until = found.until
+        if until is not None and (group := _group(until, prefix, delimiter) or "") > after:
+            until = group
+        return Page(keys, tuple(sorted(prefixes - {after})), until)
 
     async def key(self, key: str) -> Versions:
         """Returns all versions of one key, the newest first."""
@@ -107,7 +121,11 @@ class SourcePages:
     async def _under(self, prefix: str, after: str, delimiter: str, limit: int) -> _Found:
         found = await self._first(prefix, after, delimiter, limit)
         if not self._walks_directories:
+            await self._confirm_end(found, prefix, after, delimiter, limit)
             return found
+        if not self._versioned and prefix.rpartition("/")[2] and after.startswith(prefix + "/"):
+            # With the prefix a and a start inside a/, the source lists nothing beyond that directory.
+            found = (await self._first(prefix[:-1], after, delimiter, limit)).within(prefix)
         last = found.until or ""
         if not self._versioned:  # the source has left a/ behind when it starts after a-b
             for stem, following in _stems(after, prefix):
@@ -123,6 +141,26 @@ class SourcePages:
                     if found.reaches(sibling) and _may_follow(sibling, after):
                         found.add(await self._under(sibling, after, delimiter, limit))
         return found
+
+    async def _confirm_end(
+        self, found: _Found, prefix: str, after: str, delimiter: str, limit: int
+    ) -> None:
+        """Adds what follows `after` in each directory above it, with requests that start in no subdirectory."""
+        if not after.startswith(prefix):
+            return
+        scopes = [prefix]
+        scopes += [after[: at + 1] for at in range(len(prefix), len(after)) if after[at] == "/"]
+        if len(scopes) == 1:
+            return
+        start = after
+        for scope in reversed(scopes):
+            if found.until is not None:
+                return
+            if _group(scope, prefix, delimiter) is None:
+                if start != after and (versions := await self.key(start)):
+                    found.keys[start] = versions
+                found.add(await self._first(scope, start, delimiter, limit))
+            start = scope[:-1] + "0"  # the first possible key after this directory
 
     async def _first(self, prefix: str, after: str, delimiter: str, limit: int) -> _Found:
         """Returns the first response that has anything after `after`, with all versions of its last key."""

@@ -16,6 +16,8 @@ from node.migration.source_listing import document, integer
 from node.protocol.record import Part
 from node.runtime.http import Answer
 
+_PACKAGE_BYTES, _PACKAGE_OVERHEAD = 64 * 1024, 32
+
 # Sends (method, query, headers) for one version, and returns the response whatever its status.
 Ask = Callable[[str, Pairs, Mapping[str, str]], Awaitable[Answer]]
 
@@ -29,12 +31,20 @@ def part_count(etag: str) -> int:
 async def parts_of(ask: Ask, size: int, count: int) -> tuple[Part, ...]:
     """Returns the parts in order, or () if the source does not reveal them."""
     sizes = await _listed(ask, count)
+    if sum(sizes.values()) > size:
+        sizes = {number: _decrypted(stored) for number, stored in sizes.items()}
     if sum(sizes.values()) != size or len(sizes) != count:
         numbers = sorted(sizes) if len(sizes) == count else range(1, MAX_PARTS + 1)
         sizes = await _probed(ask, numbers, size, count)
     if sum(sizes.values()) != size or len(sizes) != count:
         return ()
     return tuple(Part(number, sizes[number], b"", 1) for number in sorted(sizes))
+
+
+def _decrypted(stored: int) -> int:
+    """Returns the size of a part that takes `stored` bytes when MinIO encrypts it."""
+    packages = -(-stored // (_PACKAGE_BYTES + _PACKAGE_OVERHEAD))
+    return max(stored - packages * _PACKAGE_OVERHEAD, 0)
 
 
 async def _listed(ask: Ask, count: int) -> dict[int, int]:

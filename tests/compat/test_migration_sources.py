@@ -1,7 +1,6 @@
-"""Buckets migrate from servers of others.
+"""Buckets migrate from `rclone serve s3`, which has no versions, tags or bucket settings; its objects are files.
 
-moto's server has versions and delete markers, and lists the markers behind all versions. `rclone serve s3` has neither
-versions nor tags, and no settings of buckets; its objects are files.
+MinIO, SeaweedFS and Garage are sources in tests/interop.
 """
 
 from __future__ import annotations
@@ -22,12 +21,11 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from node.config.options import Remote, Secret
 from node.errors import CodedError
-from node.migration import worker
 from node.migration.job import Task
 from node.runtime.http import Answer
 from tests.compat.tool import CLIENTS
 from tests.conformance.one_node import running
-from tests.contract.test_migration import Operator, Receiving
+from tests.contract.test_migration import Operator, Receiving, restless  # noqa: F401
 
 pytestmark = pytest.mark.timeout(300)
 KEY, SECRET = "source-key", "source-secret"
@@ -74,12 +72,6 @@ def serving(program: str, *options: str) -> Iterator[Any]:
 
 
 @pytest.fixture(scope="module")
-def moto() -> Iterator[Any]:
-    with serving("moto_server", "-H", "127.0.0.1", "-p", "{port}") as client:
-        yield client
-
-
-@pytest.fixture(scope="module")
 def rclone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
     files = str(tmp_path_factory.mktemp("rclone"))
     auth = ("--auth-key", f"{KEY},{SECRET}")
@@ -88,13 +80,13 @@ def rclone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
 
 
 @pytest.fixture(scope="module")
-def operator(moto: Any, rclone: Any) -> Iterator[Operator]:
+def operator(rclone: Any) -> Iterator[Operator]:
     def remote(client: Any, secret: str = SECRET) -> Remote:
         url = client.meta.endpoint_url
         return Remote(endpoint=url, region="us-east-1", access_key=KEY, secret=Secret(secret))
 
     Receiving.replication_targets = {
-        "moto": remote(moto), "rclone": remote(rclone), "wrong": remote(rclone, "not-the-secret")
+        "rclone": remote(rclone), "wrong": remote(rclone, "not-the-secret")
     }  # fmt: skip
     with running(Receiving) as one:
         yield Operator(one)
@@ -143,20 +135,6 @@ def check(s3: Any, operator: Operator, target: str, bucket: str, versions: int) 
     operator.finish(bucket)
 
 
-def test_moto_with_versions(moto: Any, operator: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(worker, "MIGRATION_BATCH", 2)  # so the listing is cut within a key
-    moto.create_bucket(Bucket="docs")
-    moto.put_bucket_versioning(Bucket="docs", VersioningConfiguration={"Status": "Enabled"})
-    fill(moto, "docs")
-    moto.put_object(Bucket="docs", Key="deleted", Body=b"1")
-    moto.delete_object(Bucket="docs", Key="deleted")
-    check(moto, operator, "moto", "docs", versions=7)
-    page = operator.node.owner.list_object_versions(Bucket="docs")
-    assert [one["Key"] for one in page["DeleteMarkers"]] == ["deleted"]
-    sizes = [one["Size"] for one in page["Versions"] if one["Key"] == "a b/ü+%"]
-    assert sizes == [1, 1, 1]
-
-
 def test_rclone_without_versions(rclone: Any, operator: Operator) -> None:
     rclone.create_bucket(Bucket="files")
     fill(rclone, "files")
@@ -164,12 +142,12 @@ def test_rclone_without_versions(rclone: Any, operator: Operator) -> None:
 
 
 def test_a_source_that_limits_its_rate_is_copied_all_the_same(
-    moto: Any, operator: Operator
+    rclone: Any, operator: Operator
 ) -> None:
-    moto.create_bucket(Bucket="slow")
+    rclone.create_bucket(Bucket="slow")
     for number in range(6):
-        moto.put_object(Bucket="slow", Key=f"k{number}", Body=b"%d" % number)
-    operator.begin("slow", target="moto")
+        rclone.put_object(Bucket="slow", Key=f"k{number}", Body=b"%d" % number)
+    operator.begin("slow", target="rclone")
     count = itertools.count(1)
     with answering(operator, lambda method, url: SLOW_DOWN if next(count) % 4 == 0 else None):
         report = operator.round("slow")
@@ -178,16 +156,15 @@ def test_a_source_that_limits_its_rate_is_copied_all_the_same(
 
 
 def test_what_the_key_may_not_do_is_said_before_anything_begins(
-    moto: Any, operator: Operator
+    rclone: Any, operator: Operator
 ) -> None:
     with pytest.raises(CodedError, match=r"wrong/anything answered 403"):
         operator.plan("anything", "wrong")
-    moto.create_bucket(Bucket="closed")
-    moto.put_bucket_versioning(Bucket="closed", VersioningConfiguration={"Status": "Enabled"})
+    rclone.create_bucket(Bucket="closed")
     with (
-        answering(operator, lambda method, url: DENIED if "versions=" in url else None),
-        pytest.raises(CodedError, match="needs s3:ListBucketVersions"),
+        answering(operator, lambda method, url: DENIED if "list-type=" in url else None),
+        pytest.raises(CodedError, match="needs s3:ListBucket"),
     ):
-        operator.begin("closed", target="moto")
+        operator.begin("closed", target="rclone")
     names = [one["Name"] for one in operator.node.owner.list_buckets()["Buckets"]]
     assert "closed" not in names
