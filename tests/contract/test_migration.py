@@ -21,6 +21,7 @@ from node.console.models.migrations import MigrationTask
 from node.errors import CodedError
 from node.migration.job import Task
 from node.migration.migrations import Migrations
+from node.protocol import record as records
 from node.runtime.http import Answer, Requests
 from tests.conformance.one_node import OneNode, running
 from tests.fakes.cluster_world import ClusterWorld
@@ -254,6 +255,52 @@ def test_clients_may_switch_before_anything_was_copied(
     assert not operator.round(bucket, Task.VERIFY).named
     operator.finish(bucket)
     assert keys() == after
+
+
+def test_a_faulty_copy_is_rewritten_after_the_migration_has_ended(
+    old: OneNode, operator: Operator
+) -> None:
+    bucket = old.bucket(ObjectLockEnabledForBucket=True)
+    for body in (b"older", b"current"):
+        old.owner.put_object(
+            Bucket=bucket, Key="k", Body=body, Metadata={"a": "b"}, ObjectLockLegalHoldStatus="ON"
+        )
+    operator.begin(bucket)
+    operator.round(bucket)
+    for one in old.owner.list_object_versions(Bucket=bucket)["Versions"]:
+        operator.do(
+            operator.engine.objects.revise(
+                bucket,
+                "k",
+                lambda record: records.replace(record, metadata={}),
+                version=one["VersionId"],
+                deadline=operator.by(),
+            )
+        )
+    operator.do(operator.api.finish(bucket, True, deadline=operator.by()))
+    operator.do(operator.engine.migration.worker.turn())
+
+    def recheck() -> None:
+        source = MigrationTask(target="old")
+        operator.do(
+            operator.api.ask(
+                SCOPE, operator.caller(), bucket, "verify", source, deadline=operator.by()
+            )
+        )
+
+    operator.behind = ("node3:9002",)
+    try:
+        with pytest.raises(NodesTooOld, match="feature level 4"):
+            recheck()
+    finally:
+        operator.behind = ()
+    recheck()
+    named = operator.round(bucket, Task.VERIFY).named
+    assert [line.rpartition(": ")[2] for line in named] == ["differs in metadata"] * 2
+    report = operator.round(bucket, Task.REPAIR)
+    assert (report.copied, report.named) == (2, ())
+    assert seen(operator.node.owner, bucket) == seen(old.owner, bucket)
+    operator.finish(bucket)
 
 
 def test_what_is_wrong_is_said_before_anything_is_made(old: OneNode, operator: Operator) -> None:
