@@ -107,6 +107,7 @@ async def check_readable(keys: list[str], open_object: Open) -> None:
         except (AuthError, ClientError) as error:
             fault = translate(error)
             assert fault is not None, "both kinds of error have a translation"
+            await asyncio.sleep(0)  # a denial awaits nothing, and there may be thousands
             code = code or fault.code
             problems.append(f"{key} ({fault.message})")
     if problems:

@@ -114,6 +114,8 @@ class Inside:
 
     async def is_public(self, info: BucketInfo, *, deadline: float) -> bool:
         """Returns whether the bucket's policy or ACL grants public access that Block Public Access does not stop."""
+        if info.settings:
+            await asyncio.sleep(0)  # a list of buckets may parse thousands of policies
         rules = await self._services.access.rules_of(info, deadline=deadline)
         by_policy = rules.policy_is_public and "RestrictPublicBuckets" not in rules.blocked
         acls_count = rules.acls_in_force and "IgnorePublicAcls" not in rules.blocked

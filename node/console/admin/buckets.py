@@ -12,7 +12,7 @@ from node.buckets.quota import quota_of, set_quota
 from node.console import models
 from node.console.access import Access, Visitor
 from node.console.services import Services, deadline_of
-from node.errors import HoldfastError, Unavailable
+from node.errors import HoldfastError
 from node.model.bucket_import import ImportOptions
 from node.model.buckets import BucketInfo, BucketUsage, Quota
 from node.model.names import check_bucket_name
@@ -49,7 +49,7 @@ async def bucket_of(
     quota = quota_of(info.settings)
     try:
         public = await services.data.is_public(info, deadline=deadline)
-    except Unavailable:  # one unreadable policy must not hide the list of buckets
+    except HoldfastError:  # one unreadable policy must not hide the list of buckets
         public = None
     return models.Bucket(
         name=info.name,
