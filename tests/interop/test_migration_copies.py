@@ -5,6 +5,7 @@ The receiving node runs in this process and copies only when a test lets it, so 
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -200,3 +201,43 @@ def test_copies_by_ebd8a24_answer_to_their_old_ids_and_are_repaired_in_place(
         }
         assert comparer.described(here, "earlier", "k", one.version) == expected
     assert len(here.list_object_versions(Bucket="earlier")["Versions"]) == 3
+
+
+def test_a_bucket_without_versioning_keeps_the_newest_version(
+    minio: Minio, operator: Operator
+) -> None:
+    """Commit ebd8a24 created such a bucket for a source that excludes prefixes from versioning."""
+    here, name = operator.node.owner, {"Bucket": "flat", "Key": "k"}
+    for s3 in (minio.s3, here):
+        s3.create_bucket(Bucket="flat")
+    set_versioning(minio.s3, "flat")
+    for data in (b"old", b"new"):
+        minio.s3.put_object(**name, Body=data)
+    migration = operator.engine.migration
+    new, old = operator.do(migration.sources.named("old", "flat", versioned=True).key("k"))
+
+    def store(one: Any, data: bytes) -> None:
+        system = arriving(Replica(one.place, one.mtime_ns, exact=True))
+        described = NewObject(system=system | migration.importer.identity(one))
+        body = BytesBody(data)
+        operator.do(migration.importer.put("flat", "k", body, described, deadline=operator.by()))
+
+    store(new, b"new")
+    with pytest.raises(CodedError, match="no versioning"):
+        store(old, b"old")
+    assert here.get_object(**name)["Body"].read() == b"new"
+
+
+def test_beside_older_nodes_a_copy_shows_an_id_and_an_etag_that_they_understand(
+    minio: Minio, operator: Operator, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    name = {"Bucket": "rolling", "Key": "k"}
+    minio.s3.create_bucket(Bucket="rolling")
+    set_versioning(minio.s3, "rolling")
+    source_id = minio.s3.put_object(**name, Body=b"data", **SSE_KMS)["VersionId"]
+    operator.begin("rolling")
+    monkeypatch.setattr(type(operator.engine.cluster), "supports", lambda _, level: level <= 3)
+    got = operator.node.owner.get_object(**name, VersionId=source_id)
+    assert len(got["VersionId"]) == 48
+    assert got["ETag"] == f'"{hashlib.md5(b"data", usedforsecurity=False).hexdigest()}"'
+    assert got["ServerSideEncryption"] == "aws:kms"
