@@ -98,6 +98,8 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "encryption list": ("holdfast encryption list",),
     "encryption create": ("holdfast encryption create invoices",),
     "encryption rotate": ("holdfast encryption rotate holdfast",),
+    "encryption rewrap": ("holdfast encryption rewrap vault/photos",),
+    "encryption usage": ("holdfast encryption usage vault/photos",),
     "locks list": ("holdfast locks list",),
     "locks release": ("holdfast locks release object:photos/cat.jpg",),
     "pool list": ("holdfast pool list",),
