@@ -159,9 +159,16 @@ def _parse_endpoint(text: str) -> str:
     return text.rstrip("/")
 
 
+def _named_urls(text: str) -> list[str]:
+    """Splits a list of NAME=URL. A comma would become part of a path or a secret, and send it to the wrong host."""
+    if re.search(r"[,;]\s*[A-Za-z0-9_-]{1,80}=https?://", text):
+        raise ValueError("separate the entries with spaces, not with commas or semicolons")
+    return text.split()
+
+
 def _parse_webhooks(text: str) -> dict[str, Secret]:
     found = {}
-    for item in text.split():
+    for item in _named_urls(text):
         match = re.fullmatch(r"([A-Za-z0-9_-]{1,80})=(https?://[^/\s?#]+(?:[/?]\S*)?)", item)
         if match is None:
             raise ValueError(
@@ -176,7 +183,7 @@ def _parse_webhooks(text: str) -> dict[str, Secret]:
 def _parse_remotes(text: str) -> dict[str, Remote]:
     """A secret may have any character but white space: the host begins behind the last @."""
     found = {}
-    for item in text.split():
+    for item in _named_urls(text):
         match = re.fullmatch(
             r"([A-Za-z0-9_-]{1,80})=(https?://)([^\s:@/]+):(\S+)@([^\s@/?#]+)/?(?:\?([^\s@]+))?",
             item,
@@ -259,7 +266,7 @@ def _parse_classes(text: str) -> dict[str, str]:
 def _parse_logins(text: str) -> dict[str, OpenIdLogin]:
     """Client and secret may be percent-encoded, as in any URL."""
     found = {}
-    for item in text.split():
+    for item in _named_urls(text):
         match = re.fullmatch(
             r"([A-Za-z0-9_-]{1,80})=(https?://)([^\s:@/]+)(?::(\S+))?@([^\s@?#]+)\?role=([\w+=.@,-]+)"
             r"(?:&scope=([\w+=.,:/%~-]+))?",

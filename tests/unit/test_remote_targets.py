@@ -99,3 +99,11 @@ def test_local_data_that_cannot_be_read_is_not_blamed_on_the_target():
 
     with pytest.raises(QuorumLost):
         asyncio.run(answering(Answer(200, {}, b"")).call("PUT", "key", body=data(), size=2))
+
+
+@pytest.mark.parametrize("separator", [",", ", ", ";"])
+@pytest.mark.parametrize("option", ["replication_targets", "webhooks"])
+def test_a_list_of_urls_with_commas_is_refused(option, separator):
+    text = separator.join(f"{name}=https://key:secret@{name}.test" for name in ("one", "two"))
+    with pytest.raises(ValueError, match="with spaces"):
+        BY_NAME[option].parse(text)
