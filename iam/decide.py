@@ -27,6 +27,7 @@ from typing import NamedTuple
 from .document import Document
 from .evaluate import CompiledPolicy, Decision, Request, by_permissions, evaluate, load
 from .ids import load_trust
+from .minio.requests import FACTS
 from .model import (
     ANONYMOUS,
     BUILT_IN_POLICIES,
@@ -106,12 +107,17 @@ def authorize(
         return Decision.ALLOW
     asked = _asked(principal, request, found.keys, account)
     resource = [] if resource_policy is None else [resource_policy]
+    limits = _limits(directory, principal, found)
 
     def decide(asked: Request) -> Decision:
-        return _by_policies(directory, principal, found, asked, resource, at_home)
+        return _by_policies(directory, principal, found.policies, limits, asked, resource, at_home)
 
-    # The user's policies and the key's have to agree on one and the same permission of MinIO.
-    return by_permissions(asked, decide) if _has_minio_policy(principal, found) else decide(asked)
+    others = (each for policies in (resource, *limits) for each in policies)
+    if not _has_minio_policy(principal, found) and not any(each.minio for each in others):
+        return decide(asked)
+    # All policies have to agree on one and the same permission of MinIO.
+    facts = {name: request.context[name] for name in FACTS if name in request.context}
+    return by_permissions(replace(asked, context={**asked.context, **facts}), decide)
 
 
 def has_minio_policy(directory: Directory, principal: Principal) -> bool:
@@ -128,14 +134,14 @@ def _has_minio_policy(principal: Principal, own: Own) -> bool:
 def _by_policies(
     directory: Directory,
     principal: Principal,
-    own: Own,
+    policies: Sequence[CompiledPolicy],
+    limits: Sequence[Sequence[CompiledPolicy]],
     asked: Request,
     resource: Sequence[AnyPolicy],
     at_home: bool,
 ) -> Decision:
     if not _key_allows(principal, asked):
         return Decision.EXPLICIT_DENY  # neither an ACL nor a bucket's policy makes up for it
-    policies, limits = own.policies, _limits(directory, principal, own)
     limited = [evaluate(limit, asked) for limit in limits]
     if Decision.EXPLICIT_DENY in limited:
         return Decision.EXPLICIT_DENY
@@ -217,7 +223,9 @@ def _asked(
     context |= {
         name: value
         for name, value in request.context.items()
-        if name.lower() not in _PRINCIPAL_KEYS and not name.lower().startswith(_PRINCIPAL_TAG)
+        if name not in FACTS
+        and name.lower() not in _PRINCIPAL_KEYS
+        and not name.lower().startswith(_PRINCIPAL_TAG)
     }
     if principal.session is not None or principal.mfa_s:
         context["aws:MultiFactorAuthPresent"] = "true" if principal.mfa_s else "false"

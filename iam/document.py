@@ -132,7 +132,7 @@ def parse(
     if len(set(sids)) != len(sids) and not minio:
         raise MalformedPolicy("Statement IDs (SID) in a single policy must be unique", "Statement")
     if bucket:
-        _check_bucket(statements, bucket)
+        _check_bucket(statements, bucket, minio)
     identifier = top.get("Id", "")
     if not _is_text(identifier):
         raise MalformedPolicy("must be a string", "Id")
@@ -316,13 +316,14 @@ def _check_variables(text: str, variables: bool, where: str) -> None:
             raise MalformedPolicy(f"there is no policy variable {key!r}", where)
 
 
-def _check_bucket(statements: Iterable[Statement], bucket: str) -> None:
+def _check_bucket(statements: Iterable[Statement], bucket: str, minio: bool) -> None:
     for number, statement in enumerate(statements):
         for resource in statement.resources:
             name = resource.removeprefix(_S3_ARN).partition("/")[0]
             tokens = parse_tokens(name, wildcards=True, variables=False)
             plain = [token for token in tokens if isinstance(token, str | Wild)]
-            if not (resource.startswith(_S3_ARN) and glob(plain)(bucket)):
+            fits = glob(plain)(bucket) or (minio and name == f"{bucket}?")  # MinIO accepts that too
+            if not (resource.startswith(_S3_ARN) and fits):
                 raise MalformedPolicy(
                     f"Policy has invalid resource {resource!r}: it must be {_S3_ARN}{bucket} or below",
                     f"Statement[{number}]",

@@ -18,6 +18,9 @@ STORED_TAG_KEYS = "holdfast:stored-tag-keys"
 SERVICE_ACCOUNT = (
     "holdfast:service-account"  # present for every key but the one with its user's name
 )
+FACTS = frozenset(
+    {OPERATION, MAIN_ACTION, COPY_SOURCE, DEFAULT_ENCRYPTION, STORED_TAG_KEYS, SERVICE_ACCOUNT}
+)
 
 S3_ARN = "arn:aws:s3:::"
 NEVER = ""  # in place of an action: no statement allows it
