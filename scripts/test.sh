@@ -36,10 +36,11 @@ computing_pid=$!
 echo "== clusters"
 "${part[@]}" tests/cluster || failed=$?
 
-"${beside[@]}" tests/unit >"$logs/units" 2>&1 &
+"${beside[@]}" tests/unit tests/interop >"$logs/units" 2>&1 &
 units_pid=$!
 echo "== drive processes and clients"
-"${part[@]}" --ignore=tests/cluster --ignore=tests/unit "${computing[@]/#/--ignore=}" || failed=$?
+"${part[@]}" --ignore=tests/cluster --ignore=tests/unit --ignore=tests/interop \
+  "${computing[@]/#/--ignore=}" || failed=$?
 
 follow units "$units_pid"
 follow computing "$computing_pid"
