@@ -272,7 +272,7 @@ class Catalog:
         self.thin_writes = Counters(
             r,
             "holdfast_thin_writes",
-            "Writes acknowledged with less margin than one node holds (on a single node: one drive), or than the parity.",
+            "Writes acknowledged with too few spare shards to lose a node (on a single node: a drive).",
             ["set"],
         )
         self.repair_depth = Gauges(
