@@ -289,7 +289,7 @@ HEDGE_CEILING_S = 0.25
 SCAN_KEY_S = 1e-4  # more for each key of a page: a busy drive is not a late one
 SPEED_SAMPLES = 64  # answers of a node that are remembered, by class of work
 SLOW_FACTOR = 3.0  # a node is slow that takes so many times what the others take
-SLOW_FLOOR_S = 0.002  # and at least so long
+SLOW_FLOOR_S = 0.002  # and at least so much longer
 SLOW_KEEP_S = 10.0  # others are preferred to it for so long, then it is tried again
 
 # ---- repair --------------------------------------------------------------------------------------

@@ -143,7 +143,8 @@ class Speeds:
             if answers.count - answers.judged < _FEWEST:
                 continue
             answers.judged = answers.count
-            if usual_s <= max(SLOW_FLOOR_S, SLOW_FACTOR * typical_s, others_s):
+            # The typical node may be this one, whose answers need no round trip.
+            if usual_s <= max(typical_s + SLOW_FLOOR_S, SLOW_FACTOR * typical_s, others_s):
                 answers.streak = 0
                 self._slow_until.pop((node, work), None)
                 continue

@@ -60,6 +60,14 @@ def test_one_pause_of_a_busy_machine_makes_nobody_slow() -> None:
     assert world.slow() == []
 
 
+def test_a_round_trip_does_not_make_the_only_neighbour_slow():
+    world = World(sites="xxyy")
+    world.go_on(20, a=0.0007, b=0.0022, c=0, d=0)
+    assert world.slow() == []
+    world.go_on(20, a=0.0007, b=0.005, c=0, d=0)
+    assert world.slow() == ["b"]
+
+
 def test_all_nodes_slow_means_none_is() -> None:
     world = World()
     world.go_on(20, a=0.1, b=0.12, c=0.09, d=0.11)
