@@ -130,7 +130,7 @@ def test_nodes_without_power_raise_their_alerts_which_clear_after_their_return(
 
 def test_every_command_of_the_runbooks_runs_on_a_cluster(whole: Cluster) -> None:
     """Refused, with the reason: to rebuild a good drive, to replicate without rules, to release what nobody holds,
-    to change pools that there are not."""
+    to change pools that there are not, and to use Vault without having one."""
     world, said = whole.world, {}
     with root_s3(world, 1) as s3:
         s3.expect("PUT", "/photos")
@@ -163,6 +163,7 @@ def test_every_command_of_the_runbooks_runs_on_a_cluster(whole: Cluster) -> None
                 "pool add",
                 "pool drain",
                 "pool remove",
+                "encryption usage",
             )
         )
         assert process.returncode == int(refused), f"holdfast {command}: {text}"

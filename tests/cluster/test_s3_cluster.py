@@ -357,7 +357,7 @@ BAD = [
     ("PUT", "/{b}/k?partNumber=10001&uploadId=x", b"", 400, b"InvalidArgument"),
     ("PUT", "/UPPER", b"", 400, b"InvalidBucketName"),
     ("PUT", "/ab", b"", 400, b"InvalidBucketName"),
-    ("GET", "/{b}/k?unknownthing", b"", 501, b"NotImplemented"),
+    ("GET", "/{b}/k?torrent", b"", 501, b"NotImplemented"),
     ("GET", "/{b}/none", b"", 404, b"NoSuchKey"),
     ("GET", "/nowhere-at-all/none", b"", 404, b"NoSuchBucket"),
     ("PATCH", "/{b}/k", b"", 405, b"MethodNotAllowed"),
