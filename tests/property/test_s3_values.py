@@ -16,6 +16,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from iam import sigv2
 from iam.sigv4 import Authentication, AuthKind, PayloadKind
 from node.errors import ClientError, CodedError
 from node.model import names
@@ -25,6 +26,7 @@ from node.s3.messages import codec, documents
 from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body
 from node.s3.operations.table import IMPLEMENTED, OPERATIONS
+from node.s3.operations.unsupported import FOREIGN_SUBRESOURCES
 from node.s3.shapes import Operation, Request
 
 KEYS = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\0"), min_size=1)
@@ -194,14 +196,16 @@ def test_every_row_is_reached_by_its_own_keys(row: Operation) -> None:
     st.sampled_from([row for row in IMPLEMENTED if row.method != "OPTIONS"]),
     st.text(st.characters(codec="ascii"), min_size=1),
 )
-def test_an_unknown_bare_key_reaches_nothing(row: Operation, name: str) -> None:
+def test_an_unknown_query_parameter_does_not_change_the_operation(
+    row: Operation, name: str
+) -> None:
     known = set().union(*(other.required_keys | other.optional for other in OPERATIONS))
-    if name in known or name.lower().startswith("x-"):
+    known = {each.lower() for each in (*known, *FOREIGN_SUBRESOURCES, *sigv2.FIELDS)}
+    if name.lower() in known or name.lower().startswith("x-"):
         return
-    query = "&".join([*row.query, quote(name, safe="")])
-    with pytest.raises(CodedError) as error:
-        routed(row.method, PATHS[row.level], query, tuple((h.encode(), b"x") for h in row.headers))
-    assert error.value.code == "NotImplemented"
+    query = "&".join([*row.query, quote(name, safe=""), quote(name, safe="")])
+    headers = tuple((each.encode(), b"x") for each in row.headers)
+    assert routed(row.method, PATHS[row.level], query, headers)[0] is row
 
 
 @given(KEYS)

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from node.errors import Unavailable
+from node.errors import DataCorrupt
 from node.limits import MIB
 from node.protocol import epoch as ep
 from node.protocol import record as records
@@ -228,7 +228,7 @@ def test_an_object_that_is_lost_keeps_no_drive_from_being_filled(
         assert not filling(world)
         assert {b"bucket\0small", b"bucket\0large"} <= registers(fresh).keys()
         for key in ("small", "large"):
-            with pytest.raises(Unavailable):
+            with pytest.raises(DataCorrupt):
                 await world.get(key, at=NODE)
         census = await world.census()
         assert sorted(census.short) == [b"bucket\0large", b"bucket\0small"]
