@@ -72,7 +72,7 @@ format: setup ## Format the code
 .PHONY: docs
 docs: setup ## Write docs/S3_COMPATIBILITY.md and docs/IAM_COMPATIBILITY.md from the tables of operations
 	@$(BIN)/python -m node.s3.operations.compatibility >docs/S3_COMPATIBILITY.md
-	@$(BIN)/python -m node.query.compatibility >docs/IAM_COMPATIBILITY.md
+	@$(BIN)/python -m node.iam_api.compatibility >docs/IAM_COMPATIBILITY.md
 
 .PHONY: surface
 surface: setup ## For a release: add what is new to tests/golden/surface.txt, which later ones keep

@@ -16,9 +16,9 @@ import rocksdict
 
 from node.protocol import epoch as ep
 from node.protocol import record as records
-from node.protocol.verbs import Tally
-from node.runtime.drive.catalog import rows
-from node.runtime.drive.catalog.engine import Engine, options_of
+from node.protocol.drive_ops import Tally
+from node.storage_engine.catalog import rows
+from node.storage_engine.catalog.engine import Engine, options_of
 
 
 def fill(folder: Path, bucket: str, like: str, keys: Iterable[str]) -> None:

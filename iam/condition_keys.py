@@ -21,10 +21,10 @@ class SetBy(StrEnum):
     """Where a key gets its value."""
 
     DECISION = "iam.decide"  # who asks, and whose the resource is
-    FACES = "node.s3.authorization.context, node.query.api"  # any request
+    FACES = "node.s3.authorization.context, node.iam_api.api"  # any request
     S3 = "node.s3.authorization.context"
-    QUERY = "node.query.api"  # IAM, and STS where it concerns a role
-    STS = "node.query.handlers.sessions"
+    QUERY = "node.iam_api.api"  # IAM, and STS where it concerns a role
+    STS = "node.iam_api.handlers.sessions"
     NOBODY = ""
 
 

@@ -196,7 +196,7 @@ class CannotListen(ConfigError):
 
 
 class DriveFailed(TargetFailed):
-    """A drive answered with a fault. `fault` is a node.protocol.verbs.DriveFault."""
+    """A drive answered with a fault. `fault` is a node.protocol.drive_ops.DriveFault."""
 
     def __init__(self, fault: str, detail: str = "") -> None:
         super().__init__(f"{fault}: {detail}" if detail else fault)

@@ -28,8 +28,8 @@ from prometheus_client.registry import Collector
 
 from node.cli.app import app
 from node.config.options import VARIABLES
+from node.iam_api.actions import ACTIONS
 from node.observe.metrics import Metrics
-from node.query.actions import ACTIONS
 from node.s3.operations.table import CONTROL, IMPLEMENTED
 from tests.fakes.console_world import Console
 from tests.fakes.s3_world import World

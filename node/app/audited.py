@@ -9,11 +9,11 @@ from typing import Any, Protocol
 
 from node.config.settings import Settings
 from node.errors import ConfigError, Unavailable
-from node.features.audit_log import AuditLog, Outbox, PlainFile, to_syslog, to_webhook
 from node.http.asgi import Receive, Scope, Send
 from node.http.proxies import sender
 from node.observe import audit
 from node.observe.audit import Deed
+from node.observe.audit_log import AuditLog, Outbox, PlainFile, to_syslog, to_webhook
 from node.observe.log import get_logger
 from node.observe.metrics import Metrics
 from node.runtime.ports import Clock

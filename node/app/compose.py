@@ -18,13 +18,13 @@ from typing import Any
 from erasure.codec import backend_name
 from node.app.audited import Audited, Lines, make_log
 from node.app.certificate import Trust
-from node.app.crew.crew import NOBODY, Crew
-from node.app.crew.overheard import Overheard
-from node.app.crew.workplace import Workplace
 from node.app.engine import Engine
 from node.app.jobs import jobs
 from node.app.later import Later, NotReady
 from node.app.machine import Machine, WebServer, of_this_system
+from node.app.workers.overheard import Overheard
+from node.app.workers.supervisor import NOBODY, Crew
+from node.app.workers.workplace import Workplace
 from node.cluster.drive_access import Handshake, NodeDrives
 from node.cluster.forming import Forming
 from node.cluster.membership import Membership, Status
@@ -33,9 +33,14 @@ from node.cluster.topology import build_topology
 from node.config.settings import Settings
 from node.config.volumes import digest_of
 from node.console.loading import LateConsole
+from node.drives.boot import Finding
+from node.drives.format import Format, FormatError
+from node.drives.gate import DriveGate, DriveService, DriveState, LocalDrive
 from node.errors import CannotListen, HoldfastError
 from node.guard.guard import Guard
 from node.guard.memory import divide
+from node.iam_api.api import QueryApi
+from node.iam_api.inside import Inside
 from node.identity.code_flow import CodeFlow
 from node.identity.openid import Issuers
 from node.limits import (
@@ -49,16 +54,14 @@ from node.limits import (
     RECENT_REQUESTS,
     REVISION_LOOK_S,
 )
-from node.madmin.door import Door
+from node.minio_admin.door import Door
 from node.observe.alerts import Alerts
 from node.observe.health import Health, Snapshot
 from node.observe.history import History
 from node.observe.log import get_logger, request_id
 from node.observe.metrics import Metrics
 from node.observe.recent import Ring, TracedRequest
-from node.peer.inbound import Inbound, PeerContext
-from node.query.api import QueryApi
-from node.query.inside import Inside
+from node.peer_api.inbound import Inbound, PeerContext
 from node.quorum.epochs import KnownEpochs
 from node.rpc.auth import ClusterKeys, Roster
 from node.rpc.client import Peers, Trouble
@@ -71,9 +74,6 @@ from node.runtime.turns import in_company
 from node.s3.app import create_app
 from node.status.facts import Facts
 from node.status.health import snapshot
-from node.store.boot import Finding
-from node.store.drive_gate import DriveGate, DriveService, DriveState, LocalDrive
-from node.store.format import Format, FormatError
 
 _ENGINE_METHODS = (
     Method.PREPARE,
@@ -356,10 +356,10 @@ class Node:
 
     def _make_madmin(self) -> Any:
         # Late for the same reason: it tells of the cluster in the console's terms.
-        from node.madmin.api import MadminApi
-        from node.madmin.restarting import Restarts
-        from node.madmin.sealing import Sealer
-        from node.madmin.shapes import Services
+        from node.minio_admin.api import MadminApi
+        from node.minio_admin.restarting import Restarts
+        from node.minio_admin.sealing import Sealer
+        from node.minio_admin.shapes import Services
         from node.status.cluster_view import ClusterView
 
         view, log = ClusterView(self, self.facts), get_logger("holdfast.madmin")

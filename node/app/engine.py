@@ -16,9 +16,9 @@ from locks.driver import LockService
 from locks.errors import LockError
 from locks.messages import LockMode, Owner
 from locks.policy import LockPolicy
-from node.app.crew.owners import first_owner
 from node.app.machine import Machine, OwnedCpu
 from node.app.runner import Job, Runner
+from node.app.workers.owners import first_owner
 from node.buckets import outbox
 from node.buckets.documents import Documents
 from node.buckets.encryption import Encrypter, KeyRing
@@ -36,18 +36,8 @@ from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
 from node.cluster.pools import Pools
 from node.cluster.topology import Topology
 from node.cluster.vouching import Vouching
+from node.drives.boot import Finding
 from node.errors import ClientError, TargetFailed
-from node.features.cold import ColdStorage
-from node.features.cold_transfer import ColdReads
-from node.features.delivery import Delivery
-from node.features.inventory import Inventories
-from node.features.lifecycle import Lifecycle
-from node.features.rebalance import Rebalancer
-from node.features.remote import Endpoints
-from node.features.replicator import Replicator
-from node.features.resync import Resync
-from node.features.target_file import TargetFile
-from node.features.webhooks import Webhooks
 from node.identity.copies import DriveCopies
 from node.identity.kms.client import TransitClient
 from node.identity.kms.keys import VaultKeys
@@ -67,6 +57,15 @@ from node.limits import (
     WATERMARK_LOOK_S,
 )
 from node.migration.service import MigrationService
+from node.object_jobs.cold import ColdStorage
+from node.object_jobs.cold_transfer import ColdReads
+from node.object_jobs.delivery import Delivery
+from node.object_jobs.inventory import Inventories
+from node.object_jobs.lifecycle import Lifecycle
+from node.object_jobs.rebalance import Rebalancer
+from node.object_jobs.replicator import Replicator
+from node.object_jobs.resync import Resync
+from node.object_jobs.webhooks import Webhooks
 from node.objects.commits import Commits
 from node.objects.multipart import Multipart
 from node.objects.object_lock import ObjectLock
@@ -81,9 +80,9 @@ from node.objects.version_removals import VersionRemovals
 from node.objects.versions import Versions
 from node.observe.condition import Step
 from node.observe.log import get_logger
-from node.peer.inbound import PeerContext
-from node.peer.spread import PeerSpread, SpreadHere
-from node.peer.storage import StorageHandlers
+from node.peer_api.inbound import PeerContext
+from node.peer_api.spread import PeerSpread, SpreadHere
+from node.peer_api.storage import StorageHandlers
 from node.protocol.epoch import Attempts
 from node.quorum.coordinator import Writer
 from node.quorum.epochs import KnownEpochs
@@ -102,14 +101,16 @@ from node.quorum.sets import (
     Members,
     SetView,
 )
+from node.remote_s3.client import Endpoints
+from node.remote_s3.target_file import TargetFile
 from node.repair.census import CensusTaker
 from node.repair.collect import Collector
 from node.repair.heal import Healer
-from node.repair.migrate import Migrator
 from node.repair.parts import PartMender
 from node.repair.proof import Proof
 from node.repair.queue import Repairs
 from node.repair.rebuild import Rebuilder
+from node.repair.relocate import Relocator
 from node.repair.renewal import Renewer
 from node.repair.resolve import Resolver
 from node.repair.scrub import Scrubber
@@ -123,7 +124,6 @@ from node.shards.streams import ShardSources
 from node.shards.writer import Intake
 from node.status import parts
 from node.status.facts import Facts
-from node.store.boot import Finding
 
 _SHAPE = "cluster/shape"
 _ANSWER_S = 0.1  # for an answer to get back in time
@@ -221,7 +221,7 @@ class Engine:
         mender = PartMender(self.cluster, self.lookup, self.healer)
         encrypter = Encrypter(self._key_ring(node), node.rng)
         same_data = SameData(self.lookup, mender)
-        migrator = Migrator(self.cluster, self.lookup, self.writer, intake, sources, buckets)
+        relocator = Relocator(self.cluster, self.lookup, self.writer, intake, sources, buckets)
         together = Together(self.cluster, self.lookup, self.writer)
         uploads = UploadRecords(self.cluster, self.lookup, self.writer, lister, together)
         multipart = Multipart(
@@ -232,10 +232,10 @@ class Engine:
             uploads,
             node.rng,
             mender,
-            migrator,
+            relocator,
             encrypter,
         )
-        versions = Versions(self.cluster, self.lookup, self.writer, lister, same_data, migrator)
+        versions = Versions(self.cluster, self.lookup, self.writer, lister, same_data, relocator)
         object_lock = ObjectLock(clock, self.documents)
         self.usages = Usages(self.cluster)
         self.walks = Walks(self.documents, clock)
@@ -264,7 +264,7 @@ class Engine:
                 together,
                 VersionRemovals(self.cluster, self.lookup, lister, buckets, together),
             ),
-            migrator=migrator,
+            relocator=relocator,
             encrypter=encrypter,
             versions=versions,
             commits=Commits(buckets, self.writer, versions),
@@ -412,7 +412,7 @@ class Engine:
             self.writer,
             lister,
             buckets,
-            migrator,
+            relocator,
             self.pause,
             self.pace,
             get_logger("holdfast.rebalance"),

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 
 from node.app.engine import Engine, Host
 from node.app.runner import Job
+from node.drives.gate import DriveState
 from node.limits import (
     ACCESS_LOG_LOOK_S,
     CENSUS_PAUSE_S,
@@ -35,7 +36,6 @@ from node.limits import (
     VAULT_TOKEN_READ_S,
 )
 from node.s3.authorization.principals import Conversion
-from node.store.drive_gate import DriveState
 
 Turn = Callable[[], Awaitable[object]]
 

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from node.config.tls import TlsFiles
+from node.drives.gate import DriveService
 from node.http.server import HttpServer
 from node.runtime.arena import Arena
 from node.runtime.drive_client import DriveProcess, DriveSettings
@@ -24,7 +25,6 @@ from node.runtime.smart import expects_to_fail
 from node.runtime.system import SystemClock, SystemRng, ThreadCpu
 from node.runtime.tls import Certificates
 from node.s3.errors import refusal
-from node.store.drive_gate import DriveService
 
 T = TypeVar("T")
 

@@ -13,16 +13,16 @@ import uvloop
 
 from node.app import worker_process
 from node.app.compose import Node, Superseded
-from node.app.crew.nursery import Nursery
-from node.app.crew.workplace import ThisSystem, Workplace
+from node.app.workers.nursery import Nursery
+from node.app.workers.workplace import ThisSystem, Workplace
 from node.config.settings import Settings
+from node.drives.format import FormatError
+from node.drives.gate import DriveService
 from node.errors import CannotListen, ConfigError
 from node.observe.log import configure, get_logger
 from node.runtime.drive_client import DriveProcess
 from node.runtime.shutdown import Ending, drives_end, leave
 from node.runtime.system import prepare_memory, settle_memory
-from node.store.drive_gate import DriveService
-from node.store.format import FormatError
 
 
 async def run(settings: Settings, ending: Ending, nursery: Nursery | None = None) -> int:

@@ -1,4 +1,4 @@
-"""A worker: a process of a node that serves its clients beside others (node.app.crew has the node's side).
+"""A worker: a process of a node that serves its clients beside others (node.app.workers has the node's side).
 
 It is built as a node is, and to the commit protocol it is one: it coordinates what its clients ask, has links of its
 own to all peers, and asks its node's drives over connections of its own. It has no drives' processes to care for,
@@ -24,22 +24,24 @@ from locks.messages import decode as decode_message
 from locks.messages import encode as encode_message
 from node.app.audited import Lines
 from node.app.compose import Node
-from node.app.crew import letters
-from node.app.crew.channel import Line
-from node.app.crew.crew import NOBODY
-from node.app.crew.letters import Subject
-from node.app.crew.relay import Relay
-from node.app.crew.told_epochs import ToldEpochs
-from node.app.crew.workplace import Handlers
 from node.app.engine import Engine
 from node.app.jobs import job, jobs_of_clients
 from node.app.machine import Machine
 from node.app.runner import Job
+from node.app.workers import letters
+from node.app.workers.channel import Line
+from node.app.workers.letters import Subject
+from node.app.workers.relay import Relay
+from node.app.workers.supervisor import NOBODY
+from node.app.workers.told_epochs import ToldEpochs
+from node.app.workers.workplace import Handlers
 from node.cluster.lock_server import LockServer
 from node.cluster.pools import LEVEL
 from node.cluster.topology import Topology, build_topology
 from node.config.settings import Settings
+from node.drives.format import Format, decode_format
 from node.errors import ConfigError, TargetFailed
+from node.iam_api.api import QueryApi
 from node.identity.copies import DriveCopies
 from node.identity.replica import announced
 from node.limits import (
@@ -54,14 +56,12 @@ from node.limits import (
     WORKER_SILENT_S,
     WORKER_TOOK,
 )
-from node.madmin.door import Door
+from node.minio_admin.door import Door
 from node.observe.log import recent
 from node.observe.shares import Giver
-from node.query.api import QueryApi
 from node.rpc.errors import PeerRefused
 from node.runtime.turns import in_company
 from node.s3.authorization.principals import Conversion
-from node.store.format import Format, decode_format
 
 _LATE_S = 1.0  # a tick so late is this process's own standstill
 

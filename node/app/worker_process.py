@@ -1,4 +1,4 @@
-"""A worker's process: what it gets from its node, and its end (node.app.crew.workplace has the node's side)."""
+"""A worker's process: what it gets from its node, and its end (node.app.workers.workplace has the node's side)."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from typing import Any
 
 import uvloop
 
-from node.app.crew import letters
-from node.app.crew.channel import Channel
-from node.app.crew.overheard import Silent
 from node.app.machine import Machine, of_this_system
 from node.app.worker import Worker
+from node.app.workers import letters
+from node.app.workers.channel import Channel
+from node.app.workers.overheard import Silent
 from node.config.settings import Settings
 from node.errors import HoldfastError
 from node.http.server import HttpServer
@@ -44,7 +44,7 @@ class NoPeers:
 
 
 def serve(settings: Settings, letter: bytes, descriptors: list[int]) -> None:
-    """From the fork to the end (node.app.crew.nursery)."""
+    """From the fork to the end (node.app.workers.nursery)."""
     prepare_memory()
     sys.setswitchinterval(0.0005)  # as in node.app.process
     configure(settings.log_level, node=settings.node)

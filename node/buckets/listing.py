@@ -16,8 +16,8 @@ from node.buckets.scan_round import ScanRound
 from node.errors import QuorumLost
 from node.limits import MAX_LIST_KEYS
 from node.model.listings import ListedObject, Listing
+from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol import verbs
 from node.protocol.record import Kind
 from node.quorum.lookup import Lookup
 from node.quorum.sets import Cluster, SetView
@@ -60,7 +60,7 @@ class _Reach:
 class _Scanned:
     """Merged entries of one set up to `reach` (None: to the end)."""
 
-    newest: dict[_Name, verbs.Listed]
+    newest: dict[_Name, drive_ops.Listed]
     reach: _Reach | None
     proven: set[bytes]  # groups that all answers agree to be alive
 
@@ -130,17 +130,19 @@ class Lister:
         markers: bool = False,
         only: Slots | None = None,
         deadline: float,
-    ) -> tuple[list[verbs.Listed], bytes | None]:
+    ) -> tuple[list[drive_ops.Listed], bytes | None]:
         """Live entries in order, all that there are up to the cursor that comes with them (None: the end).
 
         `only`: the slots of each set whose drives may answer. `markers`: delete markers are listed, too.
         """
-        scan = verbs.Scan(bucket, prefix, after, delimiter, min(limit, _SCAN_KEYS), with_records)
+        scan = drive_ops.Scan(
+            bucket, prefix, after, delimiter, min(limit, _SCAN_KEYS), with_records
+        )
         scanned = await asyncio.gather(
             *(self._scan(view, scan, only, deadline) for view in self._cluster.views)
         )
         reach = _nearest(s.reach for s in scanned if s.reach is not None)
-        found: dict[_Name, tuple[SetView, verbs.Listed]] = {}
+        found: dict[_Name, tuple[SetView, drive_ops.Listed]] = {}
         proven: set[bytes] = set()
         for view, one in zip(self._cluster.views, scanned, strict=True):
             if not self._cluster.moving:  # else what is alive there may be deleted in its new home
@@ -151,7 +153,7 @@ class Lister:
                     known = found.get(name)
                     if known is None or entry.epoch > known[1].epoch:
                         found[name] = (view, entry)
-        live: list[verbs.Listed] = []
+        live: list[drive_ops.Listed] = []
         for name in sorted(found):
             key, (view, entry) = name[0], found[name]
             if entry.kind == _GROUP:
@@ -167,16 +169,16 @@ class Lister:
         return live, None if reach is None else reach.cursor(prefix, delimiter)
 
     async def resolved(
-        self, view: SetView, bucket: str, entry: verbs.Listed, deadline: float
-    ) -> verbs.Listed:
+        self, view: SetView, bucket: str, entry: drive_ops.Listed, deadline: float
+    ) -> drive_ops.Listed:
         """The entry of the version that counts, of a key whose newest write may not."""
         key = bucket.encode() + b"\0" + entry.key
         former = view.previous_placement(bucket, entry.key.decode())
         found = await self._lookup.locate(view, key, former, deadline=deadline)
         record = found.record
         if record is None:
-            return verbs.Listed(entry.key, Kind.TOMBSTONE)
-        return verbs.Listed(
+            return drive_ops.Listed(entry.key, Kind.TOMBSTONE)
+        return drive_ops.Listed(
             entry.key,
             record.kind,
             record.epoch,
@@ -223,7 +225,7 @@ class Lister:
         return await self._alive_below(bucket, b"", only, deadline, markers=markers)
 
     async def _scan(
-        self, view: SetView, scan: verbs.Scan, only: Slots | None, deadline: float
+        self, view: SetView, scan: drive_ops.Scan, only: Slots | None, deadline: float
     ) -> _Scanned:
         drives = frozenset(range(view.n) if only is None else only[view.index])
         scanned = ScanRound(self._cluster, view, scan, drives, deadline)
@@ -237,7 +239,7 @@ class Lister:
         return _merge(scanned.different())
 
 
-def _merge(pages: list[verbs.Page]) -> _Scanned:
+def _merge(pages: list[drive_ops.Page]) -> _Scanned:
     """The newest entry of each key, up to where every cut-off page reaches.
 
     `pages`: of R drives, those that are alike but once.
@@ -249,7 +251,7 @@ def _merge(pages: list[verbs.Page]) -> _Scanned:
         for p in pages
         if p.more and p.entries
     )
-    newest: dict[_Name, verbs.Listed] = {}
+    newest: dict[_Name, drive_ops.Listed] = {}
     witnesses: dict[bytes, list[bytes]] = {}
     alike = len(pages) == 1
     for page in pages:
@@ -284,13 +286,13 @@ def _group_of(key: bytes, prefix: bytes, delimiter: bytes) -> bytes | None:
     return key[: cut + len(delimiter)] if cut >= 0 else None
 
 
-def _rolled_up(entry: verbs.Listed, prefix: bytes, delimiter: bytes) -> verbs.Listed:
+def _rolled_up(entry: drive_ops.Listed, prefix: bytes, delimiter: bytes) -> drive_ops.Listed:
     """A live key that its drives listed singly may still belong to a group."""
     group = _group_of(entry.key, prefix, delimiter)
-    return entry if group is None else verbs.Listed(group, _GROUP)
+    return entry if group is None else drive_ops.Listed(group, _GROUP)
 
 
-def _shown(name: str, entry: verbs.Listed) -> ListedObject:
+def _shown(name: str, entry: drive_ops.Listed) -> ListedObject:
     return ListedObject(
         key=name,
         size=entry.size,
@@ -302,6 +304,6 @@ def _shown(name: str, entry: verbs.Listed) -> ListedObject:
     )
 
 
-def decoded(entry: verbs.Listed) -> records.Record:
+def decoded(entry: drive_ops.Listed) -> records.Record:
     """The record that a scan with records sent along."""
     return records.decode(entry.record)

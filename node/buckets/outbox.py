@@ -4,7 +4,7 @@ There are two: what webhooks are told, and what is replicated to other endpoints
 
 Theory of operation. Each node has some documents of the cluster for its own events. Those that come while one is being
 written go together into the next write; a document takes further events until it is full, or until its events were
-delivered and it is gone (node.features.delivery). When all of them are full, `add` says so, and nothing that was
+delivered and it is gone (node.object_jobs.delivery). When all of them are full, `add` says so, and nothing that was
 acknowledged is forgotten. A write whose outcome its client never learned may have no event.
 """
 

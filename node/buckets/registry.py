@@ -43,8 +43,8 @@ from node.limits import (
 from node.model.buckets import BucketInfo
 from node.model.conditions import Condition
 from node.model.names import check_labels
+from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol import verbs
 from node.protocol.record import Record
 from node.quorum.coordinator import Make, Writer
 from node.quorum.fan_out import FanOut
@@ -360,17 +360,17 @@ class Buckets:
     async def _fence(self, name: str, generation: int, deadline: float) -> Slots:
         """So many drives of every set that none can accept the generation by a quorum any more; -> which."""
         fenced: dict[int, set[int]] = {}
-        verb = verbs.encode(verbs.BucketFence(name, generation))
+        op = drive_ops.encode(drive_ops.BucketFence(name, generation))
         for view in self._cluster.views:
             fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
             done = fenced[view.index] = set()
             for member in self._cluster.reachable(view):
-                items = tuple((drive, verb) for drive in member.drives)
+                items = tuple((drive, op) for drive in member.drives)
                 fan_out.add(member.node, self._cluster.verbs_at(member, items, deadline=deadline))
             await fan_out.until(lambda: False, deadline - self._clock.monotonic())
             for node, answer in fan_out.results.items():
                 for slot, data in zip(view.by_node[node].slots, replies(answer), strict=False):
-                    if isinstance(verbs.decode_reply(data), verbs.Done):
+                    if isinstance(drive_ops.decode_reply(data), drive_ops.Done):
                         done.add(slot)
             if len(done) < view.n // 2 + 1:
                 raise QuorumLost(f"{len(done)} of {view.n} drives closed the bucket")

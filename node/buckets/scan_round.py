@@ -8,7 +8,7 @@ from collections.abc import Iterable
 import msgspec
 
 from node.limits import SCAN_KEY_S
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.quorum.fan_out import FanOut
 from node.quorum.latencies import Work
 from node.quorum.sets import Cluster, Members, SetView, replies
@@ -28,17 +28,17 @@ class ScanRound:
         self,
         cluster: Cluster,
         view: SetView,
-        scan: verbs.Scan,
+        scan: drive_ops.Scan,
         drives: frozenset[int],
         deadline: float,
     ) -> None:
-        self.pages: dict[int, verbs.Page] = {}
+        self.pages: dict[int, drive_ops.Page] = {}
         self._cluster = cluster
         self._view = view
         self._scan = scan
         self._drives = drives  # slots that may answer
         self._deadline = deadline
-        self._first: verbs.Page | None = None
+        self._first: drive_ops.Page | None = None
         self._queue = cluster.reachable(view)
         self._asked: dict[str, tuple[int, ...]] = {}
         self._fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
@@ -57,12 +57,12 @@ class ScanRound:
         bound_s = self._late_s((member.node,))
         await one.until(lambda: False, min(bound_s, self._left_s()))
         for answer in one.results.values():
-            page = verbs.decode_reply(replies(answer)[0])
-            if isinstance(page, verbs.Page):
+            page = drive_ops.decode_reply(replies(answer)[0])
+            if isinstance(page, drive_ops.Page):
                 self._first = self.pages[slots[0]] = page
                 self._scan = self._compared(page)
 
-    def _compared(self, page: verbs.Page) -> verbs.Scan:
+    def _compared(self, page: drive_ops.Page) -> drive_ops.Scan:
         """The question whether a drive has this page, too.
 
         Which of its writes are decided is not compared, and looked up by the caller. So where many are not, all
@@ -72,7 +72,7 @@ class ScanRound:
             return self._scan
         # It may be shorter than was asked for: pages of records are bounded in bytes, too.
         limit = len(page.entries) if page.more else self._scan.limit
-        return msgspec.structs.replace(self._scan, known=verbs.digest(page), limit=limit)
+        return msgspec.structs.replace(self._scan, known=drive_ops.digest(page), limit=limit)
 
     async def others(self) -> None:
         """Until R drives have answered, or nobody is left to ask."""
@@ -99,7 +99,7 @@ class ScanRound:
             elif fan_out.pending:
                 break  # the time is up
 
-    def different(self) -> list[verbs.Page]:
+    def different(self) -> list[drive_ops.Page]:
         """The pages without repetition."""
         return list({id(page): page for page in self.pages.values()}.values())
 
@@ -109,9 +109,9 @@ class ScanRound:
             node = next(iter(results))
             answer = replies(results.pop(node))
             for slot, data in zip(self._asked[node], answer, strict=False):
-                reply = verbs.decode_reply(data)
-                page = self._first if isinstance(reply, verbs.Same) else reply
-                if isinstance(page, verbs.Page):
+                reply = drive_ops.decode_reply(data)
+                page = self._first if isinstance(reply, drive_ops.Same) else reply
+                if isinstance(page, drive_ops.Page):
                     self.pages[slot] = page
         return len(self.pages) >= self._view.read_quorum
 
@@ -126,8 +126,8 @@ class ScanRound:
     def _sent(
         self, member: Members, slots: Iterable[int]
     ) -> asyncio.Future[tuple[bytes, ...] | bytes]:
-        verb = verbs.encode(self._scan)
-        items = tuple((self._view.drive_of[slot], verb) for slot in slots)
+        op = drive_ops.encode(self._scan)
+        items = tuple((self._view.drive_of[slot], op) for slot in slots)
         return self._cluster.verbs_at(member, items, deadline=self._deadline)
 
     def _late_s(self, nodes: Iterable[str]) -> float:

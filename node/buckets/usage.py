@@ -1,4 +1,4 @@
-"""How much buckets hold: put together from the tallies that drives keep (node.runtime.drive.catalog.tallies).
+"""How much buckets hold: put together from the tallies that drives keep (node.storage_engine.catalog.tallies).
 
 Theory of operation. Every drive of a set holds the records of all its keys, so drives that missed nothing have the same
 tallies, and one answer a set is enough. At least R of them are asked, and the middle answer counts: those that
@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from node.buckets.pace import Pace
+from node.drives.gate import DriveGate, DriveState, LocalDrive
 from node.errors import HoldfastError, QuorumLost
 from node.limits import (
     RECOUNT_DEADLINE_S,
@@ -25,11 +26,10 @@ from node.limits import (
     USAGE_ASK_S,
 )
 from node.model.buckets import BucketUsage
-from node.protocol import verbs
-from node.protocol.verbs import Tally
+from node.protocol import drive_ops
+from node.protocol.drive_ops import Tally
 from node.quorum.batches import ask_slots
 from node.quorum.sets import Cluster, SetView
-from node.store.drive_gate import DriveGate, DriveState, LocalDrive
 
 
 class Usages:
@@ -60,7 +60,7 @@ class Usages:
         sums = [Tally()] * max(len(buckets), 1)
         until = min(deadline, self._cluster.clock.monotonic() + USAGE_ASK_S)
         for view in self._cluster.views:
-            answers = await self._of_set(view, verbs.Tallies(buckets), until)
+            answers = await self._of_set(view, drive_ops.Tallies(buckets), until)
             sums = [
                 _sum(before, _middle([answer[at] for answer in answers]))
                 for at, before in enumerate(sums)
@@ -76,16 +76,16 @@ class Usages:
         ]
 
     async def _of_set(
-        self, view: SetView, verb: verbs.Tallies, deadline: float
+        self, view: SetView, op: drive_ops.Tallies, deadline: float
     ) -> list[tuple[Tally, ...]]:
-        asked = dict.fromkeys(range(view.n), (verb,))
+        asked = dict.fromkeys(range(view.n), (op,))
         answers = await ask_slots(
             self._cluster, view, asked, deadline=deadline, without=self._cluster.is_quiet
         )
         known = [
             reply.tallies
             for replies in answers.values()
-            if isinstance(reply := replies[0], verbs.Tallied) and reply.tallies
+            if isinstance(reply := replies[0], drive_ops.Tallied) and reply.tallies
         ]
         if len(known) < view.read_quorum:
             raise QuorumLost(
@@ -154,10 +154,10 @@ class Recounter:
         while (began := self._clock.monotonic()) < until:
             answer = await self._gate.ask(
                 drive.drive_id,
-                verbs.Recount(RECOUNT_PAGE_KEYS),
+                drive_ops.Recount(RECOUNT_PAGE_KEYS),
                 deadline=began + RECOUNT_DEADLINE_S,
             )
-            assert isinstance(answer, verbs.Recounted)
+            assert isinstance(answer, drive_ops.Recounted)
             if answer.done:
                 self._observer.tallies_mended(answer.mended)
                 say = self._log.warning if answer.mended else self._log.info

@@ -27,10 +27,10 @@ from node.cli.screen import screen
 from node.config.reserve import Reserve
 from node.config.settings import WrongConfig, load, parse_values
 from node.config.sources import Value, environment, resolve
+from node.drives.format import FormatError, decode_format
 from node.errors import ConfigError
 from node.limits import DEV_HELD_S, DEV_READY_S, DEV_STOP_S, MIB
 from node.runtime.system import SystemClock
-from node.store.format import FormatError, decode_format
 
 _READY = "/health/ready/write"
 _POLL_S = 0.2

@@ -15,19 +15,19 @@ import msgspec
 from node.cluster.forming import Forming
 from node.cluster.topology import Fingerprint, compare, fingerprint
 from node.cluster.vouching import Tell, Vouching
+from node.drives.format import Format, FormatError, decode_format, encode_format
 from node.errors import ClientError, DriveFailed, TargetFailed
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
 from node.rpc.methods import Method
-from node.store.format import Format, FormatError, decode_format, encode_format
 
 
 class Gate(Protocol):
-    """Of node.store.drive_gate."""
+    """Of node.drives.gate."""
 
     async def ask_at(
-        self, index: int, verb: verbs.FormatRead | verbs.FormatWrite, *, deadline: float
-    ) -> verbs.Reply: ...
+        self, index: int, op: drive_ops.FormatRead | drive_ops.FormatWrite, *, deadline: float
+    ) -> drive_ops.Reply: ...
 
 
 class Calls(Protocol):
@@ -73,27 +73,29 @@ class NodeDrives:
 
     async def read(self, node: str, drive: int, *, deadline: float) -> bytes:
         if node == self._me:
-            reply = await self._gate.ask_at(drive, verbs.FormatRead(), deadline=deadline)
+            reply = await self._gate.ask_at(drive, drive_ops.FormatRead(), deadline=deadline)
         else:
             reply = await self._ask(node, AskRead(drive), deadline)
-        if not isinstance(reply, verbs.Blob):
+        if not isinstance(reply, drive_ops.Blob):
             raise TargetFailed(f"{node} answered {type(reply).__name__} to a question for a format")
         return reply.data
 
     async def write(self, node: str, drive: int, data: bytes, *, deadline: float) -> None:
         if node == self._me:
-            await self._gate.ask_at(drive, verbs.FormatWrite(data), deadline=deadline)
+            await self._gate.ask_at(drive, drive_ops.FormatWrite(data), deadline=deadline)
         else:
             await self._ask(node, AskWrite(drive, data), deadline)
 
-    async def _ask(self, node: str, question: AskRead | AskWrite, deadline: float) -> verbs.Reply:
+    async def _ask(
+        self, node: str, question: AskRead | AskWrite, deadline: float
+    ) -> drive_ops.Reply:
         payload = _encoder.encode(question)
         data = await self._peers.call(node, Method.FORMING, payload, deadline=deadline)
         try:
-            reply = verbs.decode_reply(data)
+            reply = drive_ops.decode_reply(data)
         except msgspec.MsgspecError as error:
             raise TargetFailed(f"{node} answered nonsense: {error}") from error
-        if isinstance(reply, verbs.Failed):
+        if isinstance(reply, drive_ops.Failed):
             raise DriveFailed(reply.fault, reply.detail)
         return reply
 
@@ -136,20 +138,20 @@ class Handshake:
         if isinstance(question, Hello):
             self._meet(peer, question)
             return _encoder.encode(self._hello())
-        verb: verbs.FormatRead | verbs.FormatWrite = verbs.FormatRead()
+        op: drive_ops.FormatRead | drive_ops.FormatWrite = drive_ops.FormatRead()
         if isinstance(question, AskWrite):
             refusal = self._refuse(question)
             if refusal:
-                return verbs.encode(verbs.Failed(DriveFault.BAD_REQUEST, refusal))
-            verb = verbs.FormatWrite(question.data)
+                return drive_ops.encode(drive_ops.Failed(DriveFault.BAD_REQUEST, refusal))
+            op = drive_ops.FormatWrite(question.data)
         if not 0 <= question.drive < self._forming.drive_count:
-            return verbs.encode(
-                verbs.Failed(DriveFault.BAD_REQUEST, "this node lists fewer drives")
+            return drive_ops.encode(
+                drive_ops.Failed(DriveFault.BAD_REQUEST, "this node lists fewer drives")
             )
         try:
-            return verbs.encode(await self._gate.ask_at(question.drive, verb, deadline=deadline))
+            return drive_ops.encode(await self._gate.ask_at(question.drive, op, deadline=deadline))
         except DriveFailed as error:
-            return verbs.encode(verbs.Failed(error.fault, error.detail))
+            return drive_ops.encode(drive_ops.Failed(error.fault, error.detail))
 
     def _hello(self) -> Hello:
         cluster = self._forming.cluster

@@ -6,11 +6,11 @@ import asyncio
 from collections.abc import Sequence
 from typing import Protocol
 
+from node.drives.boot import Answer, Finding, Place
+from node.drives.format import Format, State, encode_format
 from node.errors import HoldfastError
 from node.limits import FORMING_ASK_S
 from node.runtime.ports import Clock
-from node.store.boot import Answer, Finding, Place
-from node.store.format import Format, State, encode_format
 
 
 class DriveAccess(Protocol):

@@ -38,11 +38,8 @@ from msgspec.structs import replace as replace_fields
 from node.cluster.formats import DriveAccess, Formats
 from node.cluster.topology import parity_for
 from node.config.settings import Settings
-from node.errors import ClientError, Unavailable
-from node.limits import FORMING_ASK_S, FORMING_REPORT_S, FORMING_RETRY_S
-from node.runtime.ports import Clock, Rng
-from node.store.boot import Finding, Kind, View, judge, places, replacements
-from node.store.format import (
+from node.drives.boot import Finding, Kind, View, judge, places, replacements
+from node.drives.format import (
     ID_BYTES,
     Format,
     FormatError,
@@ -50,6 +47,9 @@ from node.store.format import (
     new_format,
     new_pool,
 )
+from node.errors import ClientError, Unavailable
+from node.limits import FORMING_ASK_S, FORMING_REPORT_S, FORMING_RETRY_S
+from node.runtime.ports import Clock, Rng
 
 _REMINDED_S = 12 * FORMING_REPORT_S  # of what has not changed
 # Who waits to be taken in is told when it is time, so he looks himself this many times less often.

@@ -1,12 +1,12 @@
 """How a cluster grows and shrinks: pools come and go, a node takes the place of another one.
 
-Theory of operation. Every command makes the next revision of the cluster's format (node.store.format) and
+Theory of operation. Every command makes the next revision of the cluster's format (node.drives.format) and
 stores it on this node; from there it spreads by itself: heartbeats tell of revisions, and who is behind
 asks (node.app.compose). Commands exclude each other by a lock, and look at every node first.
 
 A pool joins in two steps. The first names its nodes, so that they start; the second gives it its share of
 the keys, and is made by whichever node sees first that all of them serve (`turn`; all would make the same one).
-From then on objects move (node.features.rebalance), until that job ends the change (Forming.end_of_move).
+From then on objects move (node.object_jobs.rebalance), until that job ends the change (Forming.end_of_move).
 
 The drives of a pool that joins are written before all that, as `forming`. If power fails before the revision
 that names them is stored, the cluster is the old one, and `pool add` goes on with the ids that were written.
@@ -30,11 +30,8 @@ from node.cluster.membership import PeerState, Status
 from node.cluster.topology import parity_for
 from node.config.levels import OLDEST, POOLS
 from node.config.settings import ListedPool, Settings
-from node.errors import ClientError, HoldfastError, Unavailable
-from node.limits import FORMING_ASK_S, POOLS_STEP_S
-from node.runtime.ports import Clock, Rng
-from node.store.boot import replacements
-from node.store.format import (
+from node.drives.boot import replacements
+from node.drives.format import (
     ID_BYTES,
     Format,
     FormatError,
@@ -44,6 +41,9 @@ from node.store.format import (
     encode_format,
     new_pool,
 )
+from node.errors import ClientError, HoldfastError, Unavailable
+from node.limits import FORMING_ASK_S, POOLS_STEP_S
+from node.runtime.ports import Clock, Rng
 
 # In heartbeats.
 LEVEL = "feature_level"  # a node that does not say it has the oldest

@@ -15,8 +15,8 @@ from erasure.placement import pool_of, set_of
 from erasure.sites import pool_parity
 from node.config.settings import ListedPool, Settings
 from node.config.volumes import site_names
-from node.store.boot import places
-from node.store.format import Format, Pool
+from node.drives.boot import places
+from node.drives.format import Format, Pool
 
 # Raised with every change that nodes of different versions would misunderstand.
 PROTOCOL_VERSION = 1

@@ -1,7 +1,7 @@
 """How far each drive had come, remembered by the other nodes: a drive that has forgotten is not asked again.
 
 Theory of operation (checked in tests/model/watermark_model.py). A drive's watermark is the number of the last write
-that it acknowledged (node.runtime.drive.catalog.watermarks). Nodes that share an erasure set tell each other what they
+that it acknowledged (node.storage_engine.catalog.watermarks). Nodes that share an erasure set tell each other what they
 know of all its drives whenever that has grown, and keep it on their own drives. After a start the drives of a node
 answer no question about keys until it has heard the others:
 
@@ -25,6 +25,7 @@ import msgspec
 
 from node.cluster.membership import Status
 from node.cluster.topology import Topology
+from node.drives.gate import DriveState, LocalDrive
 from node.errors import ClientError, HoldfastError
 from node.limits import (
     DEAD_AFTER_S,
@@ -32,23 +33,22 @@ from node.limits import (
     WATERMARK_PATIENCE_S,
     WATERMARK_TURN_S,
 )
-from node.protocol import verbs, watermarks
-from node.protocol.verbs import Watermark
+from node.protocol import drive_ops, watermarks
+from node.protocol.drive_ops import Watermark
 from node.rpc.methods import Method
 from node.runtime.ports import Clock
-from node.store.drive_gate import DriveState, LocalDrive
 
 Marks = watermarks.Watermarks
 
 
 class Gate(Protocol):
-    """Of node.store.drive_gate."""
+    """Of node.drives.gate."""
 
     def local_drives(self) -> Sequence[LocalDrive]: ...
 
     async def ask(
-        self, drive_id: bytes, verb: verbs.Remember, *, deadline: float
-    ) -> verbs.Reply: ...
+        self, drive_id: bytes, op: drive_ops.Remember, *, deadline: float
+    ) -> drive_ops.Reply: ...
 
     def look(self, drive_id: bytes) -> None: ...
 
@@ -140,16 +140,16 @@ class Vouching:
         first = drive not in self._kept
         kept = Marks() if first else self._kept[drive]
         news = self._known.beyond(kept)
-        verb = verbs.Remember(news, vouch=vouch, tell=first)
+        op = drive_ops.Remember(news, vouch=vouch, tell=first)
         deadline = self._clock.monotonic() + WATERMARK_ASK_S
         try:
-            reply = await self._gate.ask(drive, verb, deadline=deadline)
+            reply = await self._gate.ask(drive, op, deadline=deadline)
         except HoldfastError:
             self._waiting.discard(drive)  # it serves nobody: the gate says why
             self._kept.pop(drive, None)  # its process may be another one next time
             self._gate.look(drive)
             return
-        assert isinstance(reply, verbs.Remembered)
+        assert isinstance(reply, drive_ops.Remembered)
         kept.learn_all(news)
         self._kept[drive] = kept
         if first:

@@ -73,7 +73,7 @@ class Allowed(Protocol):
 
 
 class Judge(Protocol):
-    """As the IAM API judges (node.query.inside). `scope`: of the request that `caller` sent."""
+    """As the IAM API judges (node.iam_api.inside). `scope`: of the request that `caller` sent."""
 
     @property
     def logins(self) -> CodeFlow | None:

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from node import limits
-from node.protocol import verbs
+from node.protocol import drive_ops
 
 HOUR_S = 3600.0
 
@@ -227,8 +227,8 @@ STREAMS = frozenset({"upload", "download"})
 
 
 def drive_operation_names() -> frozenset[str]:
-    """Every verb of node.protocol.verbs, by class name."""
-    return frozenset(verb.__name__ for verb in typing.get_args(verbs.Verb))
+    """Every verb of node.protocol.drive_ops, by class name."""
+    return frozenset(op.__name__ for op in typing.get_args(drive_ops.DriveOp))
 
 
 def assert_tables(peer_methods: Iterable[str]) -> None:

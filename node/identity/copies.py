@@ -10,10 +10,10 @@ from __future__ import annotations
 import asyncio
 
 from node import limits
+from node.drives.gate import DriveGate, DriveState, LocalDrive
 from node.errors import HoldfastError
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.runtime.ports import Clock
-from node.store.drive_gate import DriveGate, DriveState, LocalDrive
 
 
 class DriveCopies:
@@ -26,10 +26,10 @@ class DriveCopies:
 
     async def read(self) -> tuple[bytes, ...]:
         drives = [drive for drive in self._gate.local_drives() if drive.drive_id]
-        replies = await asyncio.gather(*(self._ask(d, verbs.IdentityRead()) for d in drives))
+        replies = await asyncio.gather(*(self._ask(d, drive_ops.IdentityRead()) for d in drives))
         found = []
         for drive, reply in zip(drives, replies, strict=True):
-            if isinstance(reply, verbs.Blob) and reply.data:
+            if isinstance(reply, drive_ops.Blob) and reply.data:
                 self._has[drive.drive_id] = reply.data
                 found.append(reply.data)
         return tuple(found)
@@ -41,13 +41,15 @@ class DriveCopies:
             if drive.state is DriveState.ONLINE and self._has.get(drive.drive_id) != data
         ]
         replies = await asyncio.gather(
-            *(self._ask(drive, verbs.IdentityWrite(version, data)) for drive in drives)
+            *(self._ask(drive, drive_ops.IdentityWrite(version, data)) for drive in drives)
         )
         for drive, reply in zip(drives, replies, strict=True):
-            if isinstance(reply, verbs.Done):
+            if isinstance(reply, drive_ops.Done):
                 self._has[drive.drive_id] = data
 
-    async def _ask(self, drive: LocalDrive, verb: verbs.Verb) -> verbs.Reply | HoldfastError:
+    async def _ask(
+        self, drive: LocalDrive, verb: drive_ops.DriveOp
+    ) -> drive_ops.Reply | HoldfastError:
         deadline = self._clock.monotonic() + limits.IDENTITY_COPY_S
         try:
             return await self._gate.ask(drive.drive_id, verb, deadline=deadline)

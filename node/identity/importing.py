@@ -17,7 +17,7 @@ _TOLD = 20  # of what stands against an import, in one message
 
 
 class Allowed(Protocol):
-    """The identities of the caller's account, and what he may do to them (node.query.inside)."""
+    """The identities of the caller's account, and what he may do to them (node.iam_api.inside)."""
 
     now_s: float
     root_key: str

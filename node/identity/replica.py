@@ -42,7 +42,7 @@ from node.errors import DeadlineExceeded, HoldfastError, OutcomeUnknown, Unavail
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN, JOBS
 from node.identity.ports import Copies, Document, Documents, Metrics, Spread
-from node.identity.vault import DOCUMENT, Opened, Vault
+from node.identity.sealed_directory import DOCUMENT, Opened, Vault
 from node.runtime.ports import Clock, Rng
 from node.runtime.turns import in_company
 

@@ -27,11 +27,11 @@ from node.identity.callers import NOBODY, S3, Authenticated, Caller, Credential,
 from node.identity.changes import Changes
 from node.identity.ports import Copies, Documents, Metrics, Spread
 from node.identity.replica import Known, Replica
+from node.identity.sealed_directory import Keks, Vault, derive_keks
 from node.identity.second_factors import SecondFactors
 from node.identity.service_roles import ServiceRoles
 from node.identity.sessions import Sessions
 from node.identity.uses import KeyUses
-from node.identity.vault import Keks, Vault, derive_keks
 from node.runtime.ports import Clock, Cpu, Rng
 
 

@@ -19,7 +19,6 @@ from urllib.parse import unquote_plus
 import msgspec
 
 from node.errors import ClientError, TargetFailed
-from node.features.remote import RemoteBucket
 from node.limits import MIB, MIGRATION_DEADLINE_S, MIGRATION_NAMED
 from node.migration.importer import origin_of
 from node.migration.job import CrossChecked, Job, Totals
@@ -29,6 +28,7 @@ from node.migration.source_versions import SourceVersion, placed
 from node.model.listings import ListedVersion
 from node.model.versions import NULL
 from node.objects.service import Objects
+from node.remote_s3.client import RemoteBucket
 from node.runtime.ports import Clock
 from node.s3.foreign_settings import parse
 

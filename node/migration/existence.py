@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from node.errors import CodedError
-from node.features.remote import Refused, refusal
 from node.migration.source import Source
+from node.remote_s3.client import Refused, refusal
 
 _ABSENT = ("NoSuchKey", "NoSuchVersion")
 _DELETE_MARKER = "x-amz-delete-marker"

@@ -22,7 +22,6 @@ from node.errors import (
     TargetDown,
     TargetFailed,
 )
-from node.features.remote import refusal
 from node.http.asgi import Scope
 from node.identity.callers import Caller
 from node.limits import MIB, MIGRATION_SOURCE_BUCKETS
@@ -36,6 +35,7 @@ from node.migration.source_listing import document
 from node.model.names import check_bucket_name
 from node.model.versions import VERSIONING
 from node.objects.service import Objects
+from node.remote_s3.client import refusal
 from node.runtime.ports import Clock
 from node.s3.foreign_settings import CRITICAL, LOSS_NAMES, Loss
 from node.s3.shapes import Services

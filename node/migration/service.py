@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from node.buckets.documents import Documents
 from node.buckets.pace import Pace
-from node.features.remote import Endpoints
 from node.migration.cleanup import Cleanup
 from node.migration.copier import Copier, CreateKey
 from node.migration.cross_check import CrossCheck
@@ -20,6 +19,7 @@ from node.migration.way_back import WayBack, WriteBack
 from node.migration.worker import Log, Worker
 from node.objects.service import Objects
 from node.objects.use_cases.parts import Parts
+from node.remote_s3.client import Endpoints
 
 
 class MigrationService:

@@ -15,7 +15,6 @@ import msgspec
 
 from node.buckets.quota import QUOTA, set_quota
 from node.errors import ClientError, CodedError, TargetFailed
-from node.features.remote import refusal
 from node.http.asgi import Scope
 from node.identity.callers import Caller
 from node.limits import MIB
@@ -23,6 +22,7 @@ from node.migration.source import Source
 from node.model.encryption import DEFAULT_ENCRYPTION
 from node.model.protection import OBJECT_LOCK
 from node.objects.api import ObjectStore
+from node.remote_s3.client import refusal
 from node.runtime.http import Answer
 from node.s3 import foreign_settings as foreign
 from node.s3.authorization.access import Access

@@ -11,7 +11,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
 
 from node.errors import CodedError, PreconditionFailed, TargetFailed
-from node.features.remote import Endpoints, Pairs, RemoteBucket, UnknownEndpoint, refusal
 from node.limits import MIB, MIGRATION_RANGE_BYTES
 from node.migration.job import Job
 from node.migration.source_description import losses_in, record_of
@@ -22,6 +21,7 @@ from node.migration.source_versions import SourceVersion
 from node.model.objects import MemoryCredit
 from node.protocol import record as records
 from node.protocol.record import Part, Record
+from node.remote_s3.client import Endpoints, Pairs, RemoteBucket, UnknownEndpoint, refusal
 from node.runtime.http import Answer
 from node.runtime.ports import Clock
 from node.s3.messages.codec import strip_etag

@@ -18,10 +18,10 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 
 from node.errors import TargetFailed
-from node.features.remote import RemoteBucket
 from node.limits import MIB, MIGRATION_KEY_VERSIONS
 from node.migration.source_listing import Markers, RawPage, page_of
 from node.migration.source_versions import SourceVersion, placed
+from node.remote_s3.client import RemoteBucket
 
 PLAIN = {"accept-encoding": "identity"}
 _LISTING_BYTES = 16 * MIB

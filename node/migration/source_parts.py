@@ -10,10 +10,10 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from node.errors import TargetFailed
-from node.features.remote import Pairs
 from node.limits import MAX_PARTS, MIGRATION_AT_ONCE
 from node.migration.source_listing import document, integer
 from node.protocol.record import Part
+from node.remote_s3.client import Pairs
 from node.runtime.http import Answer
 
 _PACKAGE_BYTES, _PACKAGE_OVERHEAD = 64 * 1024, 32

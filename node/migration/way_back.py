@@ -6,8 +6,6 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 
 from node.errors import ClientError, CodedError
-from node.features.description import Description, unexpired
-from node.features.remote import Refused, RemoteBucket
 from node.limits import MIGRATION_DEADLINE_S
 from node.migration import comparison
 from node.migration.cleanup import drop_marker
@@ -26,6 +24,8 @@ from node.model.protection import Protection, at_birth
 from node.model.versions import public_id
 from node.objects.service import Objects
 from node.protocol.record import CLASS_HEADER, Kind, Record
+from node.remote_s3.client import Refused, RemoteBucket
+from node.remote_s3.object_metadata import Description, unexpired
 from node.runtime.ports import Clock
 from node.s3.foreign_settings import parse
 

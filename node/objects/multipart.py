@@ -50,8 +50,8 @@ from node.protocol.record import Kind, Part, Record
 from node.quorum.coordinator import Writer
 from node.quorum.lookup import Lookup
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
-from node.repair.migrate import Migrator
 from node.repair.parts import PartMender
+from node.repair.relocate import Relocator
 from node.runtime.ports import Rng
 from node.shards.writer import Intake
 
@@ -83,7 +83,7 @@ class Multipart:
         uploads: UploadRecords,
         rng: Rng,
         mender: PartMender,
-        migrator: Migrator,
+        relocator: Relocator,
         encrypter: Encrypter,
     ) -> None:
         self._cluster = cluster
@@ -94,7 +94,7 @@ class Multipart:
         self._uploads = uploads
         self._rng = rng
         self._mender = mender
-        self._migrator = migrator
+        self._relocator = relocator
         self._encrypter = encrypter
 
     # ---- the upload -----------------------------------------------------------------------------
@@ -345,7 +345,7 @@ class Multipart:
         async def migrate(number: int) -> None:
             async with limit:
                 name = (SYSTEM_BUCKET, part_name(upload_id, number))
-                await self._migrator.migrate(name, view, former, (bucket, key), deadline=deadline)
+                await self._relocator.migrate(name, view, former, (bucket, key), deadline=deadline)
                 found = await self._lookup.find(view, records.catalog_key(*name), deadline=deadline)
                 if found.record is None or found.record.kind != Kind.OBJECT:
                     raise InvalidPart(part=str(number))

@@ -23,7 +23,7 @@ from node.model.objects import ByteRange, Reading
 from node.model.versions import shown_id
 from node.objects.cold import ColdData, ColdReading
 from node.objects.versions import Home, Versions
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.protocol.record import Kind, Record, catalog_key
 from node.quorum.lookup import Found, Lookup
 from node.quorum.sets import Cluster
@@ -156,7 +156,7 @@ class Reader:
             self._observer.rotten_block(f"{place.node}{place.path}")
         if slot in found.answers and slot not in found.holders:
             return  # it never had the version; the writer queued that already
-        entry = verbs.Enqueue(found.key, record.epoch, (slot,))
+        entry = drive_ops.Enqueue(found.key, record.epoch, (slot,))
         self._cluster.tell_slots(
             found.view,
             found.holders,

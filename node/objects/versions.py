@@ -51,7 +51,7 @@ from node.protocol.record import Kind, Record
 from node.quorum.coordinator import Make, Writer
 from node.quorum.lookup import Found, Lookup
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
-from node.repair.migrate import Migrator
+from node.repair.relocate import Relocator
 
 CLAIMED = "claimed"  # in a kept version's annotations: somebody is making it the current one
 # (the version, whether it is the current one): raises ClientError where it must not be deleted.
@@ -125,7 +125,7 @@ class Versions:
         writer: Writer,
         lister: Lister,
         same_data: SameData,
-        migrator: Migrator,
+        relocator: Relocator,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -133,7 +133,7 @@ class Versions:
         self._writer = writer
         self._lister = lister
         self._same_data = same_data
-        self._migrator = migrator
+        self._relocator = relocator
         self._source_ids = SourceIds(lister)
 
     # ---- writing --------------------------------------------------------------------------------
@@ -396,7 +396,7 @@ class Versions:
         if former is None or found.view.index == home.view.index or not is_version(found.record):
             return found
         placed_by = (home.bucket, home.key)
-        await self._migrator.migrate(name, home.view, former, placed_by, deadline=deadline)
+        await self._relocator.migrate(name, home.view, former, placed_by, deadline=deadline)
         return await self._lookup.find(home.view, key, inline=True, deadline=deadline)
 
     async def _keep(self, home: Home, found: Found, deadline: float) -> None:

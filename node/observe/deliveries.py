@@ -10,7 +10,7 @@ OUTCOMES = ("delivered", "failed", "dropped")
 
 
 class Deliveries:
-    """node.features.delivery.Observer. `kind`: begins the names of its metrics; `what`: told in their help."""
+    """node.object_jobs.delivery.Observer. `kind`: begins the names of its metrics; `what`: told in their help."""
 
     def __init__(self, registry: CollectorRegistry, kind: str, what: str) -> None:
         self._sent = Counters(

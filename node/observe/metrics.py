@@ -226,7 +226,7 @@ class Metrics(Catalog):
         self._event(Event.DRIVE_CHECK_TIMEOUT)
 
     def drive_state(self, drive: str, state: int) -> None:
-        """`state`: a node.store.drive_gate.DriveState."""
+        """`state`: a node.drives.gate.DriveState."""
         self.drive_states.cell(drive).value = float(state)
         self.rotten_blocks.cell(drive)
         self.drives_condition.set_out(drive, state != 0)

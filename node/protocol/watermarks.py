@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from node.limits import OPENINGS_REMEMBERED
-from node.protocol.verbs import Watermark
+from node.protocol.drive_ops import Watermark
 
 
 class Watermarks:

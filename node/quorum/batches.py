@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.quorum.fan_out import FanOut
 from node.quorum.sets import Cluster, SetView, replies
 
@@ -14,11 +14,11 @@ Without = Callable[[str], bool] | None
 async def ask_slots(
     cluster: Cluster,
     view: SetView,
-    wanted: Mapping[int, Sequence[verbs.Verb]],
+    wanted: Mapping[int, Sequence[drive_ops.DriveOp]],
     *,
     deadline: float,
     without: Without = None,
-) -> dict[int, list[verbs.Reply]]:
+) -> dict[int, list[drive_ops.Reply]]:
     """The answers that came, in the order of each slot's verbs. A slot that did not answer all of them is left out.
 
     `without`: who is not waited for, since a client waits: Cluster.is_quiet where others can answer in its place, else
@@ -42,19 +42,19 @@ async def ask_slots(
         await fan_out.until(lambda: False, deadline - cluster.clock.monotonic())
     else:
         await fan_out.all_but(without)
-    found: dict[int, list[verbs.Reply]] = {}
-    decoded: dict[bytes, verbs.Reply] = {}  # drives of a set mostly say the same
+    found: dict[int, list[drive_ops.Reply]] = {}
+    decoded: dict[bytes, drive_ops.Reply] = {}  # drives of a set mostly say the same
     for node, answer in fan_out.results.items():
         for slot, data in zip(asked[node], replies(answer), strict=False):
             reply = decoded.get(data)
             if reply is None:
-                reply = decoded[data] = verbs.decode_reply(data)
+                reply = decoded[data] = drive_ops.decode_reply(data)
             found.setdefault(slot, []).append(reply)
     return {slot: answers for slot, answers in found.items() if len(answers) == len(wanted[slot])}
 
 
-def _encoded(questions: Sequence[verbs.Verb], known: dict[int, list[bytes]]) -> list[bytes]:
+def _encoded(questions: Sequence[drive_ops.DriveOp], known: dict[int, list[bytes]]) -> list[bytes]:
     found = known.get(id(questions))
     if found is None:
-        found = known[id(questions)] = [verbs.encode(verb) for verb in questions]
+        found = known[id(questions)] = [drive_ops.encode(op) for op in questions]
     return found

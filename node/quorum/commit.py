@@ -10,9 +10,9 @@ from typing import Any
 from locks.messages import decode as decode_lock
 from locks.round import Round
 from node.errors import OutcomeUnknown
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
-from node.protocol import verbs
 from node.protocol.record import Record
 from node.quorum import messages
 from node.quorum.fan_out import FanOut
@@ -71,7 +71,7 @@ class Attempt:
         self._cluster = cluster
         self.began = cluster.clock.monotonic()  # no drive can have had it before
         self._encoded = records.encode(record)
-        self._usual_yes = verbs.encode(verbs.Committed(True, record.epoch))
+        self._usual_yes = drive_ops.encode(drive_ops.Committed(True, record.epoch))
         # It stays that of the first message: votes of two views make no quorum together.
         self._view_number = cluster.view_number_of(view)
         self._shards = shards
@@ -166,8 +166,8 @@ class Attempt:
         """What every drive is asked, encoded: no shards travel with a group."""
         key, record, view = self.key, self._encoded, self._view_number
         if self.source is None:
-            return verbs.encode(verbs.Commit(key, record, b"", view))
-        return verbs.encode(verbs.CommitCopy(key, record, self.source, view))
+            return drive_ops.encode(drive_ops.Commit(key, record, b"", view))
+        return drive_ops.encode(drive_ops.CommitCopy(key, record, self.source, view))
 
     def sent_to(self, member: Members) -> None:
         """`as_verb` is on its way to each of the member's slots."""
@@ -296,23 +296,23 @@ class Attempt:
         for slot, data in zip(slots, replies, strict=False):
             said.setdefault(data, []).append(slot)
         for data, alike in said.items():
-            reply = verbs.decode_reply(data)
+            reply = drive_ops.decode_reply(data)
             self._silent.difference_update(alike)
-            if isinstance(reply, verbs.Committed):
+            if isinstance(reply, drive_ops.Committed):
                 votes = self.yes if reply.accepted else self._refusals(reply)
                 votes.update(alike)
                 self.highest = max(self.highest, reply.highest)
-            elif isinstance(reply, verbs.Failed):
-                if reply.fault == verbs.DriveFault.NOT_FOUND:
+            elif isinstance(reply, drive_ops.Failed):
+                if reply.fault == drive_ops.DriveFault.NOT_FOUND:
                     self.unstaged.update(alike)
-                elif reply.fault == verbs.DriveFault.NO_SPACE:
+                elif reply.fault == drive_ops.DriveFault.NO_SPACE:
                     self.full.update(alike)
-                elif reply.fault == verbs.DriveFault.IO:
+                elif reply.fault == drive_ops.DriveFault.IO:
                     self._silent.update(alike)
                 self._faults |= dict.fromkeys(alike, f"{reply.fault} {reply.detail}")
         self.accepted = len(self.yes) >= self.quorum
 
-    def _refusals(self, vote: verbs.Committed) -> set[int]:
+    def _refusals(self, vote: drive_ops.Committed) -> set[int]:
         if vote.bucket_gone:
             return self.gone
         age_ms = (self._cluster.clock.monotonic() - self.began) * 1000

@@ -24,8 +24,8 @@ from node.errors import HoldfastError, QuorumLost
 from node.limits import DELETED_TOGETHER, FINISH_PATIENCE_S, SINGLES_AT_ONCE, STRAGGLER_BOUND_S
 from node.model.buckets import NO_SETTINGS
 from node.model.conditions import Overtaken
+from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol import verbs
 from node.protocol.record import Kind, Record
 from node.quorum.commit import Attempt, ShardsMissing
 from node.quorum.coordinator import Make, Writer
@@ -157,12 +157,14 @@ class Together:
         marks = []
         for attempt in accepted:
             record = attempt.record
-            marks.append(verbs.Mark(attempt.key, record.epoch, attempt.missed))
+            marks.append(drive_ops.Mark(attempt.key, record.epoch, attempt.missed))
             self._writer.epochs.wrote(
                 view.index, attempt.key, record.epoch, is_object=record.kind == Kind.OBJECT
             )
         deadline = self._clock.monotonic() + FINISH_PATIENCE_S
-        self._cluster.tell_slots(view, range(view.n), verbs.Decided.of(marks), deadline=deadline)
+        self._cluster.tell_slots(
+            view, range(view.n), drive_ops.Decided.of(marks), deadline=deadline
+        )
 
 
 def tombstone(now_ns: int, generation: int, system: Mapping[str, str] = NO_SETTINGS) -> Make:

@@ -20,8 +20,8 @@ from locks.messages import encode as encode_lock
 from locks.round import LossCause, Round, RoundState
 from node.errors import LockContended, QuorumLost
 from node.limits import FINISH_PATIENCE_S, LOCK_ATTEMPT_S, LOCK_LATE_S
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
-from node.protocol import verbs
 from node.quorum import messages
 from node.quorum.epochs import KnownEpochs
 from node.quorum.fan_out import FanOut
@@ -45,7 +45,7 @@ class Locked(msgspec.Struct):
         bytes  # encoded Release, b"" when `held` is released instead, or nothing is held any more
     )
     held: HeldLock | None = None
-    states: dict[int, verbs.State] = {}
+    states: dict[int, drive_ops.State] = {}
     highest: bytes = ep.ZERO
 
     @property
@@ -100,7 +100,7 @@ class KeyLocks:
         resource = resource_of(name)
         request, release = self.requests(resource, deadline)
         fan_out: FanOut[str, bytes] = FanOut()
-        states: dict[int, verbs.State] = {}
+        states: dict[int, drive_ops.State] = {}
         reach = self._cluster.reach(view)
         members, round_ = reach.lock_servers, round_of(reach)
         wanted = view.read_quorum if epochs else 0
@@ -197,7 +197,7 @@ class KeyLocks:
         view: SetView,
         fan_out: FanOut[str, bytes],
         round_: Round,
-        states: dict[int, verbs.State],
+        states: dict[int, drive_ops.State],
     ) -> None:
         while fan_out.results:
             node = next(iter(fan_out.results))
@@ -218,7 +218,9 @@ class KeyLocks:
         states = await self._lookup.states(view, key, deadline=deadline)
         self._with_epochs(view, locked, states)
 
-    def _with_epochs(self, view: SetView, locked: Locked, states: dict[int, verbs.State]) -> Locked:
+    def _with_epochs(
+        self, view: SetView, locked: Locked, states: dict[int, drive_ops.State]
+    ) -> Locked:
         locked.states = states
         for state in states.values():
             locked.highest = max(locked.highest, state.highest)
@@ -270,9 +272,9 @@ def lock_class(name: tuple[str, str]) -> str:
 
 
 def _take_states(
-    states: dict[int, verbs.State], member: Members, answers: tuple[bytes, ...]
+    states: dict[int, drive_ops.State], member: Members, answers: tuple[bytes, ...]
 ) -> None:
     for slot, data in zip(member.slots, answers, strict=False):
-        reply = verbs.decode_reply(data)
-        if isinstance(reply, verbs.State):
+        reply = drive_ops.decode_reply(data)
+        if isinstance(reply, drive_ops.State):
             states[slot] = reply

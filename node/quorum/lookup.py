@@ -1,7 +1,7 @@
 """Finding the version of a key: quorum reads, judging, and resolving what nobody has decided yet.
 
 Theory of operation. Ask this node's drives and enough others for R answers; ask more nodes when an
-answer is late (hedge) or when the judgement needs them. node.protocol.judge says what the answers mean.
+answer is late (hedge) or when the judgement needs them. node.protocol.read_rules says what the answers mean.
 An UNKNOWN version is resolved here, whoever met it: completed forward under its own epoch and base when
 k shards of it were seen, otherwise fenced at R drives or more and judged again, otherwise refused
 with 503. Fencing is tried only when the plain answers leave the version short of its quorum, since
@@ -21,10 +21,10 @@ from typing import Protocol
 import msgspec
 
 from node.errors import DeadlineExceeded, PlacementChanged, QuorumLost, Undecided
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
-from node.protocol import verbs
-from node.protocol.judge import Answer, Held, Outcome, Verdict, judge
+from node.protocol.read_rules import Answer, Held, Outcome, Verdict, judge
 from node.protocol.record import Kind, Record
 from node.quorum import messages
 from node.quorum.batches import Without, ask_slots
@@ -48,7 +48,7 @@ class Found:
     key: bytes
     record: Record | None
     encoded: bytes
-    answers: dict[int, verbs.State]
+    answers: dict[int, drive_ops.State]
     holders: frozenset[int] = frozenset()
     decided: bool = False
     dead: tuple[bytes, ...] = ()
@@ -58,7 +58,7 @@ class Found:
         """The highest epoch of all answers: the base of a write on what was found."""
         return max(map(_highest, self.answers.values()), default=ep.ZERO)
 
-    def shards(self) -> dict[int, verbs.Shard]:
+    def shards(self) -> dict[int, drive_ops.Shard]:
         """The framed inline shards that holders sent, by slot."""
         assert self.record is not None
         epoch, answers = self.record.epoch, self.answers
@@ -83,16 +83,16 @@ class _Asked(msgspec.Struct):
 
     view: SetView
     key: bytes
-    states: dict[int, verbs.State] = {}
+    states: dict[int, drive_ops.State] = {}
     quorums: dict[bytes, int] = {}
     encoded: dict[bytes, bytes] = {}
     decoded: dict[bytes, Record] = {}
     cleared: dict[int, bytes] = {}  # rule 0, see `judge`
 
-    def take(self, answers: Iterable[tuple[int, verbs.Reply]]) -> None:
+    def take(self, answers: Iterable[tuple[int, drive_ops.Reply]]) -> None:
         """What drives said, by slot."""
         for slot, state in answers:
-            if not isinstance(state, verbs.State):
+            if not isinstance(state, drive_ops.State):
                 continue
             self.states[slot] = state
             self.cleared.pop(slot, None)
@@ -166,14 +166,14 @@ class Lookup:
         queue = self._cluster.reachable(view)
         if self._cluster.reach(view).slots < view.read_quorum:
             raise QuorumLost("too few drives are reachable to read")
-        question = verbs.Fence(key, fence) if fence else verbs.Read(key, inline)
-        verb = verbs.encode(question)
+        question = drive_ops.Fence(key, fence) if fence else drive_ops.Read(key, inline)
+        op = drive_ops.encode(question)
         wanted = view.n if everywhere else view.read_quorum
         resolving_rounds = late_rounds = asked_again = 0
         forwarded: set[bytes] = set()
         while True:
             patient = late_rounds >= _ROUNDS_BEFORE_WAITING
-            await self._ask(asked, fan_out, queue, verb, wanted, deadline, patient=patient)
+            await self._ask(asked, fan_out, queue, op, wanted, deadline, patient=patient)
             if len(asked.states) < view.read_quorum:
                 if asked_again < _TIMES_AGAIN and await self._ask_silent(asked, question, deadline):
                     asked_again += 1
@@ -191,7 +191,7 @@ class Lookup:
                     if not found.shards():
                         # They answered a fence, which brings no shards along.
                         await self._ask_slots(
-                            asked, sorted(found.holders), verbs.Read(key, True), deadline
+                            asked, sorted(found.holders), drive_ops.Read(key, True), deadline
                         )
                     elif asked_again < _TIMES_AGAIN and await self._ask_silent(
                         asked, question, deadline
@@ -206,7 +206,7 @@ class Lookup:
                 return found
             if verdict.outcome is Outcome.STALE:
                 again = asked.clear(verdict.epoch)
-                await self._ask_slots(asked, again, verbs.Read(key, True), deadline)
+                await self._ask_slots(asked, again, drive_ops.Read(key, True), deadline)
                 continue
             if self._clock.monotonic() >= deadline:
                 raise DeadlineExceeded("the newest write of this key could not be resolved in time")
@@ -268,7 +268,7 @@ class Lookup:
         *,
         without: Without = None,
     ) -> None:
-        questions = [verbs.Read(key) for key in asked]
+        questions = [drive_ops.Read(key) for key in asked]
         slots = [slot for member in members for slot in member.slots]
         wanted = dict.fromkeys(slots, questions)
         told = await ask_slots(self._cluster, view, wanted, deadline=deadline, without=without)
@@ -295,14 +295,16 @@ class Lookup:
                 found[key] = one
         return found
 
-    async def states(self, view: SetView, key: bytes, *, deadline: float) -> dict[int, verbs.State]:
+    async def states(
+        self, view: SetView, key: bytes, *, deadline: float
+    ) -> dict[int, drive_ops.State]:
         """What R drives or more say of a key, for who needs no verdict on it. QuorumLost."""
         asked = _Asked(view, key)
         fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
-        question, wanted = verbs.Read(key), view.read_quorum
+        question, wanted = drive_ops.Read(key), view.read_quorum
         queue = self._cluster.reachable(view)
         await self._ask(
-            asked, fan_out, queue, verbs.encode(question), wanted, deadline, patient=False
+            asked, fan_out, queue, drive_ops.encode(question), wanted, deadline, patient=False
         )
         for _ in range(_TIMES_AGAIN):
             if len(asked.states) >= wanted or not await self._ask_silent(asked, question, deadline):
@@ -356,7 +358,7 @@ class Lookup:
         asked: _Asked,
         fan_out: FanOut[str, tuple[bytes, ...] | bytes],
         queue: list[Members],
-        verb: bytes,
+        op: bytes,
         wanted: int,
         deadline: float,
         *,
@@ -374,7 +376,7 @@ class Lookup:
                 said = fan_out.results.pop(node)
                 told = messages.decode_in_place(said).replies if isinstance(said, bytes) else said
                 asked.take(
-                    zip(view.by_node[node].slots, map(verbs.decode_reply, told), strict=False)
+                    zip(view.by_node[node].slots, map(drive_ops.decode_reply, told), strict=False)
                 )
             return len(asked.states) >= wanted
 
@@ -391,7 +393,7 @@ class Lookup:
                 promised += len(view.by_node[node].slots)
             while queue and promised < wanted:
                 member = queue.pop(0)
-                self._send(fan_out, member, verb, deadline)
+                self._send(fan_out, member, op, deadline)
                 promised += len(member.slots) if member.node in fan_out.pending else 0
             if not fan_out.pending:
                 return
@@ -405,7 +407,7 @@ class Lookup:
                 return
             if queue and fan_out.pending:
                 self.hedged("lookup")
-                self._send(fan_out, queue.pop(0), verb, deadline)
+                self._send(fan_out, queue.pop(0), op, deadline)
             elif left <= bound or len(asked.states) >= view.read_quorum:
                 return
 
@@ -418,7 +420,7 @@ class Lookup:
                 f"{view.read_quorum} are needed to read"
             )
 
-    async def _ask_silent(self, asked: _Asked, verb: verbs.Verb, deadline: float) -> bool:
+    async def _ask_silent(self, asked: _Asked, op: drive_ops.DriveOp, deadline: float) -> bool:
         """Once more those that did not answer. -> whether there were any.
 
         A busy drive that stays behind its neighbours counts as silent there (node.quorum.member). Asked by
@@ -432,17 +434,17 @@ class Lookup:
         ]
         if silent:
             again_by = min(deadline, self._clock.monotonic() + _AGAIN_S)
-            await self._ask_slots(asked, silent, verb, again_by, patient=True)
+            await self._ask_slots(asked, silent, op, again_by, patient=True)
         return bool(silent)
 
     def _send(
         self,
         fan_out: FanOut[str, tuple[bytes, ...] | bytes],
         member: Members,
-        verb: bytes,
+        op: bytes,
         deadline: float,
     ) -> None:
-        items = tuple(zip(member.drives, repeat(verb)))
+        items = tuple(zip(member.drives, repeat(op)))
         fan_out.add(member.node, self._cluster.verbs_at(member, items, deadline=deadline))
 
     def _found(self, asked: _Asked, verdict: Verdict) -> Found:
@@ -468,13 +470,13 @@ class Lookup:
         self,
         asked: _Asked,
         slots: list[int],
-        verb: verbs.Verb,
+        op: drive_ops.DriveOp,
         deadline: float,
         *,
         patient: bool = False,
     ) -> None:
         """Nobody can answer in their place, so the slow are waited for. `patient`: the silent as well."""
-        wanted = dict.fromkeys(slots, (verb,))
+        wanted = dict.fromkeys(slots, (op,))
         without = None if patient else self._cluster.is_silent
         told = await ask_slots(
             self._cluster, asked.view, wanted, deadline=deadline, without=without
@@ -494,7 +496,9 @@ class Lookup:
             with contextlib.suppress(Undecided):  # the late ones may still make the difference
                 await self.resolve(asked, verdict, forwarded, deadline)
                 return
-        await self._ask_slots(asked, sorted(asked.states), verbs.Read(asked.key, True), deadline)
+        await self._ask_slots(
+            asked, sorted(asked.states), drive_ops.Read(asked.key, True), deadline
+        )
 
     async def resolve(
         self, asked: _Asked, verdict: Verdict, forwarded: set[bytes], deadline: float
@@ -517,7 +521,7 @@ class Lookup:
             forwarded.add(verdict.epoch)
             if record.inline and record.size and not self._readable(self._found(asked, verdict)):
                 holders = sorted(verdict.holders)
-                await self._ask_slots(asked, holders, verbs.Read(asked.key, True), deadline)
+                await self._ask_slots(asked, holders, drive_ops.Read(asked.key, True), deadline)
             acceptors = frozenset(
                 slot
                 for slot, state in asked.states.items()
@@ -527,12 +531,12 @@ class Lookup:
             with contextlib.suppress(QuorumLost):  # too few of its shards are whole: fence it next
                 await self.rebuilder.forward(found, acceptors, deadline=deadline)
             await self._ask_slots(
-                asked, sorted(asked.states), verbs.Read(asked.key, True), deadline
+                asked, sorted(asked.states), drive_ops.Read(asked.key, True), deadline
             )
             return
         if held + verdict.unanswered < quorum and len(asked.states) >= asked.view.read_quorum:
             slots = sorted(asked.states)
             asked.states.clear()
-            await self._ask_slots(asked, slots, verbs.Fence(asked.key, verdict.epoch), deadline)
+            await self._ask_slots(asked, slots, drive_ops.Fence(asked.key, verdict.epoch), deadline)
             return
         raise Undecided("the newest write of this key is not decided")

@@ -19,11 +19,11 @@ from locks.messages import Granted
 from locks.messages import Reply as LockReply
 from locks.messages import encode as encode_lock
 from node.cluster.lock_server import LockServer
+from node.drives.gate import DriveGate, operation_of
 from node.limits import DECIDED_GATHER, DECIDED_GATHER_S, DECIDED_RIDE_S, LATE_WITH_MANY_S
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.epochs import KnownEpochs
-from node.store.drive_gate import DriveGate, operation_of
 
 T = TypeVar("T")
 Replies = tuple[bytes, ...]
@@ -32,7 +32,9 @@ Replies = tuple[bytes, ...]
 _IN_COMPANY = frozenset(
     {"Read", "Fence", "Commit", "CommitCopy", "Decided", "Repair", "Repaired", "Enqueue"}
 )
-_NO_VERB = verbs.encode(verbs.Failed(verbs.DriveFault.BAD_REQUEST, "no verb of a drive"))
+_NO_VERB = drive_ops.encode(
+    drive_ops.Failed(drive_ops.DriveFault.BAD_REQUEST, "no verb of a drive")
+)
 
 
 class Member:
@@ -43,7 +45,7 @@ class Member:
         self._locks = locks
         self._epochs = epochs
         self._waiting: set[asyncio.Task[object]] = set()
-        self._decided: dict[tuple[bytes, ...], list[verbs.Mark]] = {}  # by drives
+        self._decided: dict[tuple[bytes, ...], list[drive_ops.Mark]] = {}  # by drives
         self._decided_until = 0.0
         self._decided_timer: asyncio.TimerHandle | None = None
         self._decided_due = False  # they go with the next verbs
@@ -63,7 +65,7 @@ class Member:
             said = encode_lock(answer)
             if type(answer) is not Granted:
                 return _at_once(messages.Prepared(said))
-        read = verbs.encode(verbs.Read(ask.key))
+        read = drive_ops.encode(drive_ops.Read(ask.key))
         return self._gate.together(
             [(drive, read) for drive in ask.drives],
             lambda states: messages.encode(messages.Prepared(said, states)),
@@ -90,7 +92,7 @@ class Member:
             self._tell_decided()  # drives that are woken anyway
         return self._gate.together(
             [
-                (drive, verbs.encode(verbs.Commit(ask.key, ask.record, shard, ask.view)))
+                (drive, drive_ops.encode(drive_ops.Commit(ask.key, ask.record, shard, ask.view)))
                 for drive, shard in ask.drives
             ],
             lambda answers: messages.encode(messages.Replies(answers, said)),
@@ -118,7 +120,7 @@ class Member:
         *,
         deadline: float,
     ) -> asyncio.Future[T]:
-        alike = len({verb[1:2] for _, verb in items}) == 1  # by their tags
+        alike = len({op[1:2] for _, op in items}) == 1  # by their tags
         name = operation_of(items[0][1]) if alike else None
         if name in _IN_COMPANY and len(dict(items)) < len(items):
             return self._several(items, made, name, deadline)
@@ -144,14 +146,17 @@ class Member:
         def apart(answers: Replies) -> T:
             found = [b""] * len(items)
             for which, answer in zip(places.values(), answers, strict=True):
-                reply = verbs.decode_reply(answer)
-                told = reply.replies if isinstance(reply, verbs.Answers) else repeat(answer)
+                reply = drive_ops.decode_reply(answer)
+                told = reply.replies if isinstance(reply, drive_ops.Answers) else repeat(answer)
                 for index, one in zip(which, told, strict=False):
                     found[index] = one
             return made(tuple(found))
 
         calls = [
-            (drive, verbs.encode(verbs.Several(tuple([items[index][1] for index in which]))))
+            (
+                drive,
+                drive_ops.encode(drive_ops.Several(tuple([items[index][1] for index in which]))),
+            )
             for drive, which in places.items()
         ]
         return self._gate.together(
@@ -164,8 +169,8 @@ class Member:
         """Verbs of several kinds, each under its own policy row."""
         found = [_NO_VERB] * len(items)
         kinds: dict[str, list[int]] = {}
-        for index, (_, verb) in enumerate(items):
-            name = operation_of(verb)
+        for index, (_, op) in enumerate(items):
+            name = operation_of(op)
             if name is not None:
                 kinds.setdefault(name, []).append(index)
         asked = [
@@ -191,7 +196,7 @@ class Member:
         if not ask.epoch or not ask.drives:
             return
         marks = self._decided.setdefault(ask.drives, [])
-        marks.append(verbs.Mark(ask.key, ask.epoch, ask.missed))
+        marks.append(drive_ops.Mark(ask.key, ask.epoch, ask.missed))
         self._decided_until = max(self._decided_until, deadline)
         if len(marks) >= DECIDED_GATHER:
             self._tell_decided()
@@ -213,9 +218,9 @@ class Member:
             self._decided_timer = None
         gathered, self._decided = self._decided, {}
         for drives, marks in gathered.items():
-            verb = verbs.encode(verbs.Decided.of(marks))
+            op = drive_ops.encode(drive_ops.Decided.of(marks))
             self._gate.together(
-                [(drive, verb) for drive in drives],
+                [(drive, op) for drive in drives],
                 len,
                 operation="Decided",
                 deadline=self._decided_until,

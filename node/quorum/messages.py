@@ -1,6 +1,6 @@
 """What coordinators and members of a set say to each other (node.rpc.methods PREPARE, COMMIT, FINISH, VERBS).
 
-A message names the drives of one node; the answer has one encoded node.protocol.verbs reply a drive,
+A message names the drives of one node; the answer has one encoded node.protocol.drive_ops reply a drive,
 in the same order. Verbs and records travel as bytes that the member passes on without decoding.
 """
 
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import msgspec
 
-from node.protocol.verbs import Shard
+from node.protocol.drive_ops import Shard
 
 
 class Prepare(msgspec.Struct, array_like=True, frozen=True):

@@ -22,9 +22,9 @@ from node.cluster.pools import LEVEL
 from node.cluster.topology import ErasureSet, Topology
 from node.config.levels import OLDEST
 from node.errors import PlacementChanged
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
-from node.protocol import verbs
 from node.quorum import messages
 from node.quorum.latencies import Speeds
 from node.quorum.member import Member
@@ -379,13 +379,13 @@ class Cluster:
                 self.peers.tell(member.node, Method.FINISH, messages.encode(ask))
 
     def tell_slots(
-        self, view: SetView, slots: Collection[int], *told: verbs.Verb, deadline: float
+        self, view: SetView, slots: Collection[int], *told: drive_ops.DriveOp, deadline: float
     ) -> None:
         """Verbs whose answers nobody needs: what they would have changed is found again by the jobs."""
-        encoded = [verbs.encode(verb) for verb in told]
+        encoded = [drive_ops.encode(op) for op in told]
         for member in self.reachable(view):
             drives = [view.drive_of[slot] for slot in member.slots if slot in slots]
-            items = tuple((drive, verb) for drive in drives for verb in encoded)
+            items = tuple((drive, op) for drive in drives for op in encoded)
             if items:
                 self.verbs_at(member, items, deadline=deadline).add_done_callback(_consume)
 

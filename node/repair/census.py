@@ -18,6 +18,7 @@ from dataclasses import dataclass, field, replace
 
 from erasure.stripe import StripeLayout
 from node.buckets.pace import Pace
+from node.drives.gate import DriveGate
 from node.errors import DeadlineExceeded, HoldfastError, QuorumLost
 from node.limits import (
     CENSUS_ASK_S,
@@ -28,13 +29,12 @@ from node.limits import (
     CENSUS_SHORT_KEPT,
     REPAIR_DEADLINE_S,
 )
+from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol import verbs
+from node.protocol.drive_ops import DriveFault
 from node.protocol.record import Kind, Record
-from node.protocol.verbs import DriveFault
 from node.quorum.batches import ask_slots
 from node.quorum.sets import Cluster, SetView
-from node.store.drive_gate import DriveGate
 
 _LOST = frozenset({DriveFault.NOT_FOUND, DriveFault.CORRUPT})
 _TIMES_ASKED = 3  # a drive that gave no page in time, for that page
@@ -241,24 +241,24 @@ class CensusTaker:
         walk.census.finished_s = self._clock.now()
         return walk.at == len(walk.census.sets)
 
-    async def _pages(self, view: SetView, after: bytes) -> dict[int, verbs.RawPage]:
+    async def _pages(self, view: SetView, after: bytes) -> dict[int, drive_ops.RawPage]:
         """A page of each drive; those that answer late are asked again. QuorumLost.
 
         One sends its page. The others say whether theirs is alike, as in node.buckets.scan_round.
         """
-        ask = verbs.Entries(after, CENSUS_PAGE)
+        ask = drive_ops.Entries(after, CENSUS_PAGE)
         able = self._cluster.online(view) - self._cluster.filling(view)
         near = [s for m in self._cluster.reachable(view) for s in m.slots if s in able][:1]
         pages = await self._asked(view, near, ask)
         first = next(iter(pages.values()), None)
         if first is not None:
             limit = len(first.entries) if first.more else CENSUS_PAGE
-            ask = verbs.Entries(after, limit, known=verbs.raw_digest(first))
+            ask = drive_ops.Entries(after, limit, known=drive_ops.raw_digest(first))
         for _ in range(_TIMES_ASKED):
             lacking = [slot for slot in range(view.n) if slot not in pages]
             for slot, page in (await self._asked(view, lacking, ask)).items():
                 if first is not None and page.same:
-                    page = verbs.RawPage(first.entries, page.floor, first.more)
+                    page = drive_ops.RawPage(first.entries, page.floor, first.more)
                 pages[slot] = page
             if not self._cluster.online(view) - pages.keys():
                 break
@@ -267,26 +267,26 @@ class CensusTaker:
         return pages
 
     async def _asked(
-        self, view: SetView, slots: Iterable[int], ask: verbs.Entries
-    ) -> dict[int, verbs.RawPage]:
+        self, view: SetView, slots: Iterable[int], ask: drive_ops.Entries
+    ) -> dict[int, drive_ops.RawPage]:
         found = await ask_slots(
             self._cluster,
             view,
             dict.fromkeys(slots, (ask,)),
             deadline=self._clock.monotonic() + CENSUS_ASK_S,
         )
-        return {s: a[0] for s, a in found.items() if isinstance(a[0], verbs.RawPage)}
+        return {s: a[0] for s, a in found.items() if isinstance(a[0], drive_ops.RawPage)}
 
     async def _looked_at(
-        self, view: SetView, pages: Mapping[int, verbs.RawPage], horizon: bytes | None
+        self, view: SetView, pages: Mapping[int, drive_ops.RawPage], horizon: bytes | None
     ) -> list[_Seen]:
         """Each key up to `horizon` with the slots that hold its newest version, all its files included."""
-        held: dict[bytes, dict[int, verbs.RawEntry]] = {}
+        held: dict[bytes, dict[int, drive_ops.RawEntry]] = {}
         for listed, slots in _grouped(pages):
             for entry in listed:
                 if horizon is None or entry.key <= horizon:
                     held.setdefault(entry.key, {}).update(dict.fromkeys(slots, entry))
-        files: dict[int, list[tuple[bytes, verbs.ShardCheck]]] = {}
+        files: dict[int, list[tuple[bytes, drive_ops.ShardCheck]]] = {}
         epochs: dict[bytes, tuple[bytes, int]] = {}
         for key, entries in held.items():
             # A rotten row has no epoch: it holds nothing, and is counted among the lacking.
@@ -295,7 +295,9 @@ class CensusTaker:
             for slot, entry in entries.items():
                 if epoch and entry.newest == epoch:
                     for data_id, size in entry.data:
-                        files.setdefault(slot, []).append((key, verbs.ShardCheck(data_id, size)))
+                        files.setdefault(slot, []).append(
+                            (key, drive_ops.ShardCheck(data_id, size))
+                        )
         lost, late = await self._lost_files(view, files)
         unread = frozenset(range(view.n)) - pages.keys()
         found = []
@@ -313,13 +315,13 @@ class CensusTaker:
         return found
 
     async def _lost_files(
-        self, view: SetView, files: dict[int, list[tuple[bytes, verbs.ShardCheck]]]
+        self, view: SetView, files: dict[int, list[tuple[bytes, drive_ops.ShardCheck]]]
     ) -> tuple[set[tuple[int, bytes]], set[tuple[int, bytes]]]:
         """(slot, key) of the shard files that are not there, or not of their size; and of those that nobody told of."""
         lost: set[tuple[int, bytes]] = set()
         late: set[tuple[int, bytes]] = set()
         while any(files.values()):
-            batch: dict[int, list[tuple[bytes, verbs.ShardCheck]]] = {}
+            batch: dict[int, list[tuple[bytes, drive_ops.ShardCheck]]] = {}
             for slot, waiting in files.items():
                 batch[slot] = waiting[:CENSUS_CHECKS_AT_ONCE]
                 files[slot] = waiting[CENSUS_CHECKS_AT_ONCE:]
@@ -333,7 +335,7 @@ class CensusTaker:
                 answered = answers.get(slot, [])
                 for at, (key, _) in enumerate(checks):
                     answer = answered[at] if at < len(answered) else None
-                    if isinstance(answer, verbs.Count):
+                    if isinstance(answer, drive_ops.Count):
                         continue
                     (lost if _is_lost(answer) else late).add((slot, key))
         return lost, late
@@ -350,7 +352,7 @@ class CensusTaker:
                 _count(view, walk, seen)
 
     async def _again(self, view: SetView, doubts: list[_Seen]) -> list[_Seen]:
-        reads = [verbs.Read(seen.key) for seen in doubts]
+        reads = [drive_ops.Read(seen.key) for seen in doubts]
         answers = await ask_slots(
             self._cluster,
             view,
@@ -358,11 +360,11 @@ class CensusTaker:
             deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
         )
         found: list[_Seen] = []
-        files: dict[int, list[tuple[bytes, verbs.ShardCheck]]] = {}
+        files: dict[int, list[tuple[bytes, drive_ops.ShardCheck]]] = {}
         for at, seen in enumerate(doubts):
             replies = {slot: given[at] for slot, given in answers.items()}
             states = {
-                slot: state for slot, state in replies.items() if isinstance(state, verbs.State)
+                slot: state for slot, state in replies.items() if isinstance(state, drive_ops.State)
             }
             rotten = {slot for slot, reply in replies.items() if _is_lost(reply)}
             newest = {slot: s.entries[-1] for slot, s in states.items() if s.entries}
@@ -391,8 +393,8 @@ class CensusTaker:
 
 
 def _grouped(
-    pages: Mapping[int, verbs.RawPage],
-) -> Iterable[tuple[tuple[verbs.RawEntry, ...], list[int]]]:
+    pages: Mapping[int, drive_ops.RawPage],
+) -> Iterable[tuple[tuple[drive_ops.RawEntry, ...], list[int]]]:
     """The entries of pages with their slots; what drives have alike comes once."""
     slots: dict[int, list[int]] = {}
     for slot, page in pages.items():
@@ -400,13 +402,13 @@ def _grouped(
     return [(pages[alike[0]].entries, alike) for alike in slots.values()]
 
 
-def _files_of(record: Record) -> Iterable[verbs.ShardCheck]:
+def _files_of(record: Record) -> Iterable[drive_ops.ShardCheck]:
     if record.inline:
         return
     for part in record.parts:
         if part.data_id and part.size:
             layout = StripeLayout(part.size, record.k, part.stripe_bytes)
-            yield verbs.ShardCheck(part.data_id, layout.shard_file_bytes)
+            yield drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes)
 
 
 def _record(encoded: bytes) -> Record | None:
@@ -416,9 +418,9 @@ def _record(encoded: bytes) -> Record | None:
         return None
 
 
-def _is_lost(reply: verbs.Reply | None) -> bool:
+def _is_lost(reply: drive_ops.Reply | None) -> bool:
     """Whether a drive says that it has not, or cannot read, what it was asked for."""
-    return isinstance(reply, verbs.Failed) and reply.fault in _LOST
+    return isinstance(reply, drive_ops.Failed) and reply.fault in _LOST
 
 
 def _names(view: SetView, slots: Iterable[int]) -> list[str]:

@@ -19,6 +19,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from node.drives.gate import DriveGate, DriveState
 from node.errors import HoldfastError, QuorumLost
 from node.limits import (
     COLLECT_AFTER_S,
@@ -29,13 +30,12 @@ from node.limits import (
     COLLECT_WAITING,
     REPAIR_DEADLINE_S,
 )
+from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol import verbs
-from node.protocol.verbs import StandingKind
+from node.protocol.drive_ops import StandingKind
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 from node.repair.heal import Healer
 from node.repair.pending import turn_of
-from node.store.drive_gate import DriveGate, DriveState
 
 Tombstone = tuple[bytes, bytes]  # key, epoch
 
@@ -121,7 +121,7 @@ class Collector:
             turn.ripe.update(dict.fromkeys(await self._whole(view, mine), ripe_at))
         return page.depth
 
-    def _mine(self, view: SetView, turn: _Turn, page: verbs.TombstonePage) -> list[Tombstone]:
+    def _mine(self, view: SetView, turn: _Turn, page: drive_ops.TombstonePage) -> list[Tombstone]:
         names = [member.node for member in view.members]
         stray_s = self._clock.now() - COLLECT_STRAY_S
         mine = [
@@ -141,7 +141,7 @@ class Collector:
         # Uploads have their home by the object's name, which is not worth finding out here.
         return bucket == SYSTEM_BUCKET or self._cluster.view(bucket, name).index == view.index
 
-    async def _candidates(self, view: SetView, turn: _Turn) -> verbs.TombstonePage | None:
+    async def _candidates(self, view: SetView, turn: _Turn) -> drive_ops.TombstonePage | None:
         """From one drive of our own: what may go is on all of them, or nearly all."""
         drives = [
             drive.drive_id
@@ -152,17 +152,19 @@ class Collector:
             return None
         reply = await self._gate.ask(
             drives[turn.walks % len(drives)],
-            verbs.Tombstones(turn.after, COLLECT_PAGE, self._clock.now() - COLLECT_AFTER_S),
+            drive_ops.Tombstones(turn.after, COLLECT_PAGE, self._clock.now() - COLLECT_AFTER_S),
             deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
         )
-        return reply if isinstance(reply, verbs.TombstonePage) else None
+        return reply if isinstance(reply, drive_ops.TombstonePage) else None
 
     async def _whole(self, view: SetView, tombstones: list[Tombstone]) -> list[Tombstone]:
         """Those that every drive has, decided and alone, or let go before. QuorumLost unless all answer."""
-        ask = verbs.Standing(tuple(tombstones))
+        ask = drive_ops.Standing(tuple(tombstones))
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         answers = await self._healer.ask(view, dict.fromkeys(range(view.n), ask), deadline)
-        kinds = [reply.kinds for reply in answers.values() if isinstance(reply, verbs.Standings)]
+        kinds = [
+            reply.kinds for reply in answers.values() if isinstance(reply, drive_ops.Standings)
+        ]
         if len(kinds) < view.n:
             raise QuorumLost(f"{len(kinds)} of {view.n} drives told what they have of tombstones")
         whole, lacking = [], 0
@@ -185,7 +187,7 @@ class Collector:
         self._cluster.tell_slots(
             view,
             mine,
-            verbs.Enqueue(key, epoch, slots),
+            drive_ops.Enqueue(key, epoch, slots),
             deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
         )
 
@@ -198,16 +200,16 @@ class Collector:
             return
         for tombstone in due:
             del turn.ripe[tombstone]  # one that a drive keeps is a candidate again
-        verb = verbs.Collect(*due[0], tuple(due[1:]))
+        op = drive_ops.Collect(*due[0], tuple(due[1:]))
         answers = await self._healer.ask(
-            view, dict.fromkeys(range(view.n), verb), now + REPAIR_DEADLINE_S
+            view, dict.fromkeys(range(view.n), op), now + REPAIR_DEADLINE_S
         )
-        done = sum(isinstance(reply, verbs.Done) for reply in answers.values())
+        done = sum(isinstance(reply, drive_ops.Done) for reply in answers.values())
         if done < view.n:
             raise QuorumLost(f"{done} of {view.n} drives let {len(due)} tombstones go")
         self.collected += len(due)
         self._observer.collected(len(due))
 
 
-def _lacks(reply: verbs.Reply, index: int) -> bool:
-    return isinstance(reply, verbs.Standings) and reply.kinds[index] == StandingKind.LACKING
+def _lacks(reply: drive_ops.Reply, index: int) -> bool:
+    return isinstance(reply, drive_ops.Standings) and reply.kinds[index] == StandingKind.LACKING

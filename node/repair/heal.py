@@ -14,6 +14,7 @@ from erasure.frame import verified
 from erasure.stripe import StripeLayout
 from node.buckets.pace import Pace
 from node.buckets.pause import PauseSwitch
+from node.drives.gate import DriveGate
 from node.errors import DataCorrupt, HoldfastError, QuorumLost
 from node.limits import (
     BUFFER_WAIT_S,
@@ -25,8 +26,8 @@ from node.limits import (
     SYNC_BUDGET_S,
     TRANSFER_LIMIT_S,
 )
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
-from node.protocol import verbs
 from node.protocol.record import Kind, Part, Record
 from node.protocol.register import Repaired
 from node.quorum.batches import Without, ask_slots
@@ -37,7 +38,6 @@ from node.shards import stripes
 from node.shards.decode import StripeReader
 from node.shards.staging import Row, ShardWriters, Stripe
 from node.shards.streams import ShardSources
-from node.store.drive_gate import DriveGate
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,14 +85,14 @@ class Healer:
         shards = self.inline_shards(found, slots)
         number = self._cluster.view_number_of(found.view)
         commits = {
-            slot: verbs.Commit(found.key, found.encoded, shards.get(slot, b""), number)
+            slot: drive_ops.Commit(found.key, found.encoded, shards.get(slot, b""), number)
             for slot in slots
         }
         answers = await self.ask(found.view, commits, deadline, without=self._cluster.is_silent)
         unstaged = {
             slot
             for slot, reply in answers.items()
-            if isinstance(reply, verbs.Failed) and reply.fault == verbs.DriveFault.NOT_FOUND
+            if isinstance(reply, drive_ops.Failed) and reply.fault == drive_ops.DriveFault.NOT_FOUND
         }
         if unstaged and record.parts and not record.inline:
             staged = await self._bring(found, unstaged, set(found.holders))
@@ -189,15 +189,15 @@ class Healer:
     ) -> dict[bytes, Healed]:
         """Of those of `keys` that can be repaired like this."""
         soon = self._clock.monotonic() + HEAL_TOGETHER_S
-        plans: list[tuple[Found, dict[int, verbs.Verb]]] = []
+        plans: list[tuple[Found, dict[int, drive_ops.DriveOp]]] = []
         plain = await self._lookup.find_plain(view, keys, deadline=soon)
         for found in await self._with_shards(view, plain, missed, soon):
             with contextlib.suppress(HoldfastError):  # by itself it has more ways to succeed
                 plans.append((found, self._plan(found, missed, adopted)))
-        wanted: dict[int, list[verbs.Verb]] = {}
+        wanted: dict[int, list[drive_ops.DriveOp]] = {}
         for _, plan in plans:
-            for slot, verb in plan.items():
-                wanted.setdefault(slot, []).append(verb)
+            for slot, op in plan.items():
+                wanted.setdefault(slot, []).append(op)
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         told = await ask_slots(self._cluster, view, wanted, deadline=deadline)
         answers = {slot: iter(replies) for slot, replies in told.items()}
@@ -228,16 +228,19 @@ class Healer:
             elif record.inline and record.size <= room:
                 room -= record.size
                 fetched.append((found, [s for s in near if s in found.holders][: record.k]))
-        wanted: dict[int, list[verbs.Verb]] = {}
+        wanted: dict[int, list[drive_ops.DriveOp]] = {}
         for found, slots in fetched:
             for slot in slots:
-                wanted.setdefault(slot, []).append(verbs.Read(found.key, True))
+                wanted.setdefault(slot, []).append(drive_ops.Read(found.key, True))
         told = await ask_slots(self._cluster, view, wanted, deadline=deadline) if wanted else {}
         answers = {slot: iter(replies) for slot, replies in told.items()}
         for found, slots in fetched:
             for slot in slots:
                 state = next(answers.get(slot, iter(())), None)
-                if isinstance(state, verbs.State) and state.highest == found.answers[slot].highest:
+                if (
+                    isinstance(state, drive_ops.State)
+                    and state.highest == found.answers[slot].highest
+                ):
                     found.answers[slot] = state  # else it was written again meanwhile
             ready.append(found)
         return ready
@@ -249,12 +252,12 @@ class Healer:
         adopted: Collection[int] | None,
         *,
         bare: bool = False,
-    ) -> dict[int, verbs.Verb]:
+    ) -> dict[int, drive_ops.DriveOp]:
         """What each slot is to be told. Shard files of the version must be there before. QuorumLost."""
         record = found.record
         highest = _promised(found, set(missed), adopted, self._sound(found.view) - set(missed))
         if record is None:
-            promise = verbs.Promise(found.key, highest)
+            promise = drive_ops.Promise(found.key, highest)
             return (
                 dict.fromkeys(missed, promise) if adopted is not None and highest > ep.ZERO else {}
             )
@@ -264,7 +267,7 @@ class Healer:
         shards = {} if bare else self.inline_shards(found, wanted)
         refill = adopted is not None
         return {
-            slot: verbs.Repair(
+            slot: drive_ops.Repair(
                 found.key, found.encoded, shards.get(slot, b""), highest, refill, bare
             )
             for slot in wanted
@@ -278,18 +281,18 @@ class Healer:
         self,
         found: Found,
         missed: Collection[int],
-        plan: Mapping[int, verbs.Verb],
-        answers: Mapping[int, verbs.Reply],
+        plan: Mapping[int, drive_ops.DriveOp],
+        answers: Mapping[int, drive_ops.Reply],
     ) -> Healed:
         """What came of a plan."""
         everyone = frozenset(missed)
         if found.record is None:
-            kept = frozenset(s for s, reply in answers.items() if isinstance(reply, verbs.Done))
+            kept = frozenset(s for s, reply in answers.items() if isinstance(reply, drive_ops.Done))
             return Healed(kept, everyone - kept) if plan else Healed(everyone, frozenset())
         whole: set[int] = set()
         below: set[int] = set()
         for slot, reply in answers.items():
-            if isinstance(reply, verbs.RepairDone):
+            if isinstance(reply, drive_ops.RepairDone):
                 refused = reply.verdict == Repaired.BELOW_FLOOR and not self._gone(found, slot)
                 (below if refused else whole).add(slot)
         lacking = everyone - whole - below
@@ -313,7 +316,7 @@ class Healer:
         record = found.record
         if record is not None:
             missing = tuple(slot for slot in range(found.view.n) if slot not in found.holders)
-            flag = verbs.Decided(found.key, record.epoch, missing)
+            flag = drive_ops.Decided(found.key, record.epoch, missing)
             self._cluster.tell_slots(
                 found.view,
                 found.holders,
@@ -329,7 +332,7 @@ class Healer:
             self._cluster.tell_slots(
                 found.view,
                 holders,
-                verbs.Discard(found.key, dead),
+                drive_ops.Discard(found.key, dead),
                 deadline=self._clock.monotonic() + BUFFER_WAIT_S,
             )
 
@@ -380,10 +383,10 @@ class Healer:
         self, view: SetView, record: Record, part: Part, slots: set[int], holders: set[int]
     ) -> set[int]:
         layout = StripeLayout(part.size, record.k, part.stripe_bytes)
-        check = verbs.ShardCheck(part.data_id, layout.shard_file_bytes, deep=True)
+        check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes, deep=True)
         deadline = self._clock.monotonic() + SYNC_BUDGET_S
         checked = await self.ask(view, dict.fromkeys(slots, check), deadline)
-        present = {slot for slot, reply in checked.items() if isinstance(reply, verbs.Count)}
+        present = {slot for slot, reply in checked.items() if isinstance(reply, drive_ops.Count)}
         lacking = sorted(slots - present, key=lambda slot: view.shard_at(slot, record.rotation))
         if not lacking:
             return present
@@ -459,13 +462,13 @@ class Healer:
     async def ask(
         self,
         view: SetView,
-        wanted: Mapping[int, verbs.Verb],
+        wanted: Mapping[int, drive_ops.DriveOp],
         deadline: float,
         *,
         without: Without = None,
-    ) -> dict[int, verbs.Reply]:
+    ) -> dict[int, drive_ops.Reply]:
         """Each slot its verb; the answers that came. `without`: see ask_slots."""
-        one_each = {slot: (verb,) for slot, verb in wanted.items()}
+        one_each = {slot: (op,) for slot, op in wanted.items()}
         told = await ask_slots(self._cluster, view, one_each, deadline=deadline, without=without)
         return {slot: reply for slot, (reply,) in told.items()}
 

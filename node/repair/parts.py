@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from erasure.stripe import StripeLayout
 from node.errors import HoldfastError, OutcomeUnknown
 from node.limits import PARTS_MENDED_AT_ONCE, SYNC_BUDGET_S
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.protocol.record import Part, Record
 from node.quorum.commit import ShardsMissing
 from node.quorum.lookup import Lookup
@@ -71,11 +71,13 @@ class PartMender:
             key, part = stored
             async with limit:
                 layout = StripeLayout(part.size, k, part.stripe_bytes)
-                check = verbs.ShardCheck(part.data_id, layout.shard_file_bytes)
+                check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes)
                 until = min(deadline, self._clock.monotonic() + SYNC_BUDGET_S)
                 there = await self._healer.ask(view, dict.fromkeys(failed.slots, check), until)
                 lacking = [
-                    slot for slot in failed.slots if not isinstance(there.get(slot), verbs.Count)
+                    slot
+                    for slot in failed.slots
+                    if not isinstance(there.get(slot), drive_ops.Count)
                 ]
                 if lacking:
                     await self._healer.repair(view, key, lacking, deadline=deadline)

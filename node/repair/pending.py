@@ -12,11 +12,11 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from hashlib import blake2b
 
+from node.drives.gate import DriveGate, DriveState
 from node.errors import HoldfastError
 from node.limits import REPAIR_DEADLINE_S, REPAIR_PAGE, RESOLVE_TURN_S
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.quorum.sets import Cluster, SetView
-from node.store.drive_gate import DriveGate, DriveState
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +69,7 @@ class Page:
 
     drive_id: bytes
     view: SetView
-    entries: tuple[verbs.PendingEntry, ...]
+    entries: tuple[drive_ops.PendingEntry, ...]
     depth: int
     cursor: bytes
     line: Line
@@ -88,9 +88,9 @@ class Pending:
     async def first(self) -> list[Page]:
         """The first page of each drive that serves, asked for at the same moment."""
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        verb = self._verb(b"")
+        op = self._verb(b"")
         asked = [
-            (drive.drive_id, view, self._gate.call(drive.drive_id, verb, deadline=deadline))
+            (drive.drive_id, view, self._gate.call(drive.drive_id, op, deadline=deadline))
             for drive in self._gate.local_drives()
             if drive.state is DriveState.ONLINE
             and (view := self._cluster.view_of_drive(drive.drive_id)) is not None
@@ -98,13 +98,13 @@ class Pending:
         pages = []
         for drive_id, view, answer in asked:
             try:
-                reply = verbs.decode_reply(await answer)
+                reply = drive_ops.decode_reply(await answer)
             except HoldfastError as error:
                 self.last_error = str(error)
                 continue
-            if isinstance(reply, verbs.PendingPage):
+            if isinstance(reply, drive_ops.PendingPage):
                 pages.append(self._page(drive_id, view, reply))
-            elif isinstance(reply, verbs.Failed):
+            elif isinstance(reply, drive_ops.Failed):
                 self.last_error = f"{reply.fault} {reply.detail}"
         return pages
 
@@ -118,24 +118,24 @@ class Pending:
         except HoldfastError as error:
             self.last_error = str(error)
             return None
-        if not isinstance(reply, verbs.PendingPage):
+        if not isinstance(reply, drive_ops.PendingPage):
             return None
         return self._page(page.drive_id, page.view, reply)
 
-    def _verb(self, after: bytes) -> verbs.Pending:
-        return verbs.Pending(after, REPAIR_PAGE, writes=self._writes, repairs=not self._writes)
+    def _verb(self, after: bytes) -> drive_ops.Pending:
+        return drive_ops.Pending(after, REPAIR_PAGE, writes=self._writes, repairs=not self._writes)
 
-    def _page(self, drive_id: bytes, view: SetView, page: verbs.PendingPage) -> Page:
+    def _page(self, drive_id: bytes, view: SetView, page: drive_ops.PendingPage) -> Page:
         depth = page.depth_in_doubt if self._writes else page.depth_repair
         cursor = page.entries[-1].key if page.more and page.entries else b""
         return Page(drive_id, view, page.entries, depth, cursor, Line(self._cluster, view))
 
-    def age_s(self, entry: verbs.PendingEntry) -> float:
+    def age_s(self, entry: drive_ops.PendingEntry) -> float:
         """By the wall clock. An entry of the future is as old as can be: the clock was set back since."""
         age_s = self._clock.now() - entry.since_s
         return age_s if age_s >= 0 else REPAIR_DEADLINE_S
 
-    def is_due(self, page: Page, entry: verbs.PendingEntry, after_s: float = 0.0) -> bool:
+    def is_due(self, page: Page, entry: drive_ops.PendingEntry, after_s: float = 0.0) -> bool:
         """Whether it is for this node to work on an entry now, which is left alone for `after_s` at first.
 
         Those before it in the queue have their time first. It counts from when something could be done: entries grow

@@ -19,7 +19,7 @@ from node.limits import (
     PROOF_REST_FACTOR,
     REPAIR_DEADLINE_S,
 )
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.quorum.batches import ask_slots
 from node.quorum.sets import Cluster
 from node.repair.census import Census, CensusTaker, Short
@@ -111,10 +111,10 @@ class Proof:
 
     async def _enqueue(self, lacking: list[Short]) -> None:
         for view in self._cluster.views:
-            wanted: dict[int, list[verbs.Verb]] = {}
+            wanted: dict[int, list[drive_ops.DriveOp]] = {}
             for short in lacking:
                 if short.set_index == view.index and short.holders:
-                    entry = verbs.Enqueue(short.key, short.epoch, tuple(sorted(short.missed)))
+                    entry = drive_ops.Enqueue(short.key, short.epoch, tuple(sorted(short.missed)))
                     for slot in short.holders:
                         wanted.setdefault(slot, []).append(entry)
             if wanted:

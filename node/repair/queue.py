@@ -20,6 +20,7 @@ from node.buckets.documents import DocumentConflict
 from node.buckets.pace import Pace
 from node.buckets.pause import PauseSwitch
 from node.buckets.registry import Buckets, write_renewed
+from node.drives.gate import DriveGate
 from node.errors import HoldfastError
 from node.limits import (
     HEAL_TOGETHER,
@@ -31,15 +32,14 @@ from node.limits import (
     SETBACKS_KEPT,
 )
 from node.model.conditions import Condition
+from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol import verbs
 from node.protocol.record import Kind, Record
 from node.quorum.coordinator import Writer
 from node.quorum.sets import Cluster, SetView
 from node.repair.heal import Healed, Healer, Lack
 from node.repair.pending import Page, Pending
 from node.runtime.ports import Clock
-from node.store.drive_gate import DriveGate
 
 # So many of the most urgent entries are worked on before the next ones.
 _TOGETHER = REPAIR_AT_ONCE * HEAL_TOGETHER
@@ -109,7 +109,7 @@ class Work:
     margin: int
     since_s: float
     view: SetView
-    entry: verbs.PendingEntry
+    entry: drive_ops.PendingEntry
 
 
 class Repairs:
@@ -190,7 +190,7 @@ class Repairs:
         healed = await self._healer.repair_all(
             lacks, self._pace, self.pause, at_once=REPAIR_AT_ONCE, until=until
         )
-        mended: dict[int, list[verbs.Verb]] = {}
+        mended: dict[int, list[drive_ops.DriveOp]] = {}
         done = False
         for one in work:
             if one.entry.key in healed:
@@ -202,7 +202,10 @@ class Repairs:
         return done
 
     async def _note(
-        self, work: Work, outcome: Healed | HoldfastError, mended: dict[int, list[verbs.Verb]]
+        self,
+        work: Work,
+        outcome: Healed | HoldfastError,
+        mended: dict[int, list[drive_ops.DriveOp]],
     ) -> bool:
         """Counts what came of one entry, and adds what its drives may forget; -> whether anything was done."""
         key = work.entry.key
@@ -222,7 +225,7 @@ class Repairs:
         slots = tuple(sorted(outcome.whole | outcome.below_floor))
         if slots or not outcome.lacking:
             # Only these: another drive's entry may name slots that nobody has looked at yet.
-            forget = verbs.Repaired(key, work.entry.epoch, slots)
+            forget = drive_ops.Repaired(key, work.entry.epoch, slots)
             mended.setdefault(work.view.index, []).append(forget)
         if outcome.lacking:
             self._setbacks.note(key)
@@ -271,7 +274,7 @@ def _unchanged(record: Record) -> Condition:
     return condition
 
 
-def _margin(view: SetView, entry: verbs.PendingEntry, online: frozenset[int]) -> int:
+def _margin(view: SetView, entry: drive_ops.PendingEntry, online: frozenset[int]) -> int:
     bucket = entry.key.partition(b"\0")[0].decode(errors="replace")
     return len(online.difference(entry.missed)) - view.geometry_for(bucket).k
 

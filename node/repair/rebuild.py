@@ -29,6 +29,7 @@ from typing import Protocol
 
 from node.buckets.pace import Pace
 from node.buckets.pause import PauseSwitch
+from node.drives.gate import DriveGate, DriveState, LocalDrive
 from node.errors import HoldfastError, QuorumLost
 from node.limits import (
     CENSUS_PAGE,
@@ -37,13 +38,12 @@ from node.limits import (
     FILL_TURN_S,
     REPAIR_DEADLINE_S,
 )
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
-from node.protocol import verbs
 from node.quorum.batches import ask_slots
 from node.quorum.sets import Cluster, SetView
 from node.repair import survivors
 from node.repair.heal import Healed, Healer, Lack, promises_needed
-from node.store.drive_gate import DriveGate, DriveState, LocalDrive
 
 
 class Log(Protocol):
@@ -136,26 +136,28 @@ class Rebuilder:
             await self._end(drive_id, walk, await self._adopt(view, slot))
 
     # ---- the view, and what is promised beyond single keys ------------------------------------------
-    async def _adopt(self, view: SetView, slot: int) -> dict[int, verbs.Promised]:
+    async def _adopt(self, view: SetView, slot: int) -> dict[int, drive_ops.Promised]:
         """The others that refuse older commits now, with their promises; the bucket fences are passed on."""
         if not self._cluster.views_agree():
             raise QuorumLost("a living node has not heard of the replaced drive yet")
         others = [other for other in range(view.n) if other != slot]
         answers = await self._healer.ask(
-            view, dict.fromkeys(others, verbs.Adopt(view.number)), self._deadline()
+            view, dict.fromkeys(others, drive_ops.Adopt(view.number)), self._deadline()
         )
-        adopted = {s: a for s, a in answers.items() if isinstance(a, verbs.Promised)}
+        adopted = {s: a for s, a in answers.items() if isinstance(a, drive_ops.Promised)}
         if len(adopted) < promises_needed(view):
             raise QuorumLost("too few drives answer to fill a replaced one")
         fences: dict[str, int] = {}
         for promised in adopted.values():
             for bucket, generation in promised.generations:
                 fences[bucket] = max(generation, fences.get(bucket, generation))
-        wanted = [verbs.BucketFence(bucket, number) for bucket, number in sorted(fences.items())]
+        wanted = [
+            drive_ops.BucketFence(bucket, number) for bucket, number in sorted(fences.items())
+        ]
         for begin in range(0, len(wanted), CENSUS_PAGE):
             page = wanted[begin : begin + CENSUS_PAGE]
             told = await ask_slots(self._cluster, view, {slot: page}, deadline=self._deadline())
-            if [type(reply) for reply in told.get(slot, [])] != [verbs.Done] * len(page):
+            if [type(reply) for reply in told.get(slot, [])] != [drive_ops.Done] * len(page):
                 raise QuorumLost("the replaced drive does not take the bucket fences")
         return adopted
 
@@ -183,10 +185,10 @@ class Rebuilder:
         """Keys that the others hold or have promised for behind `after`, and up to where that is all of them."""
         answers = await self._healer.ask(
             view,
-            dict.fromkeys(adopted, verbs.Entries(after, CENSUS_PAGE, epochs=True)),
+            dict.fromkeys(adopted, drive_ops.Entries(after, CENSUS_PAGE, epochs=True)),
             self._deadline(),
         )
-        pages = [page for page in answers.values() if isinstance(page, verbs.RawPage)]
+        pages = [page for page in answers.values() if isinstance(page, drive_ops.RawPage)]
         if len(pages) < promises_needed(view):
             raise QuorumLost("too few drives answer to fill a replaced one")
         horizon = min((p.entries[-1].key for p in pages if p.more and p.entries), default=None)
@@ -250,10 +252,10 @@ class Rebuilder:
             raise QuorumLost(f"{len(walk.lacking)} keys cannot be brought, as {name}: {reason}")
 
     async def _end(
-        self, drive_id: bytes, walk: Walk, adopted: Mapping[int, verbs.Promised]
+        self, drive_id: bytes, walk: Walk, adopted: Mapping[int, drive_ops.Promised]
     ) -> None:
         floor = max((promised.floor for promised in adopted.values()), default=ep.ZERO)
-        await self._gate.ask(drive_id, verbs.Filled(floor), deadline=self._deadline())
+        await self._gate.ask(drive_id, drive_ops.Filled(floor), deadline=self._deadline())
         del self.walks[drive_id]
         self._filled.add(drive_id)
         self._log.info("a replaced drive is filled", drive=walk.drive, keys=walk.keys)

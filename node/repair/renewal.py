@@ -1,6 +1,6 @@
 """Drives that have forgotten what they acknowledged are made new ones, where the others of their set can fill them.
 
-Theory of operation. Such a drive never answers again (node.runtime.drive.catalog.watermarks), and what it holds is
+Theory of operation. Such a drive never answers again (node.storage_engine.catalog.watermarks), and what it holds is
 old, not lost: as a new drive it takes back every shard file that is still right, and gets the rest from the others
 (node.repair.rebuild). Nobody needs to say so while a read quorum of drives is left: one of them knows of whatever was
 acknowledged. With fewer, somebody has to decide: perhaps the right content of a drive is at hand.
@@ -11,12 +11,12 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 
+from node.drives.gate import DriveGate, LocalDrive
 from node.errors import HoldfastError
 from node.limits import RENEWAL_PATIENCE_S
-from node.protocol.verbs import DriveFault
+from node.protocol.drive_ops import DriveFault
 from node.quorum.sets import Cluster
 from node.runtime.ports import Clock
-from node.store.drive_gate import DriveGate, LocalDrive
 
 REMEDY = "put its right content back, or take it as it is with `holdfast drive accept`"
 

@@ -13,13 +13,13 @@ import asyncio
 from dataclasses import dataclass
 from typing import Protocol
 
+from node.drives.gate import DriveGate
 from node.errors import HoldfastError
 from node.limits import REPAIR_AT_ONCE, RESOLVE_AFTER_S, RESOLVE_DEADLINE_S
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.quorum.sets import Cluster, SetView
 from node.repair.heal import Healer
 from node.repair.pending import Page, Pending
-from node.store.drive_gate import DriveGate
 
 
 class ResolverObserver(Protocol):
@@ -77,15 +77,15 @@ class Resolver:
         self.status.undecided, self.status.oldest_s = depth, oldest_s if depth else 0.0
         self._observer.undecided(depth, self.status.oldest_s)
 
-    def _due(self, page: Page, entry: verbs.PendingEntry) -> bool:
+    def _due(self, page: Page, entry: drive_ops.PendingEntry) -> bool:
         if self._pending.age_s(entry) < RESOLVE_AFTER_S:
             return False  # most of them: their coordinators are at work
         return self._pending.is_due(page, entry, RESOLVE_AFTER_S)
 
-    async def _resolve_all(self, view: SetView, entries: list[verbs.PendingEntry]) -> None:
+    async def _resolve_all(self, view: SetView, entries: list[drive_ops.PendingEntry]) -> None:
         limit = asyncio.Semaphore(REPAIR_AT_ONCE)
 
-        async def one(entry: verbs.PendingEntry) -> None:
+        async def one(entry: drive_ops.PendingEntry) -> None:
             async with limit:
                 try:
                     await self._resolve(view, entry)
@@ -97,7 +97,7 @@ class Resolver:
 
         await asyncio.gather(*map(one, entries))
 
-    async def _resolve(self, view: SetView, entry: verbs.PendingEntry) -> None:
+    async def _resolve(self, view: SetView, entry: drive_ops.PendingEntry) -> None:
         deadline = self._clock.monotonic() + RESOLVE_DEADLINE_S
         found = await self._healer.resolve(view, entry.key, deadline=deadline)
         self.status.settled += 1

@@ -18,6 +18,7 @@ from typing import Protocol
 import msgspec
 
 from node.buckets.pace import Pace
+from node.drives.gate import DriveGate, DriveState, LocalDrive
 from node.errors import DriveFailed, HoldfastError
 from node.limits import (
     REPAIR_DEADLINE_S,
@@ -29,10 +30,9 @@ from node.limits import (
     SCRUB_PAGE_PAUSE_S,
     SCRUB_TURN_S,
 )
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault, ScrubState
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault, ScrubState
 from node.quorum.sets import Cluster, SetView
-from node.store.drive_gate import DriveGate, DriveState, LocalDrive
 
 _set = msgspec.structs.replace
 
@@ -150,13 +150,13 @@ class Scrubber:
         each.marked_at = self._clock.monotonic()
         await self._gate.ask(
             each.drive.drive_id,
-            verbs.ScrubMark(state),
+            drive_ops.ScrubMark(state),
             deadline=each.marked_at + REPAIR_DEADLINE_S,
         )
 
     async def _walk(self, each: _Pass) -> None:
         while self._clock.monotonic() < each.until:
-            ask = verbs.Scrub(
+            ask = drive_ops.Scrub(
                 each.state.after,
                 each.slot,
                 each.view.drives_per_node,
@@ -165,7 +165,7 @@ class Scrubber:
             )
             began = self._clock.monotonic()
             page = await self._ask(each, ask)
-            assert isinstance(page, verbs.ScrubPage)
+            assert isinstance(page, drive_ops.ScrubPage)
             await self._paced(each, page.size_bytes, began)
             await self._clock.sleep(SCRUB_PAGE_PAUSE_S)
             done = await self._files(each, page)
@@ -194,7 +194,7 @@ class Scrubber:
         self._observer.scrubbed(each.drive.path, now)
         self._log.info("a scrub is over", drive=each.place, keys=state.keys, faults=state.faults)
 
-    async def _files(self, each: _Pass, page: verbs.ScrubPage) -> tuple[int, int] | None:
+    async def _files(self, each: _Pass, page: drive_ops.ScrubPage) -> tuple[int, int] | None:
         """-> (faults of the page, bytes read of its files); None when the turn is over in the middle of them."""
         drive_id = each.drive.drive_id
         left = self._left.pop(drive_id, None)
@@ -230,7 +230,7 @@ class Scrubber:
             began = self._clock.monotonic()
             try:
                 answer = await self._ask(
-                    each, verbs.ShardScan(data_id, size, block, SCRUB_CHUNK_BYTES)
+                    each, drive_ops.ShardScan(data_id, size, block, SCRUB_CHUNK_BYTES)
                 )
             except DriveFailed as error:
                 if error.fault == DriveFault.NOT_FOUND:
@@ -238,7 +238,7 @@ class Scrubber:
                 if error.fault in (DriveFault.CORRUPT, DriveFault.IO):
                     return "rotten", read, 0  # a sector that cannot be read is as good as rotten
                 raise
-            assert isinstance(answer, verbs.ShardScanned)
+            assert isinstance(answer, drive_ops.ShardScanned)
             read += answer.size_bytes
             await self._paced(each, answer.size_bytes, began)
             block = answer.next_block
@@ -247,12 +247,12 @@ class Scrubber:
 
     async def _held(self, each: _Pass, key: bytes, epoch: bytes) -> bool:
         """Whether the version is there still: its file may have gone with it while it was looked for."""
-        state = await self._ask(each, verbs.Read(key))
-        return isinstance(state, verbs.State) and any(e.epoch == epoch for e in state.entries)
+        state = await self._ask(each, drive_ops.Read(key))
+        return isinstance(state, drive_ops.State) and any(e.epoch == epoch for e in state.entries)
 
-    async def _ask(self, each: _Pass, verb: verbs.Verb) -> verbs.Reply:
+    async def _ask(self, each: _Pass, op: drive_ops.DriveOp) -> drive_ops.Reply:
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        return await self._gate.ask(each.drive.drive_id, verb, deadline=deadline)
+        return await self._gate.ask(each.drive.drive_id, op, deadline=deadline)
 
     async def _paced(self, each: _Pass, size_bytes: int, began: float) -> None:
         self._observer.scrub_read(each.drive.path, size_bytes)
@@ -270,7 +270,7 @@ class Scrubber:
         if reason != "missing":
             self._observer.rotten_block(each.place)
         self._log.warning("the scrub found a fault", drive=each.place, reason=reason)
-        entry = verbs.Enqueue(key, epoch, (each.slot,))
+        entry = drive_ops.Enqueue(key, epoch, (each.slot,))
         self._cluster.tell_slots(
             each.view,
             range(each.view.n),

@@ -16,8 +16,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from node.limits import REPAIR_DEADLINE_S
+from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol import verbs
 from node.protocol.record import Kind
 from node.quorum.batches import ask_slots
 from node.quorum.sets import Cluster, SetView
@@ -32,12 +32,12 @@ def are_too_few(cluster: Cluster, view: SetView) -> bool:
 async def resolve_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[bytes]) -> int:
     """Decides the in-doubt writes of `keys`; -> how many were dropped. Does nothing unless every survivor answers."""
     sound = frozenset(range(view.n)) - cluster.filling(view)
-    reads = [verbs.Read(key) for key in keys]
+    reads = [drive_ops.Read(key) for key in keys]
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
     answers = await ask_slots(cluster, view, dict.fromkeys(sound, reads), deadline=deadline)
     if answers.keys() != sound:
         return 0
-    wanted: dict[int, list[verbs.Verb]] = {}
+    wanted: dict[int, list[drive_ops.DriveOp]] = {}
     dropped = 0
     for at, key in enumerate(keys):
         states = {slot: state for slot, given in answers.items() if _is_state(state := given[at])}
@@ -46,10 +46,10 @@ async def resolve_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[b
         for epoch, entry, holders in _undecided(states):  # type: ignore[arg-type]
             record = records.decode(entry.record)
             stands = len(holders) >= (record.k if record.kind == Kind.OBJECT else 1)
-            verb = verbs.Decided(key, epoch) if stands else verbs.Discard(key, epoch)
+            op = drive_ops.Decided(key, epoch) if stands else drive_ops.Discard(key, epoch)
             dropped += not stands
             for slot in holders:
-                wanted.setdefault(slot, []).append(verb)
+                wanted.setdefault(slot, []).append(op)
             if stands:
                 break  # what is older goes with the word
     if wanted:
@@ -57,15 +57,15 @@ async def resolve_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[b
     return dropped
 
 
-def _is_state(reply: verbs.Reply) -> bool:
-    return isinstance(reply, verbs.State)
+def _is_state(reply: drive_ops.Reply) -> bool:
+    return isinstance(reply, drive_ops.State)
 
 
 def _undecided(
-    states: Mapping[int, verbs.State],
-) -> list[tuple[bytes, verbs.HeldEntry, frozenset[int]]]:
+    states: Mapping[int, drive_ops.State],
+) -> list[tuple[bytes, drive_ops.HeldEntry, frozenset[int]]]:
     """The writes above the newest decided one, the newest first, with who holds them."""
-    held: dict[bytes, tuple[verbs.HeldEntry, set[int]]] = {}
+    held: dict[bytes, tuple[drive_ops.HeldEntry, set[int]]] = {}
     decided = b""
     for slot, state in states.items():
         for entry in state.entries:

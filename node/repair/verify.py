@@ -6,7 +6,7 @@ from erasure.frame import verified
 from erasure.stripe import StripeLayout
 from node.errors import QuorumLost
 from node.limits import REPAIR_DEADLINE_S
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.protocol.record import Part
 from node.quorum.batches import ask_slots
 from node.quorum.lookup import Found
@@ -26,7 +26,7 @@ async def verify_shards(cluster: Cluster, found: Found, bucket: str) -> None:
             continue
         intact, damaged = await _check(cluster, found, part)
         if damaged:
-            entry = verbs.Enqueue(found.key, record.epoch, tuple(sorted(damaged)))
+            entry = drive_ops.Enqueue(found.key, record.epoch, tuple(sorted(damaged)))
             deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
             cluster.tell_slots(view, found.holders, entry, deadline=deadline)
         if len(intact) < needed:
@@ -44,16 +44,16 @@ async def _check(cluster: Cluster, found: Found, part: Part) -> tuple[set[int], 
         intact = {slot for slot, shard in shard_of.items() if shard in good}
         return intact, set(found.holders - intact)
     layout = StripeLayout(part.size, record.k, part.stripe_bytes)
-    check = verbs.ShardCheck(part.data_id, layout.shard_file_bytes, deep=True)
+    check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes, deep=True)
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
     answers = await ask_slots(
         cluster, view, dict.fromkeys(found.holders, (check,)), deadline=deadline
     )
-    intact = {slot for slot, (reply,) in answers.items() if isinstance(reply, verbs.Count)}
+    intact = {slot for slot, (reply,) in answers.items() if isinstance(reply, drive_ops.Count)}
     damaged = {
         slot
         for slot, (reply,) in answers.items()
-        if isinstance(reply, verbs.Failed)
-        and reply.fault in (verbs.DriveFault.CORRUPT, verbs.DriveFault.NOT_FOUND)
+        if isinstance(reply, drive_ops.Failed)
+        and reply.fault in (drive_ops.DriveFault.CORRUPT, drive_ops.DriveFault.NOT_FOUND)
     }
     return intact, damaged

@@ -28,7 +28,7 @@ from collections import deque
 
 from node.errors import DeadlineExceeded, Shed
 from node.limits import ARENA_BYTES, ARENA_WAITERS
-from node.runtime.drive.door import ARENA_SHIFT
+from node.storage_engine.door import ARENA_SHIFT
 
 PAGE_BYTES = mmap.PAGESIZE
 CLIENT_SHARE = 0.625

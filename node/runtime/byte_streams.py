@@ -9,7 +9,7 @@ be reached, as behind a firewall, bytes go by gRPC, and no transfer waits for th
 A connection begins with the listener's greeting, by which a caller knows whom it has reached. It carries any number
 of streams, one after the other: the caller opens one with a frame that names its kind, and when both sides have ended
 it, the next may follow. A side that fails closes the connection, the listener after it has said why. Who may open a
-stream is for node.peer.inbound to judge, as with gRPC; with certificates for peers it is TLS, as there.
+stream is for node.peer_api.inbound to judge, as with gRPC; with certificates for peers it is TLS, as there.
 """
 
 from __future__ import annotations

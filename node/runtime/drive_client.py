@@ -5,7 +5,7 @@ DRIVE_RESPAWN_MAX_S while it keeps dying. A process that hangs is left alone: it
 catalog and slabs that stay pinned, nothing else; a second one could not open the drive anyway.
 
 Where the node has workers, each has a connection of its own to the process, which the node hands in by a door
-(node.runtime.drive.shared).
+(node.storage_engine.shared).
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ import node
 from node.config.reserve import DEFAULT_RESERVE, Reserve
 from node.limits import DRIVE_RESPAWN_MAX_S, DRIVE_RESPAWN_MIN_S, DRIVE_UNLINK_AFTER_S
 from node.runtime.arena import Arena
-from node.runtime.drive.door import LETTER
-from node.runtime.drive.witness import BYTES as WITNESS_BYTES
 from node.runtime.drive_link import DriveLink, socket_pair
+from node.storage_engine.door import LETTER
+from node.storage_engine.witness import BYTES as WITNESS_BYTES
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

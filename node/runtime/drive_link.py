@@ -15,12 +15,12 @@ from functools import partial
 
 from node.errors import HoldfastError, Shed, TargetFailed
 from node.limits import DRIVE_QUEUE_CALLS
-from node.runtime.drive.inbox import HEAD, Garbled, Inbox
 from node.runtime.turns import after_what_waits
+from node.storage_engine.inbox import HEAD, Garbled, Inbox
 
 Answered = Callable[[bytes | HoldfastError], None]
 
-_FAILED_TAG = 100  # node.protocol.verbs.Failed
+_FAILED_TAG = 100  # node.protocol.drive_ops.Failed
 _VECTOR = 512  # buffers per system call, below any IOV_MAX
 _SOCKET_BYTES = 1024 * 1024
 

@@ -17,11 +17,11 @@ import sys
 import threading
 
 from node.config.reserve import Reserve
-from node.runtime.drive.inbox import Garbled
-from node.runtime.drive.serve import Server
-from node.runtime.drive.shared import SharedServer
-from node.runtime.drive.store import DriveOptions
-from node.runtime.drive.witness import BYTES, Witness
+from node.storage_engine.inbox import Garbled
+from node.storage_engine.serve import Server
+from node.storage_engine.shared import SharedServer
+from node.storage_engine.store import DriveOptions
+from node.storage_engine.witness import BYTES, Witness
 
 
 def main(arguments: list[str]) -> None:

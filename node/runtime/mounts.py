@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from node.runtime.drive.layout import awaits_new_drive
+from node.storage_engine.layout import awaits_new_drive
 
 
 def may_be_taken(path: str) -> bool:

@@ -40,7 +40,7 @@ class Cpu(Protocol):
 
 
 class Drive(Protocol):
-    """One local drive: node.protocol.verbs in, replies out, both encoded."""
+    """One local drive: node.protocol.drive_ops in, replies out, both encoded."""
 
     def submit(self, frame: bytes) -> asyncio.Future[bytes]:
         """Queue a verb, behind the 16-byte id of the drive it is meant for.

@@ -66,7 +66,7 @@ class Settings(Protocol):
 
 
 class OtherApi(Protocol):
-    """Another API on the same port (node.query, node.madmin): at the root, or below /minio/."""
+    """Another API on the same port (node.iam_api, node.minio_admin): at the root, or below /minio/."""
 
     def takes(self, scope: Scope) -> bool: ...
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None: ...

@@ -34,8 +34,8 @@ from node.s3.bucket_imports import Draft, Drafting, Import
 from node.s3.handlers import objects, rewriting
 from node.s3.handlers.buckets import delete as delete_bucket
 from node.s3.handlers.buckets import seen_by
-from node.s3.handlers.common.performing import authorize, perform
-from node.s3.handlers.common.records import described
+from node.s3.handlers.steps.performing import authorize, perform
+from node.s3.handlers.steps.records import described
 from node.s3.messages import members
 from node.s3.operations.table import OPERATIONS
 from node.s3.routing import header_map

@@ -44,7 +44,7 @@ from node.s3 import errors
 from node.s3.access_log import line_of
 from node.s3.admission import Admission, Client, Traffic, demand
 from node.s3.errors import Fault
-from node.s3.handlers.common.performing import authorize, perform
+from node.s3.handlers.steps.performing import authorize, perform
 from node.s3.messages import codec
 from node.s3.messages.body import open_body
 from node.s3.messages.codec import text_header

@@ -10,10 +10,10 @@ from urllib.parse import quote
 
 from iam.model import canonical_id, owner_shown
 from node.errors import CodedError
-from node.features.description import text_of
 from node.model.replication import status
 from node.model.versions import NULL, is_own_id, is_source_id, shown_id
 from node.protocol.record import Record
+from node.remote_s3.object_metadata import text_of
 from node.s3.messages import codec
 from node.s3.messages.codec import Headers, text_header
 from node.s3.messages.encryption import encryption_headers

@@ -13,16 +13,16 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from erasure.stripe import StripeLayout
+from node.drives.gate import DriveGate, keeps_unfinished
 from node.errors import TargetFailed
 from node.limits import BUFFER_WAIT_S, SHARD_WRITER_LAG_S, STRIPES_IN_FLIGHT, SYNC_BUDGET_S
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.quorum import messages
 from node.runtime.arena import PAGE_BYTES, Arena, Share, Slab
 from node.runtime.ports import Clock
 from node.shards.stripes import stripes_together
-from node.store.drive_gate import DriveGate, keeps_unfinished
 
-_SKIPPED = verbs.Failed(verbs.DriveFault.BAD_REQUEST, "not for a drive here")
+_SKIPPED = drive_ops.Failed(drive_ops.DriveFault.BAD_REQUEST, "not for a drive here")
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +71,7 @@ class ShardReceiver:
 
     async def open(self) -> None:
         heads = enumerate(head for _, head in self._rows)
-        await self._each({row: verbs.StageOpen(self._data_id, head) for row, head in heads})
+        await self._each({row: drive_ops.StageOpen(self._data_id, head) for row, head in heads})
 
     async def send(self, data: bytes | memoryview) -> None:
         """The next bytes, however they are cut. On return `data` may change."""
@@ -109,9 +109,9 @@ class ShardReceiver:
             self.abort()  # nobody is going to end these files
             raise
         rows = range(len(self._rows))
-        whole = verbs.StageSync(self._data_id, self._layout.shard_file_bytes)
+        whole = drive_ops.StageSync(self._data_id, self._layout.shard_file_bytes)
         await self._each(dict.fromkeys(rows, whole))
-        return tuple(verbs.encode(self.faults.get(row, verbs.Done())) for row in rows)
+        return tuple(drive_ops.encode(self.faults.get(row, drive_ops.Done())) for row in rows)
 
     def abort(self) -> None:
         """Nothing of it is wanted."""
@@ -163,13 +163,15 @@ class ShardReceiver:
 
     async def _write(self, run: _Run, slab: Slab, start: Callable[[int], int]) -> None:
         """`start(row)`: where its frames lie in the slab."""
-        wanted: dict[int, verbs.Verb] = {
-            row: verbs.StageWrite(self._data_id, run.offset, slab.offset + start(row), run.length)
+        wanted: dict[int, drive_ops.DriveOp] = {
+            row: drive_ops.StageWrite(
+                self._data_id, run.offset, slab.offset + start(row), run.length
+            )
             for row in range(len(self._rows))
         }
         await self._each(wanted, slab)
 
-    async def _each(self, wanted: dict[int, verbs.Verb], slab: Slab | None = None) -> None:
+    async def _each(self, wanted: dict[int, drive_ops.DriveOp], slab: Slab | None = None) -> None:
         """One verb to each row's drive, all of one kind. A drive that fails or stays behind is out."""
         chosen = [row for row in wanted if row not in self.faults]
         if not chosen:
@@ -177,7 +179,7 @@ class ShardReceiver:
 
         def call_group() -> asyncio.Future[tuple[bytes, ...]]:
             return self._gate.together(
-                [(self._rows[row][0], verbs.encode(wanted[row])) for row in chosen],
+                [(self._rows[row][0], drive_ops.encode(wanted[row])) for row in chosen],
                 tuple,
                 operation=type(wanted[chosen[0]]).__name__,
                 deadline=self._clock.monotonic() + SYNC_BUDGET_S,
@@ -186,14 +188,14 @@ class ShardReceiver:
             )
 
         answers = await (call_group() if slab is None else self._gate.in_turn(call_group))
-        for row, reply in zip(chosen, map(verbs.decode_reply, answers), strict=True):
-            if isinstance(reply, verbs.Failed):
+        for row, reply in zip(chosen, map(drive_ops.decode_reply, answers), strict=True):
+            if isinstance(reply, drive_ops.Failed):
                 self.faults.setdefault(row, reply)
                 if keeps_unfinished(wanted[row], reply):
                     self._leave(self._rows[row][0])
 
     def _leave(self, drive: bytes) -> None:
-        drop = verbs.StageDrop(self._data_id)
+        drop = drive_ops.StageDrop(self._data_id)
         call = self._gate.call(drive, drop, deadline=self._clock.monotonic() + SYNC_BUDGET_S)
         call.add_done_callback(_consume)
 

@@ -21,6 +21,7 @@ from types import MappingProxyType
 
 from erasure.frame import ShardHeader
 from erasure.stripe import StripeLayout
+from node.drives.gate import DriveGate
 from node.errors import DeadlineExceeded, HoldfastError, QuorumLost, TargetFailed
 from node.limits import (
     PEER_FRAME_BYTES,
@@ -29,7 +30,7 @@ from node.limits import (
     STRAGGLER_BOUND_S,
     STRIPES_IN_FLIGHT,
 )
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.fan_out import FanOut
 from node.quorum.latencies import Work
@@ -37,7 +38,6 @@ from node.quorum.sets import Cluster, SetView
 from node.rpc.transfer import Upload
 from node.runtime.arena import Arena, Slab
 from node.shards.receiver import ShardReceiver
-from node.store.drive_gate import DriveGate
 
 _MOMENT_S = 0.0005  # less than that is not waited for
 
@@ -98,14 +98,14 @@ class Sink:
 
     async def sync(self) -> tuple[int, ...]:
         """-> the slots whose shards are durable."""
-        replies = list(map(verbs.decode_reply, await self.finish()))
+        replies = list(map(drive_ops.decode_reply, await self.finish()))
         self._note(enumerate(replies))
         told = zip(self.rows, replies, strict=True)
-        return tuple(row.slot for row, reply in told if isinstance(reply, verbs.Done))
+        return tuple(row.slot for row, reply in told if isinstance(reply, drive_ops.Done))
 
-    def _note(self, replies: Iterable[tuple[int, verbs.Reply]]) -> None:
+    def _note(self, replies: Iterable[tuple[int, drive_ops.Reply]]) -> None:
         for index, reply in replies:
-            if isinstance(reply, verbs.Failed) and reply.fault == verbs.DriveFault.NO_SPACE:
+            if isinstance(reply, drive_ops.Failed) and reply.fault == drive_ops.DriveFault.NO_SPACE:
                 self.full.add(self.rows[index].slot)
 
 

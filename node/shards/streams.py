@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from erasure.stripe import StripeLayout
+from node.drives.gate import DriveGate
 from node.errors import HoldfastError, TargetFailed
 from node.limits import (
     BUFFER_WAIT_S,
@@ -25,7 +26,7 @@ from node.limits import (
     STRIPES_TOGETHER,
     TRANSFER_LIMIT_S,
 )
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.latencies import Work
 from node.quorum.sets import Cluster
@@ -33,7 +34,6 @@ from node.runtime.arena import Arena, Share, Slab
 from node.runtime.ports import Clock
 from node.shards.stripes import stripes_together
 from node.shards.under_way import UnderWay
-from node.store.drive_gate import DriveGate
 
 _MESSAGE = struct.Struct("<IBBH")
 
@@ -121,8 +121,8 @@ class LocalShards:
                 (size, slab.offset + self.lead + index * size)
                 for size, slab in zip(sizes, slabs, strict=False)
             ]
-            verb = verbs.ShardRead(self.data_id, offset, *run, tuple(more))
-            calls.append((drive, verbs.encode(verb)))
+            op = drive_ops.ShardRead(self.data_id, offset, *run, tuple(more))
+            calls.append((drive, drive_ops.encode(op)))
         try:
             answers = await self.gate.together(
                 calls, tuple, operation="ShardRead", deadline=deadline, slabs=slabs
@@ -130,8 +130,8 @@ class LocalShards:
         except BaseException:
             _release(read)
             raise
-        for index, reply in enumerate(map(verbs.decode_reply, answers)):
-            left = reply.count if isinstance(reply, verbs.Count) else 0
+        for index, reply in enumerate(map(drive_ops.decode_reply, answers)):
+            left = reply.count if isinstance(reply, drive_ops.Count) else 0
             for frames, size, slab in zip(read, sizes, slabs, strict=False):
                 left, at = left - size, self.lead + index * size
                 frames.frames.append(slab.view[at : at + size] if left >= 0 else None)

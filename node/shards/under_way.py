@@ -1,6 +1,6 @@
 """Readings that take their time: drives are told not to clear away what they read.
 
-Theory of operation. A shard file outlives its last record by DRIVE_UNLINK_AFTER_S (node.runtime.drive.shards.remains).
+Theory of operation. A shard file outlives its last record by DRIVE_UNLINK_AFTER_S (node.storage_engine.shards.remains).
 A client may take an object for hours, while others overwrite or delete it. So each node names the data of its long
 readings to the drives, thrice in that time, whether their records are still there or not. A node that dies names
 nothing more, and the files go.
@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from node.limits import DATA_TOLD_AT_ONCE, READINGS_TOLD_S
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.quorum.batches import ask_slots
 from node.quorum.sets import Cluster, SetView
 
@@ -50,6 +50,6 @@ class UnderWay:
             }
             data_ids = tuple(wanted)
             for at in range(0, len(data_ids), DATA_TOLD_AT_ONCE):
-                keep = verbs.ShardKeep(data_ids[at : at + DATA_TOLD_AT_ONCE])
+                keep = drive_ops.ShardKeep(data_ids[at : at + DATA_TOLD_AT_ONCE])
                 asked = dict.fromkeys(range(view.n), (keep,))
                 await ask_slots(self._cluster, view, asked, deadline=deadline)

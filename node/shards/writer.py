@@ -12,6 +12,7 @@ import msgspec
 
 from erasure.geometry import Geometry
 from erasure.stripe import StripeLayout
+from node.drives.gate import DriveGate
 from node.errors import QuorumLost, Shed
 from node.guard.threads import done_in_time
 from node.limits import (
@@ -27,14 +28,13 @@ from node.limits import (
     TRANSFER_LIMIT_S,
 )
 from node.model.objects import Body, BodyResult
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.protocol.record import Part
 from node.quorum.sets import Cluster, SetView
 from node.runtime.arena import Arena, Share, Slab
 from node.runtime.ports import Cpu, Rng
 from node.shards import stripes
 from node.shards.staging import Row, ShardWriters, Stripe
-from node.store.drive_gate import DriveGate
 
 
 class Stored(msgspec.Struct, frozen=True, kw_only=True):
@@ -229,7 +229,7 @@ class Intake:
     def abandon(self, view: SetView, stored: Stored) -> None:
         """What was stored is not going to be committed."""
         if stored.staged:
-            drop = verbs.StageDrop(stored.part.data_id)
+            drop = drive_ops.StageDrop(stored.part.data_id)
             self._cluster.tell_slots(
                 view,
                 stored.staged,

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from node.config import levels
 from node.console import models
 from node.errors import ClientError, VaultUnavailable
-from node.features.rewrap import Position, Rewrapper
 from node.model.encryption import VAULT_PREFIX
+from node.object_jobs.rewrap import Position, Rewrapper
 
 if TYPE_CHECKING:
     from node.status.parts import Engine

@@ -13,23 +13,23 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from node.drives.gate import DriveState, LocalDrive
 from node.errors import ClientError, DriveFailed, Unavailable
-from node.features.lifecycle import LifecycleStatus
 from node.limits import ADMIN_PAGE, FORMING_ASK_S, PEER_FACTS_QUIET_S
+from node.object_jobs.lifecycle import LifecycleStatus
 from node.observe.alerts import Alert
 from node.observe.history import HistoryPage
 from node.observe.log import LEVELS, recent
 from node.observe.recent import TracedRequest
-from node.peer.inbound import PeerContext
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
+from node.peer_api.inbound import PeerContext
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
 from node.quorum.fan_out import FanOut
 from node.repair.census import CensusTaker
 from node.rpc.methods import Method
 from node.status import departure, diagnosis
 from node.status.departure import AskStanding, Leave
 from node.status.diagnosis import Diagnose
-from node.store.drive_gate import DriveState, LocalDrive
 
 if TYPE_CHECKING:
     from node.status.parts import Node
@@ -93,7 +93,7 @@ class CensusFacts(msgspec.Struct, array_like=True, frozen=True):
 
 
 class MoveFacts(msgspec.Struct, array_like=True, frozen=True):
-    """What a node has moved to other pools since the placement changed: see node.features.rebalance.MoveStatus."""
+    """What a node has moved to other pools since the placement changed: see node.object_jobs.rebalance.MoveStatus."""
 
     moved: int = 0
     moved_bytes: int = 0
@@ -103,7 +103,7 @@ class MoveFacts(msgspec.Struct, array_like=True, frozen=True):
 
 
 class LifecycleFacts(msgspec.Struct, array_like=True, frozen=True):
-    """What a node did of the buckets' lifecycle rules: see node.features.lifecycle.LifecycleStatus."""
+    """What a node did of the buckets' lifecycle rules: see node.object_jobs.lifecycle.LifecycleStatus."""
 
     bucket: str = ""
     expired: int = 0
@@ -430,7 +430,7 @@ class Facts:
             node = self._node
             deadline = node.clock.monotonic() + FORMING_ASK_S
             try:
-                await node.gate.ask_at(index, verbs.Retire(), deadline=deadline)
+                await node.gate.ask_at(index, drive_ops.Retire(), deadline=deadline)
             except DriveFailed as error:
                 raise ClientError(f"{path} cannot be rebuilt: {error}") from error
         elif await self._believe(index):
@@ -446,7 +446,7 @@ class Facts:
         known = node.engine.vouching.of_drive(drive.drive_id)
         deadline = node.clock.monotonic() + FORMING_ASK_S
         try:
-            await node.gate.ask_at(index, verbs.Believe(known), deadline=deadline)
+            await node.gate.ask_at(index, drive_ops.Believe(known), deadline=deadline)
         except DriveFailed as error:
             raise ClientError(f"{drive.path} cannot be taken as it is: {error}") from error
         node.gate.look(drive.drive_id)

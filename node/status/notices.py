@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from node.cluster.membership import Status
 from node.cluster.pools import LISTED
-from node.store.boot import replacements
+from node.drives.boot import replacements
 
 if TYPE_CHECKING:
     from node.status.parts import Node

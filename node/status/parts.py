@@ -16,14 +16,15 @@ from node.cluster.pools import Pools
 from node.cluster.topology import Topology
 from node.cluster.vouching import Vouching
 from node.config.settings import Settings
-from node.features.delivery import Delivery
-from node.features.inventory import Inventories
-from node.features.lifecycle import Lifecycle
-from node.features.rebalance import Rebalancer
+from node.drives.gate import DriveGate
 from node.guard.guard import Guard
 from node.identity.kms.keys import VaultKeys
 from node.identity.kms.token import TokenKeeper
 from node.identity.service import Identity
+from node.object_jobs.delivery import Delivery
+from node.object_jobs.inventory import Inventories
+from node.object_jobs.lifecycle import Lifecycle
+from node.object_jobs.rebalance import Rebalancer
 from node.objects.service import Objects
 from node.objects.use_cases.parts import Parts
 from node.observe.alerts import Alerts
@@ -41,7 +42,6 @@ from node.repair.scrub import Scrubber
 from node.rpc.client import Peers
 from node.runtime.ports import Clock
 from node.runtime.shutdown import Ending
-from node.store.drive_gate import DriveGate
 
 
 class Log(Protocol):

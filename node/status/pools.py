@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from node.cluster.topology import parity_for
 from node.config.settings import ListedPool
 from node.console import models
+from node.drives.format import Format, Pool
 from node.status.facts import DriveFacts, NodeFacts
-from node.store.format import Format, Pool
 
 
 def pools(

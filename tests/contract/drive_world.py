@@ -10,9 +10,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from node.config.reserve import Reserve
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
-from node.protocol import verbs
 from node.runtime.arena import Arena
 from node.runtime.drive_client import DriveProcess, DriveSettings
 from tests.fakes.waiting import until
@@ -65,40 +65,40 @@ class World:
         self.arena = Arena(1 << 20)
         self.drive = DriveProcess(str(path), self.arena, settings)
 
-    async def ask(self, verb: verbs.Verb, drive_id: bytes = DRIVE) -> verbs.Reply:
-        reply = self.drive.submit(drive_id + verbs.encode(verb))
-        return verbs.decode_reply(await asyncio.wait_for(reply, LONG_S))
+    async def ask(self, op: drive_ops.DriveOp, drive_id: bytes = DRIVE) -> drive_ops.Reply:
+        reply = self.drive.submit(drive_id + drive_ops.encode(op))
+        return drive_ops.decode_reply(await asyncio.wait_for(reply, LONG_S))
 
-    async def together(self, *wanted: verbs.Verb) -> list[verbs.Reply]:
-        return list(await asyncio.gather(*(self.ask(verb) for verb in wanted)))
+    async def together(self, *wanted: drive_ops.DriveOp) -> list[drive_ops.Reply]:
+        return list(await asyncio.gather(*(self.ask(op) for op in wanted)))
 
     async def format(self) -> None:
-        assert await self.ask(verbs.FormatWrite(FORMAT), NO_DRIVE) == verbs.Done()
+        assert await self.ask(drive_ops.FormatWrite(FORMAT), NO_DRIVE) == drive_ops.Done()
         await self.vouch()
 
-    async def vouch(self, *watermarks: verbs.Watermark) -> verbs.Reply:
+    async def vouch(self, *watermarks: drive_ops.Watermark) -> drive_ops.Reply:
         """What its node does once it has heard the others, and what they remember."""
-        return await self.ask(verbs.Remember(watermarks, vouch=True))
+        return await self.ask(drive_ops.Remember(watermarks, vouch=True))
 
-    async def stage(self, data_id: bytes, content: bytes) -> list[verbs.Reply]:
+    async def stage(self, data_id: bytes, content: bytes) -> list[drive_ops.Reply]:
         slab = await self.arena.alloc(len(content), deadline=asyncio.get_running_loop().time() + 9)
         slab.view[:] = content
         slab.pin()
         replies = await self.together(
-            verbs.StageOpen(data_id, b""),
-            verbs.StageWrite(data_id, 0, slab.offset, len(content)),
-            verbs.StageSync(data_id, len(content)),
+            drive_ops.StageOpen(data_id, b""),
+            drive_ops.StageWrite(data_id, 0, slab.offset, len(content)),
+            drive_ops.StageSync(data_id, len(content)),
         )
         slab.unpin()
         slab.release()
         return replies
 
-    async def read(self, data_id: bytes, length: int, offset: int = 0) -> bytes | verbs.Reply:
+    async def read(self, data_id: bytes, length: int, offset: int = 0) -> bytes | drive_ops.Reply:
         slab = await self.arena.alloc(length, deadline=asyncio.get_running_loop().time() + 9)
-        reply = await self.ask(verbs.ShardRead(data_id, offset, length, slab.offset))
+        reply = await self.ask(drive_ops.ShardRead(data_id, offset, length, slab.offset))
         content = bytes(slab.view)
         slab.release()
-        return content[: reply.count] if isinstance(reply, verbs.Count) else reply
+        return content[: reply.count] if isinstance(reply, drive_ops.Count) else reply
 
     def file(self, data_id: bytes) -> Path:
         return self.path / "shards" / data_id.hex()[:2] / data_id.hex()
@@ -107,7 +107,7 @@ class World:
         """Waits until the file is unlinked, which happens with some verb after the next flush."""
         async with asyncio.timeout(LONG_S):
             while self.file(data_id).exists():
-                await self.ask(verbs.Check())
+                await self.ask(drive_ops.Check())
                 await asyncio.sleep(0.01)
 
     async def crash(self) -> None:
@@ -146,6 +146,6 @@ async def drive_world(
         world.arena.close()
 
 
-def fault(reply: verbs.Reply | bytes) -> str:
-    assert isinstance(reply, verbs.Failed), reply
+def fault(reply: drive_ops.Reply | bytes) -> str:
+    assert isinstance(reply, drive_ops.Failed), reply
     return reply.fault

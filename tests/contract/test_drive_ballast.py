@@ -10,14 +10,14 @@ from pathlib import Path
 import pytest
 
 from node.limits import MIB
-from node.protocol import verbs
-from node.runtime.drive.catalog.ballast import PARTS, Ballast
+from node.protocol import drive_ops
 from node.runtime.drive_client import DriveSettings
+from node.storage_engine.catalog.ballast import PARTS, Ballast
 from tests.contract.drive_world import drive_world, new_epoch, object_record, tombstone
 
 
 class Room:
-    """node.runtime.drive.layout.Space, with as much room as is said."""
+    """node.storage_engine.layout.Space, with as much room as is said."""
 
     reserve_bytes = 8 * MIB
     free = 0
@@ -85,15 +85,15 @@ def fill(path: Path) -> None:
 async def test_a_drive_filled_by_others_opens_again_reads_and_deletes(small: Path) -> None:
     key, epoch = b"bucket\0key", new_epoch(1)
     async with drive_world(small, settings=DriveSettings(unlink_after_s=0.0)) as world:
-        committed = await world.ask(verbs.Commit(key, object_record(epoch), b"shard"))
-        assert isinstance(committed, verbs.Committed) and committed.accepted
-        assert isinstance(await world.ask(verbs.Check()), verbs.Usage)
+        committed = await world.ask(drive_ops.Commit(key, object_record(epoch), b"shard"))
+        assert isinstance(committed, drive_ops.Committed) and committed.accepted
+        assert isinstance(await world.ask(drive_ops.Check()), drive_ops.Usage)
         fill(small / "foreign.log")
         assert os.statvfs(small).f_bavail == 0
         for _ in range(2):
             await world.crash()
-            state = await world.ask(verbs.Read(key, True))
-            assert isinstance(state, verbs.State) and state.entries[0].shard == b"shard"
+            state = await world.ask(drive_ops.Read(key, True))
+            assert isinstance(state, drive_ops.State) and state.entries[0].shard == b"shard"
         marker = tombstone(new_epoch(2), epoch)
-        deleted = await world.ask(verbs.Commit(key, marker, b""))
-        assert isinstance(deleted, verbs.Committed) and deleted.accepted
+        deleted = await world.ask(drive_ops.Commit(key, marker, b""))
+        assert isinstance(deleted, drive_ops.Committed) and deleted.accepted

@@ -16,10 +16,10 @@ import pytest
 from erasure.frame import HEADER_BYTES, ShardHeader
 from erasure.stripe import StripeLayout
 from node.limits import DRIVE_DIRECT_FILE_BYTES, MIB
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
-from node.runtime.drive import layout
-from node.runtime.drive.shards import direct, files
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
+from node.storage_engine import layout
+from node.storage_engine.shards import direct, files
 from tests.contract.drive_world import LONG_S, NO_RESERVE, SETTINGS, drive_world
 
 DATA = b"1" * 16
@@ -61,17 +61,17 @@ class Drive:
         header = ShardHeader.of(cut, data_id=DATA, shard=0, n=2).encode()
         self.size = cut.shard_file_bytes
         self.content = header + random.Random(shard_bytes).randbytes(self.size - HEADER_BYTES)
-        verb = verbs.StageOpen(DATA, header)
-        assert self._ask(self.files.open, verb, referenced=False, staged=False) == verbs.Done()
+        op = drive_ops.StageOpen(DATA, header)
+        assert self._ask(self.files.open, op, referenced=False, staged=False) == drive_ops.Done()
 
     def write(self, begin: int, end: int, *, askew: int = 0):
         at = begin % mmap.PAGESIZE + askew
         self.arena[at : at + end - begin] = self.content[begin:end]
-        return self._ask(self.files.write, verbs.StageWrite(DATA, begin, at, end - begin))
+        return self._ask(self.files.write, drive_ops.StageWrite(DATA, begin, at, end - begin))
 
     def is_whole(self) -> bool:
-        synced = self._ask(self.files.sync, verbs.StageSync(DATA, self.size), lambda: None)
-        return synced == verbs.Done() and self.path.read_bytes() == self.content
+        synced = self._ask(self.files.sync, drive_ops.StageSync(DATA, self.size), lambda: None)
+        return synced == drive_ops.Done() and self.path.read_bytes() == self.content
 
     def descriptors(self) -> int:
         links = [os.path.realpath(each) for each in Path("/proc/self/fd").iterdir()]
@@ -91,7 +91,7 @@ def test_less_than_a_block_goes_through_the_page_cache_however_it_is_cut(drive, 
     while at < drive.size:
         step = rng.choice((1, 100, -at % 4096 or 4096, 4096, 5000, 131_088, 524_304))
         begin, at = at, min(at + step, drive.size)
-        assert drive.write(begin, at) == verbs.Done()
+        assert drive.write(begin, at) == drive_ops.Done()
     assert drive.is_whole()
     assert drive.cached_bytes == drive.size % direct.block_bytes(str(drive.path))
     assert drive.descriptors() == 0
@@ -110,7 +110,7 @@ def test_what_cannot_go_past_the_cache_goes_through_it(drive, trouble):
     drive.refuses = errno.EINVAL if trouble == "the device" else None
     pieces = [(MIB + 5, 2 * MIB + 9), (2 * MIB + 9, drive.size)]
     for begin, end in reversed(pieces) if trouble == "a gap" else pieces:
-        assert drive.write(begin, end, askew=int(trouble == "memory askew")) == verbs.Done()
+        assert drive.write(begin, end, askew=int(trouble == "memory askew")) == drive_ops.Done()
     assert drive.is_whole() and drive.cached_bytes == drive.size - MIB
 
 
@@ -147,8 +147,8 @@ async def test_a_drive_process_does_as_it_is_set(drive, tmp_path, settings, is_d
     cut = StripeLayout(2 * MIB, 1, MIB)
     header = ShardHeader.of(cut, data_id=DATA, shard=0, n=2).encode()
     async with drive_world(tmp_path / "drive", settings=replace(SETTINGS, **settings)) as world:
-        assert await world.ask(verbs.StageOpen(DATA, header)) == verbs.Done()
-        assert await world.ask(verbs.StageWrite(DATA, 256, 256, 8192)) == verbs.Done()
+        assert await world.ask(drive_ops.StageOpen(DATA, header)) == drive_ops.Done()
+        assert await world.ask(drive_ops.StageWrite(DATA, 256, 256, 8192)) == drive_ops.Done()
         assert (world.file(DATA).stat().st_size != 256 + 8192) is is_direct
 
 

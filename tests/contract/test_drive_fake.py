@@ -12,9 +12,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.runtime.arena import Arena
-from node.runtime.drive.catalog.engine import Engine
+from node.storage_engine.catalog.engine import Engine
 from tests.contract.drive_world import (
     DRIVE,
     drive_world,
@@ -75,9 +75,9 @@ class Asked:
     def __init__(self, submit: object, arena: Arena) -> None:
         self._submit, self.arena = submit, arena
 
-    async def __call__(self, verb: verbs.Verb) -> verbs.Reply:
-        reply = self._submit(DRIVE + verbs.encode(verb))  # type: ignore[operator]
-        return verbs.decode_reply(await asyncio.wait_for(reply, 30))
+    async def __call__(self, op: drive_ops.DriveOp) -> drive_ops.Reply:
+        reply = self._submit(DRIVE + drive_ops.encode(op))  # type: ignore[operator]
+        return drive_ops.decode_reply(await asyncio.wait_for(reply, 30))
 
 
 @asynccontextmanager
@@ -106,50 +106,50 @@ async def test_a_shard_file_from_its_first_byte_to_its_last(kind: str, tmp_path:
         slab = await ask.arena.alloc(100, deadline=asyncio.get_running_loop().time() + 5)
         slab.view[:] = bytes(range(100))
 
-        def fault(reply: verbs.Reply) -> str:
-            assert isinstance(reply, verbs.Failed), reply
+        def fault(reply: drive_ops.Reply) -> str:
+            assert isinstance(reply, drive_ops.Failed), reply
             return reply.fault
 
         async def read(offset: int, length: int) -> bytes:
             back = await ask.arena.alloc(length, deadline=asyncio.get_running_loop().time() + 5)
-            reply = await ask(verbs.ShardRead(DATA, offset, length, back.offset))
+            reply = await ask(drive_ops.ShardRead(DATA, offset, length, back.offset))
             content = bytes(back.view)
             back.release()
-            assert isinstance(reply, verbs.Count), reply
+            assert isinstance(reply, drive_ops.Count), reply
             return content[: reply.count]
 
         record = object_record(first := new_epoch(), data=(DATA,))
-        assert fault(await ask(verbs.StageWrite(DATA, 0, slab.offset, 10))) == "not_found"
-        assert fault(await ask(verbs.ShardRead(DATA, 0, 1, slab.offset))) == "not_found"
-        assert fault(await ask(verbs.Commit(key, record))) == "not_found"
-        assert await ask(verbs.StageOpen(DATA, b"head")) == verbs.Done()
-        assert await ask(verbs.StageWrite(DATA, 54, slab.offset + 50, 50)) == verbs.Done()
-        assert await ask(verbs.StageWrite(DATA, 4, slab.offset, 50)) == verbs.Done()
-        assert fault(await ask(verbs.StageSync(DATA, 105))) == "bad_request"
+        assert fault(await ask(drive_ops.StageWrite(DATA, 0, slab.offset, 10))) == "not_found"
+        assert fault(await ask(drive_ops.ShardRead(DATA, 0, 1, slab.offset))) == "not_found"
+        assert fault(await ask(drive_ops.Commit(key, record))) == "not_found"
+        assert await ask(drive_ops.StageOpen(DATA, b"head")) == drive_ops.Done()
+        assert await ask(drive_ops.StageWrite(DATA, 54, slab.offset + 50, 50)) == drive_ops.Done()
+        assert await ask(drive_ops.StageWrite(DATA, 4, slab.offset, 50)) == drive_ops.Done()
+        assert fault(await ask(drive_ops.StageSync(DATA, 105))) == "bad_request"
         # A failed sync ends that file: it is opened anew.
-        for verb in (
-            verbs.StageOpen(DATA, b"head"),
-            verbs.StageWrite(DATA, 4, slab.offset, 100),
-            verbs.StageSync(DATA, 104),
+        for op in (
+            drive_ops.StageOpen(DATA, b"head"),
+            drive_ops.StageWrite(DATA, 4, slab.offset, 100),
+            drive_ops.StageSync(DATA, 104),
         ):
-            assert await ask(verb) == verbs.Done()
+            assert await ask(op) == drive_ops.Done()
         assert await read(2, 10) == b"ad" + bytes(range(8))
         assert await read(100, 10) == bytes(range(96, 100))
-        assert await ask(verbs.ShardCheck(DATA, 104)) == verbs.Count(104)
-        assert fault(await ask(verbs.ShardCheck(DATA, 103))) == "corrupt"
-        assert fault(await ask(verbs.ShardCheck(DATA, 104, deep=True))) == "corrupt"
-        assert await ask(verbs.Commit(key, record)) == verbs.Committed(True, first)
-        assert await ask(verbs.StageDrop(DATA)) == verbs.Done()
+        assert await ask(drive_ops.ShardCheck(DATA, 104)) == drive_ops.Count(104)
+        assert fault(await ask(drive_ops.ShardCheck(DATA, 103))) == "corrupt"
+        assert fault(await ask(drive_ops.ShardCheck(DATA, 104, deep=True))) == "corrupt"
+        assert await ask(drive_ops.Commit(key, record)) == drive_ops.Committed(True, first)
+        assert await ask(drive_ops.StageDrop(DATA)) == drive_ops.Done()
         assert await read(0, 4) == b"head", "a record refers to it"
         # Rebuilt beside itself: the old bytes stay until the new ones are whole.
-        assert await ask(verbs.StageOpen(DATA, b"HEAD")) == verbs.Done()
+        assert await ask(drive_ops.StageOpen(DATA, b"HEAD")) == drive_ops.Done()
         assert await read(0, 4) == b"head"
-        assert await ask(verbs.StageSync(DATA, 4)) == verbs.Done()
+        assert await ask(drive_ops.StageSync(DATA, 4)) == drive_ops.Done()
         assert await read(0, 4) == b"HEAD"
-        assert isinstance(await ask(verbs.Repair(key, record)), verbs.RepairDone)
+        assert isinstance(await ask(drive_ops.Repair(key, record)), drive_ops.RepairDone)
         gone = tombstone(second := new_epoch(2), first)
-        assert await ask(verbs.Commit(key, gone)) == verbs.Committed(True, second)
-        assert await ask(verbs.Decided(key, second)) == verbs.Done()
+        assert await ask(drive_ops.Commit(key, gone)) == drive_ops.Committed(True, second)
+        assert await ask(drive_ops.Decided(key, second)) == drive_ops.Done()
         assert await read(0, 4) == b"HEAD", "whoever was reading it may finish"
         slab.release()
 
@@ -161,44 +161,44 @@ async def test_the_verbs_of_the_protocol_answer_alike(kind: str, tmp_path: Path)
     async with asked(kind, tmp_path / "disk") as ask:
         first, second = new_epoch(), new_epoch(2)
         one, two = object_record(first), object_record(second, first)
-        assert await ask(verbs.Read(key)) == verbs.State(bytes(24), bytes(24))
-        assert await ask(verbs.Commit(key, one, b"shard")) == verbs.Committed(True, first)
-        assert await ask(verbs.Commit(key, one, b"shard")) == verbs.Committed(True, first)
-        state = await ask(verbs.Read(key, True))
-        assert isinstance(state, verbs.State) and state.entries[0].shard == b"shard"
+        assert await ask(drive_ops.Read(key)) == drive_ops.State(bytes(24), bytes(24))
+        assert await ask(drive_ops.Commit(key, one, b"shard")) == drive_ops.Committed(True, first)
+        assert await ask(drive_ops.Commit(key, one, b"shard")) == drive_ops.Committed(True, first)
+        state = await ask(drive_ops.Read(key, True))
+        assert isinstance(state, drive_ops.State) and state.entries[0].shard == b"shard"
         fenced = new_epoch(9)
-        state = await ask(verbs.Fence(key, fenced))
-        assert isinstance(state, verbs.State) and state.highest == fenced
-        assert await ask(verbs.Commit(key, two)) == verbs.Committed(False, fenced)
-        await ask(verbs.Enqueue(key, first, (1, 5)))
-        await ask(verbs.Repaired(key, first, (5, 7)))
-        page = await ask(verbs.Pending())
-        assert isinstance(page, verbs.PendingPage)
+        state = await ask(drive_ops.Fence(key, fenced))
+        assert isinstance(state, drive_ops.State) and state.highest == fenced
+        assert await ask(drive_ops.Commit(key, two)) == drive_ops.Committed(False, fenced)
+        await ask(drive_ops.Enqueue(key, first, (1, 5)))
+        await ask(drive_ops.Repaired(key, first, (5, 7)))
+        page = await ask(drive_ops.Pending())
+        assert isinstance(page, drive_ops.PendingPage)
         assert [(e.decided, e.missed) for e in page.entries] == [(False, ()), (True, (1,))]
-        await ask(verbs.Decided(key, first))
-        await ask(verbs.Repaired(key, first, (1,)))
-        page = await ask(verbs.Pending())
-        assert isinstance(page, verbs.PendingPage) and page.entries == ()
-        assert isinstance(await ask(verbs.Check()), verbs.Usage)
+        await ask(drive_ops.Decided(key, first))
+        await ask(drive_ops.Repaired(key, first, (1,)))
+        page = await ask(drive_ops.Pending())
+        assert isinstance(page, drive_ops.PendingPage) and page.entries == ()
+        assert isinstance(await ask(drive_ops.Check()), drive_ops.Usage)
 
 
 @pytest.mark.parametrize("kind", ["real", "fake"])
 async def test_the_copy_of_identities_is_replaced_as_a_whole(kind: str, tmp_path: Path) -> None:
     async with asked(kind, tmp_path / "disk") as ask:
-        assert await ask(verbs.IdentityRead()) == verbs.Blob(b"")
-        assert await ask(verbs.IdentityWrite(3, b"three" * 1000)) == verbs.Done()
-        assert await ask(verbs.IdentityWrite(5, b"five")) == verbs.Done()
-        assert await ask(verbs.IdentityWrite(4, b"late")) == verbs.Done()
-        assert await ask(verbs.IdentityRead()) == verbs.Blob(b"five")
+        assert await ask(drive_ops.IdentityRead()) == drive_ops.Blob(b"")
+        assert await ask(drive_ops.IdentityWrite(3, b"three" * 1000)) == drive_ops.Done()
+        assert await ask(drive_ops.IdentityWrite(5, b"five")) == drive_ops.Done()
+        assert await ask(drive_ops.IdentityWrite(4, b"late")) == drive_ops.Done()
+        assert await ask(drive_ops.IdentityRead()) == drive_ops.Blob(b"five")
 
 
 async def test_the_copy_of_identities_outlives_the_process(tmp_path: Path) -> None:
     async with drive_world(tmp_path / "disk") as world:
-        assert await world.ask(verbs.IdentityWrite(3, b"three")) == verbs.Done()
+        assert await world.ask(drive_ops.IdentityWrite(3, b"three")) == drive_ops.Done()
         (world.path / "identity.new").write_bytes(b"a write that power ended")
         await world.crash()
-        assert await world.ask(verbs.IdentityRead()) == verbs.Blob(b"three")
+        assert await world.ask(drive_ops.IdentityRead()) == drive_ops.Blob(b"three")
         # An older one may be right: what a quorum said after the restart.
-        assert await world.ask(verbs.IdentityWrite(2, b"two")) == verbs.Done()
-        assert await world.ask(verbs.IdentityRead()) == verbs.Blob(b"two")
-        assert isinstance(await world.ask(verbs.Check()), verbs.Usage)
+        assert await world.ask(drive_ops.IdentityWrite(2, b"two")) == drive_ops.Done()
+        assert await world.ask(drive_ops.IdentityRead()) == drive_ops.Blob(b"two")
+        assert isinstance(await world.ask(drive_ops.Check()), drive_ops.Usage)

@@ -7,8 +7,8 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault, Watermark
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault, Watermark
 from tests.contract.drive_world import (
     DRIVE,
     NO_DRIVE,
@@ -21,24 +21,24 @@ from tests.contract.drive_world import (
 
 async def write(world: World, *keys: bytes) -> None:
     for key in keys:
-        committed = await world.ask(verbs.Commit(key, object_record(new_epoch()), b"abc"))
-        assert isinstance(committed, verbs.Committed) and committed.accepted
+        committed = await world.ask(drive_ops.Commit(key, object_record(new_epoch()), b"abc"))
+        assert isinstance(committed, drive_ops.Committed) and committed.accepted
 
 
 async def watermark(world: World) -> Watermark:
-    remembered = await world.ask(verbs.Remember())
-    assert isinstance(remembered, verbs.Remembered)
+    remembered = await world.ask(drive_ops.Remember())
+    assert isinstance(remembered, drive_ops.Remembered)
     return remembered.mine
 
 
 async def holds(world: World, key: bytes) -> bool:
-    state = await world.ask(verbs.Read(key))
-    assert isinstance(state, verbs.State), state
+    state = await world.ask(drive_ops.Read(key))
+    assert isinstance(state, drive_ops.State), state
     return bool(state.entries)
 
 
-def fault(reply: verbs.Reply) -> str:
-    assert isinstance(reply, verbs.Failed), reply
+def fault(reply: drive_ops.Reply) -> str:
+    assert isinstance(reply, drive_ops.Failed), reply
     return reply.fault
 
 
@@ -61,10 +61,10 @@ async def test_a_drive_that_lost_nothing_serves_again_when_the_others_were_heard
         assert mark.number > 0
     for again in range(3):
         async with drive_world(tmp_path, formatted=False) as world:
-            assert fault(await world.ask(verbs.Read(b"b\0one"))) == DriveFault.FILLING
-            usage = await world.ask(verbs.Check())
-            assert isinstance(usage, verbs.Usage) and not usage.vouched
-            assert isinstance(await world.vouch(mark), verbs.Remembered)
+            assert fault(await world.ask(drive_ops.Read(b"b\0one"))) == DriveFault.FILLING
+            usage = await world.ask(drive_ops.Check())
+            assert isinstance(usage, drive_ops.Usage) and not usage.vouched
+            assert isinstance(await world.vouch(mark), drive_ops.Remembered)
             assert await holds(world, b"b\0two")
             await write(world, b"b\0again%d" % again)
             assert (await watermark(world)).number > mark.number
@@ -80,10 +80,10 @@ async def test_an_older_copy_of_a_drive_never_answers(tmp_path: Path) -> None:
             mark = await watermark(world)
     async with drive_world(live, formatted=False) as world:
         assert fault(await world.vouch(mark)) == DriveFault.FORGETFUL
-        assert fault(await world.ask(verbs.Read(b"b\0old"))) == DriveFault.FORGETFUL
+        assert fault(await world.ask(drive_ops.Read(b"b\0old"))) == DriveFault.FORGETFUL
     async with drive_world(live, formatted=False) as world:  # nor after the next start
-        assert fault(await world.ask(verbs.Remember(vouch=True))) == DriveFault.FORGETFUL
-        assert await world.ask(verbs.Retire(), NO_DRIVE) == verbs.Done()
+        assert fault(await world.ask(drive_ops.Remember(vouch=True))) == DriveFault.FORGETFUL
+        assert await world.ask(drive_ops.Retire(), NO_DRIVE) == drive_ops.Done()
 
 
 async def test_an_older_copy_may_be_taken_as_it_is(tmp_path: Path) -> None:
@@ -96,17 +96,18 @@ async def test_an_older_copy_may_be_taken_as_it_is(tmp_path: Path) -> None:
             await write(world, b"b\0new")
             mark = await watermark(world)
             assert (
-                fault(await world.ask(verbs.Believe((mark,)), NO_DRIVE)) == DriveFault.BAD_REQUEST
+                fault(await world.ask(drive_ops.Believe((mark,)), NO_DRIVE))
+                == DriveFault.BAD_REQUEST
             )
     async with drive_world(live, formatted=False) as world:
         assert fault(await world.vouch(mark)) == DriveFault.FORGETFUL
-        assert await world.ask(verbs.Believe((mark,)), NO_DRIVE) == verbs.Done()
-        assert isinstance(await world.vouch(mark), verbs.Remembered)
+        assert await world.ask(drive_ops.Believe((mark,)), NO_DRIVE) == drive_ops.Done()
+        assert isinstance(await world.vouch(mark), drive_ops.Remembered)
         assert await holds(world, b"b\0old") and not await holds(world, b"b\0new")
         await write(world, b"b\0more")
         later = await watermark(world)
     async with drive_world(live, formatted=False) as world:
-        assert isinstance(await world.vouch(mark, later), verbs.Remembered)
+        assert isinstance(await world.vouch(mark, later), drive_ops.Remembered)
         assert await holds(world, b"b\0more")
 
 
@@ -123,7 +124,9 @@ async def test_who_remembers_more_may_speak_later(tmp_path: Path) -> None:
         await write(world, *(b"b\0%d" % number for number in range(30)))
         after = await watermark(world)
         assert after.number > before.number
-        assert isinstance(await world.vouch(after), verbs.Remembered), "its own echo says nothing"
+        assert isinstance(await world.vouch(after), drive_ops.Remembered), (
+            "its own echo says nothing"
+        )
         assert fault(await world.vouch(before)) == DriveFault.FORGETFUL
 
 
@@ -139,7 +142,7 @@ async def test_a_flipped_bit_in_the_log_is_noticed(tmp_path: Path) -> None:
     damaged[len(damaged) // 2] ^= 1
     log.write_bytes(damaged)
     async with drive_world(whole, formatted=False) as world:
-        assert isinstance(await world.vouch(mark), verbs.Remembered)
+        assert isinstance(await world.vouch(mark), drive_ops.Remembered)
         assert await holds(world, b"b\x0049")
     async with drive_world(cut, formatted=False) as world:
         assert fault(await world.vouch(mark)) == DriveFault.FORGETFUL
@@ -148,11 +151,11 @@ async def test_a_flipped_bit_in_the_log_is_noticed(tmp_path: Path) -> None:
 async def test_it_keeps_what_it_is_told_of_others(tmp_path: Path) -> None:
     other = Watermark(bytes(16), 7, 100)
     async with drive_world(tmp_path) as world:
-        await world.ask(verbs.Remember((other,)))
-        await world.ask(verbs.Remember((Watermark(bytes(16), 7, 90),)))
+        await world.ask(drive_ops.Remember((other,)))
+        await world.ask(drive_ops.Remember((Watermark(bytes(16), 7, 90),)))
         await write(world, b"b\0key")
     async with drive_world(tmp_path, formatted=False) as world:
-        reply = await world.ask(verbs.Remember(tell=True))
-        assert isinstance(reply, verbs.Remembered)
+        reply = await world.ask(drive_ops.Remember(tell=True))
+        assert isinstance(reply, drive_ops.Remembered)
         assert reply.others == (other,)
         assert reply.mine.drive == DRIVE

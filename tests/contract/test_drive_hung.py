@@ -10,15 +10,15 @@ from pathlib import Path
 
 import pytest
 
+from node.drives import gate as drive_gate
+from node.drives.gate import DriveGate, DriveState
 from node.errors import DeadlineExceeded, TargetDown
 from node.guard.guard import Guard
 from node.guard.policy import DRIVE_OPERATIONS
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.runtime.arena import Arena
 from node.runtime.drive_client import DriveProcess, DriveSettings
 from node.runtime.system import SystemClock, SystemRng
-from node.store import drive_gate
-from node.store.drive_gate import DriveGate, DriveState
 from tests.contract.drive_world import DRIVE, FORMAT, NO_RESERVE
 from tests.fakes.waiting import until
 from tests.unit.test_drive_gate import Metrics
@@ -58,7 +58,7 @@ async def test_a_stopped_drive_fails_fast_and_comes_back(
         slab = await arena.alloc(4096, deadline=soon())
         reading = gate.call(
             ids[0],
-            verbs.ShardRead(b"x" * 16, 0, 4096, slab.offset),
+            drive_ops.ShardRead(b"x" * 16, 0, 4096, slab.offset),
             deadline=soon(),
             slabs=(slab,),
         )
@@ -68,14 +68,16 @@ async def test_a_stopped_drive_fails_fast_and_comes_back(
         assert arena.free_bytes < arena.size_bytes, "the hung process may still write there"
         await until(lambda: gate.state(ids[0]) is DriveState.HUNG)
         with pytest.raises(TargetDown):
-            await gate.call(ids[0], verbs.Read(b"b\0k"), deadline=soon())
-        other = await gate.ask(ids[1], verbs.Read(b"b\0k"), deadline=soon())
-        assert isinstance(other, verbs.State)
+            await gate.call(ids[0], drive_ops.Read(b"b\0k"), deadline=soon())
+        other = await gate.ask(ids[1], drive_ops.Read(b"b\0k"), deadline=soon())
+        assert isinstance(other, drive_ops.State)
     finally:
         os.kill(hung, signal.SIGCONT)
     await until(lambda: gate.state(ids[0]) is DriveState.ONLINE)
     assert services[0].pid == hung and services[0].starts == 1, "it was never restarted"
-    assert isinstance(await gate.ask(ids[0], verbs.Read(b"b\0k"), deadline=soon()), verbs.State)
+    assert isinstance(
+        await gate.ask(ids[0], drive_ops.Read(b"b\0k"), deadline=soon()), drive_ops.State
+    )
     await until(lambda: arena.free_bytes == arena.size_bytes)
     gate.stop()
     arena.close()
@@ -87,7 +89,7 @@ async def until_formatted(gate: DriveGate, index: int, data: bytes) -> None:
         while True:
             try:
                 deadline = asyncio.get_running_loop().time() + 10
-                await gate.ask_at(index, verbs.FormatWrite(data), deadline=deadline)
+                await gate.ask_at(index, drive_ops.FormatWrite(data), deadline=deadline)
                 return
             except (DeadlineExceeded, TargetDown):
                 await asyncio.sleep(0.1)

@@ -15,13 +15,13 @@ import pytest
 
 from node.config.reserve import Reserve
 from node.errors import TargetFailed
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
-from node.runtime.drive.catalog.engine import Engine
-from node.runtime.drive.faults import DriveError
+from node.protocol.drive_ops import DriveFault
 from node.runtime.drive_client import DriveSettings
+from node.storage_engine.catalog.engine import Engine
+from node.storage_engine.faults import DriveError
 from tests.contract.drive_world import (
     DRIVE,
     FORMAT,
@@ -41,17 +41,19 @@ KEY = b"bucket\0key"
 async def test_an_empty_drive_answers_nothing_but_formatting(tmp_path: Path) -> None:
     async with drive_world(tmp_path, formatted=False) as world:
         (tmp_path / "lost+found").mkdir()
-        assert await world.ask(verbs.FormatRead(), NO_DRIVE) == verbs.Blob(b"")
-        assert isinstance(await world.ask(verbs.Check(), NO_DRIVE), verbs.Usage)
-        assert fault(await world.ask(verbs.Read(KEY))) == DriveFault.UNFORMATTED
+        assert await world.ask(drive_ops.FormatRead(), NO_DRIVE) == drive_ops.Blob(b"")
+        assert isinstance(await world.ask(drive_ops.Check(), NO_DRIVE), drive_ops.Usage)
+        assert fault(await world.ask(drive_ops.Read(KEY))) == DriveFault.UNFORMATTED
         assert sorted(os.listdir(tmp_path)) == ["lost+found"], "nothing is written before forming"
         await world.format()
-        assert await world.ask(verbs.FormatRead(), NO_DRIVE) == verbs.Blob(FORMAT)
-        assert await world.ask(verbs.FormatWrite(FORMAT), NO_DRIVE) == verbs.Done()
+        assert await world.ask(drive_ops.FormatRead(), NO_DRIVE) == drive_ops.Blob(FORMAT)
+        assert await world.ask(drive_ops.FormatWrite(FORMAT), NO_DRIVE) == drive_ops.Done()
         newer = FORMAT.replace(b"}", b', "sets": [1]}')
-        assert await world.ask(verbs.FormatWrite(newer), DRIVE) == verbs.Done()
+        assert await world.ask(drive_ops.FormatWrite(newer), DRIVE) == drive_ops.Done()
         other = FORMAT.replace(DRIVE.hex().encode(), b"77" * 16)
-        assert fault(await world.ask(verbs.FormatWrite(other), NO_DRIVE)) == DriveFault.WRONG_DRIVE
+        assert (
+            fault(await world.ask(drive_ops.FormatWrite(other), NO_DRIVE)) == DriveFault.WRONG_DRIVE
+        )
         assert (tmp_path / "format.json").read_bytes() == newer
 
 
@@ -61,9 +63,9 @@ async def test_a_foreign_directory_is_never_written_to(tmp_path: Path, name: str
     (tmp_path / name).write_text("mine")
     before = sorted(os.listdir(tmp_path))
     async with drive_world(tmp_path, formatted=False) as world:
-        for verb in (verbs.FormatRead(), verbs.FormatWrite(FORMAT), verbs.Check()):
-            assert fault(await world.ask(verb, NO_DRIVE)) == DriveFault.FOREIGN
-        assert fault(await world.ask(verbs.Read(KEY))) == DriveFault.FOREIGN
+        for op in (drive_ops.FormatRead(), drive_ops.FormatWrite(FORMAT), drive_ops.Check()):
+            assert fault(await world.ask(op, NO_DRIVE)) == DriveFault.FOREIGN
+        assert fault(await world.ask(drive_ops.Read(KEY))) == DriveFault.FOREIGN
     assert sorted(os.listdir(tmp_path)) == before
 
 
@@ -71,12 +73,12 @@ async def test_a_message_for_another_drive_is_refused(tmp_path: Path) -> None:
     async with drive_world(tmp_path) as world:
         record = object_record(new_epoch())
         for wrong in (NO_DRIVE, b"\xff" * 16):
-            assert fault(await world.ask(verbs.Read(KEY), wrong)) == DriveFault.WRONG_DRIVE
-            reply = await world.ask(verbs.Commit(KEY, record), wrong)
+            assert fault(await world.ask(drive_ops.Read(KEY), wrong)) == DriveFault.WRONG_DRIVE
+            reply = await world.ask(drive_ops.Commit(KEY, record), wrong)
             assert fault(reply) == DriveFault.WRONG_DRIVE
-        assert fault(await world.ask(verbs.Check(), b"\xff" * 16)) == DriveFault.WRONG_DRIVE
-        state = await world.ask(verbs.Read(KEY))
-        assert isinstance(state, verbs.State) and not state.entries
+        assert fault(await world.ask(drive_ops.Check(), b"\xff" * 16)) == DriveFault.WRONG_DRIVE
+        state = await world.ask(drive_ops.Read(KEY))
+        assert isinstance(state, drive_ops.State) and not state.entries
 
 
 async def test_every_answered_sync_write_survives_kills_at_any_moment(tmp_path: Path) -> None:
@@ -89,13 +91,13 @@ async def test_every_answered_sync_write_survives_kills_at_any_moment(tmp_path: 
                 key, epoch = b"bucket\0%d-%d" % (round_, number), new_epoch()
                 shard = bytes([number % 256]) * (4000 if number % 5 == 0 else 40)
                 try:
-                    reply = await world.ask(verbs.Commit(key, object_record(epoch), shard))
+                    reply = await world.ask(drive_ops.Commit(key, object_record(epoch), shard))
                 except TargetFailed:
                     return
-                assert reply == verbs.Committed(True, epoch)
+                assert reply == drive_ops.Committed(True, epoch)
                 acknowledged[key] = epoch
                 if number % 2:
-                    await world.ask(verbs.Decided(key, epoch))
+                    await world.ask(drive_ops.Decided(key, epoch))
 
             writers = [asyncio.create_task(write(number)) for number in range(300)]
             enough = rng.randrange(20, 250) + len(acknowledged)
@@ -105,8 +107,8 @@ async def test_every_answered_sync_write_survives_kills_at_any_moment(tmp_path: 
             await world.crash()
             await asyncio.gather(*writers, return_exceptions=True)
         for key, epoch in acknowledged.items():
-            state = await world.ask(verbs.Read(key, True))
-            assert isinstance(state, verbs.State)
+            state = await world.ask(drive_ops.Read(key, True))
+            assert isinstance(state, drive_ops.State)
             assert [e.epoch for e in state.entries] == [epoch]
             number = int(key.rsplit(b"-", 1)[1])
             assert state.entries[0].shard == bytes([number % 256]) * (
@@ -120,46 +122,52 @@ async def test_a_deleted_bucket_and_a_missing_file_are_told_apart_from_a_lost_ra
 ) -> None:
     async with drive_world(tmp_path) as world:
         first, late = new_epoch(1), new_epoch(1)
-        assert await world.ask(verbs.BucketFence("bucket", 4)) == verbs.Done()
-        refused = await world.ask(verbs.Commit(KEY, object_record(first, generation=4)))
-        assert refused == verbs.Committed(False, ep.ZERO, bucket_gone=True)
+        assert await world.ask(drive_ops.BucketFence("bucket", 4)) == drive_ops.Done()
+        refused = await world.ask(drive_ops.Commit(KEY, object_record(first, generation=4)))
+        assert refused == drive_ops.Committed(False, ep.ZERO, bucket_gone=True)
         await world.crash()
-        refused = await world.ask(verbs.Commit(KEY, object_record(first, generation=4)))
-        assert refused == verbs.Committed(False, ep.ZERO, bucket_gone=True)
-        accepted = verbs.Commit(KEY, object_record(first, generation=5))
-        assert await world.ask(accepted) == verbs.Committed(True, first)
-        lost = verbs.Commit(KEY, object_record(late, data=(b"d" * 16,), generation=5))
-        assert await world.ask(lost) == verbs.Committed(False, first)
+        refused = await world.ask(drive_ops.Commit(KEY, object_record(first, generation=4)))
+        assert refused == drive_ops.Committed(False, ep.ZERO, bucket_gone=True)
+        accepted = drive_ops.Commit(KEY, object_record(first, generation=5))
+        assert await world.ask(accepted) == drive_ops.Committed(True, first)
+        lost = drive_ops.Commit(KEY, object_record(late, data=(b"d" * 16,), generation=5))
+        assert await world.ask(lost) == drive_ops.Committed(False, first)
         second = new_epoch(2)
-        missing = verbs.Commit(KEY, object_record(second, first, data=(b"d" * 16,), generation=5))
+        missing = drive_ops.Commit(
+            KEY, object_record(second, first, data=(b"d" * 16,), generation=5)
+        )
         assert fault(await world.ask(missing)) == DriveFault.NOT_FOUND
         # What was accepted stays accepted, whatever became of the bucket.
-        await world.ask(verbs.BucketFence("bucket", 9))
-        assert await world.ask(accepted) == verbs.Committed(True, first)
+        await world.ask(drive_ops.BucketFence("bucket", 9))
+        assert await world.ask(accepted) == drive_ops.Committed(True, first)
 
 
 async def test_a_full_drive_takes_no_data_but_lets_go(tmp_path: Path) -> None:
     epoch = new_epoch(1)
     async with drive_world(tmp_path) as world:
-        assert await world.ask(verbs.Commit(KEY, object_record(epoch), b"x")) == verbs.Committed(
-            True, epoch
-        )
+        assert await world.ask(
+            drive_ops.Commit(KEY, object_record(epoch), b"x")
+        ) == drive_ops.Committed(True, epoch)
     full = DriveSettings(reserve=Reserve(fraction=1.0))
     async with drive_world(tmp_path, settings=full) as world:
         add = object_record(new_epoch(1))
-        assert fault(await world.ask(verbs.Commit(b"bucket\0b", add, b"x"))) == DriveFault.NO_SPACE
-        assert fault(await world.ask(verbs.Repair(b"bucket\0b", add, b"x"))) == DriveFault.NO_SPACE
-        assert fault(await world.ask(verbs.StageOpen(b"d" * 16, b"h"))) == DriveFault.NO_SPACE
-        gone = new_epoch(2)
-        assert await world.ask(verbs.Commit(KEY, tombstone(gone, epoch))) == verbs.Committed(
-            True, gone
+        assert (
+            fault(await world.ask(drive_ops.Commit(b"bucket\0b", add, b"x"))) == DriveFault.NO_SPACE
         )
-        assert await world.ask(verbs.Decided(KEY, gone)) == verbs.Done()
-        assert await world.ask(verbs.Collect(KEY, gone)) == verbs.Done()
-        state = await world.ask(verbs.Read(KEY))
-        assert state == verbs.State(gone, gone, ())
-        usage = await world.ask(verbs.Check())
-        assert isinstance(usage, verbs.Usage) and usage.full
+        assert (
+            fault(await world.ask(drive_ops.Repair(b"bucket\0b", add, b"x"))) == DriveFault.NO_SPACE
+        )
+        assert fault(await world.ask(drive_ops.StageOpen(b"d" * 16, b"h"))) == DriveFault.NO_SPACE
+        gone = new_epoch(2)
+        assert await world.ask(
+            drive_ops.Commit(KEY, tombstone(gone, epoch))
+        ) == drive_ops.Committed(True, gone)
+        assert await world.ask(drive_ops.Decided(KEY, gone)) == drive_ops.Done()
+        assert await world.ask(drive_ops.Collect(KEY, gone)) == drive_ops.Done()
+        state = await world.ask(drive_ops.Read(KEY))
+        assert state == drive_ops.State(gone, gone, ())
+        usage = await world.ask(drive_ops.Check())
+        assert isinstance(usage, drive_ops.Usage) and usage.full
         assert usage.reserve_bytes == usage.total_bytes
 
 
@@ -171,10 +179,10 @@ async def test_deletes_of_versions_find_room_on_a_full_drive(tmp_path: Path) -> 
     full = DriveSettings(reserve=Reserve(fraction=1.0))
     async with drive_world(tmp_path, settings=full) as world:
         for key, record, shard in ((kept, object_record(new_epoch()), b"x"), (KEY, marker, b"")):
-            reply = await world.ask(verbs.Commit(key, record, shard))
-            assert isinstance(reply, verbs.Committed) and reply.accepted
+            reply = await world.ask(drive_ops.Commit(key, record, shard))
+            assert isinstance(reply, drive_ops.Committed) and reply.accepted
         # The data of this one would have found its room when it was staged.
-        large = verbs.Commit(b"bucket\0large", object_record(new_epoch(), data=(b"d" * 16,)))
+        large = drive_ops.Commit(b"bucket\0large", object_record(new_epoch(), data=(b"d" * 16,)))
         assert fault(await world.ask(large)) == DriveFault.NOT_FOUND
 
 
@@ -195,15 +203,17 @@ async def test_a_damaged_drive_is_left_alone_and_names_what_helps(
     tmp_path: Path, pattern: str, damage: Callable[[Path], None]
 ) -> None:
     async with drive_world(tmp_path) as world:
-        await world.ask(verbs.Commit(KEY, object_record(new_epoch())))
+        await world.ask(drive_ops.Commit(KEY, object_record(new_epoch())))
     for file in tmp_path.glob(pattern):  # noqa: ASYNC240
         damage(file)
     files = sorted(os.listdir(tmp_path / "catalog"))
     async with drive_world(tmp_path, formatted=False) as world:
-        for verb in (verbs.Read(KEY), verbs.Check()):
-            reply = await world.ask(verb)
+        for op in (drive_ops.Read(KEY), drive_ops.Check()):
+            reply = await world.ask(op)
             assert fault(reply) == DriveFault.CORRUPT
-            assert isinstance(reply, verbs.Failed) and "`holdfast drive rebuild`" in reply.detail
+            assert (
+                isinstance(reply, drive_ops.Failed) and "`holdfast drive rebuild`" in reply.detail
+            )
     assert set(files) <= set(os.listdir(tmp_path / "catalog"))
 
 
@@ -221,12 +231,12 @@ def test_a_catalog_that_is_taken_away_is_no_damaged_one(tmp_path: Path) -> None:
 async def test_a_drive_swapped_under_the_process_is_noticed(tmp_path: Path) -> None:
     async with drive_world(tmp_path) as world:
         (tmp_path / "format.json").write_bytes(FORMAT.replace(DRIVE.hex().encode(), b"77" * 16))
-        assert fault(await world.ask(verbs.Check())) == DriveFault.WRONG_DRIVE
-        reply = await world.ask(verbs.Commit(KEY, object_record(new_epoch())))
+        assert fault(await world.ask(drive_ops.Check())) == DriveFault.WRONG_DRIVE
+        reply = await world.ask(drive_ops.Commit(KEY, object_record(new_epoch())))
         assert fault(reply) == DriveFault.CONDEMNED
         await world.crash()
         # The catalog knows whose it is: it is not opened for another id.
-        assert fault(await world.ask(verbs.Read(KEY))) == DriveFault.CORRUPT
+        assert fault(await world.ask(drive_ops.Read(KEY))) == DriveFault.CORRUPT
 
 
 async def test_the_process_has_nothing_of_the_nodes_but_socket_and_arena(
@@ -252,44 +262,46 @@ def _proc(pid: int | None, name: str) -> bytes:
 async def test_calls_fail_at_once_when_the_process_dies_and_it_comes_back(tmp_path: Path) -> None:
     async with drive_world(tmp_path) as world:
         calls = [
-            asyncio.create_task(world.ask(verbs.Commit(b"b\0%d" % i, object_record(new_epoch()))))
+            asyncio.create_task(
+                world.ask(drive_ops.Commit(b"b\0%d" % i, object_record(new_epoch())))
+            )
             for i in range(50)
         ]
         await asyncio.sleep(0)
         await world.crash()
         for outcome in await asyncio.gather(*calls, return_exceptions=True):
-            assert isinstance(outcome, TargetFailed | verbs.Committed)
-        assert isinstance(await world.ask(verbs.Check()), verbs.Usage)
+            assert isinstance(outcome, TargetFailed | drive_ops.Committed)
+        assert isinstance(await world.ask(drive_ops.Check()), drive_ops.Usage)
 
 
 async def test_a_second_process_cannot_open_the_same_drive(tmp_path: Path) -> None:
     async with drive_world(tmp_path), drive_world(tmp_path, formatted=False) as second:
-        reply = await second.ask(verbs.Read(KEY))
+        reply = await second.ask(drive_ops.Read(KEY))
         assert fault(reply) == DriveFault.IO
-        assert isinstance(reply, verbs.Failed) and "another process" in reply.detail
+        assert isinstance(reply, drive_ops.Failed) and "another process" in reply.detail
 
 
 async def test_relaxed_durability_answers_the_same(tmp_path: Path) -> None:
     settings = DriveSettings(relaxed=True, reserve=NO_RESERVE)
     async with drive_world(tmp_path, settings=settings) as world:
         epoch = new_epoch()
-        reply = await world.ask(verbs.Commit(KEY, object_record(epoch), b"x" * 5000))
-        assert reply == verbs.Committed(True, epoch)
-        assert await world.stage(b"d" * 16, b"content") == [verbs.Done()] * 3
+        reply = await world.ask(drive_ops.Commit(KEY, object_record(epoch), b"x" * 5000))
+        assert reply == drive_ops.Committed(True, epoch)
+        assert await world.stage(b"d" * 16, b"content") == [drive_ops.Done()] * 3
         assert await world.read(b"d" * 16, 7) == b"content"
 
 
 async def test_nonsense_is_answered_and_harms_nobody(tmp_path: Path) -> None:
     async with drive_world(tmp_path) as world:
         garbage = asyncio.wait_for(world.drive.submit(DRIVE + b"\x93garbage"), 30)
-        assert fault(verbs.decode_reply(await garbage)) == DriveFault.BAD_REQUEST
+        assert fault(drive_ops.decode_reply(await garbage)) == DriveFault.BAD_REQUEST
         rotten = bytearray(object_record(new_epoch()))
         rotten[20] ^= 1
-        assert fault(await world.ask(verbs.Commit(KEY, bytes(rotten)))) == DriveFault.CORRUPT
-        assert fault(await world.ask(verbs.Read(b""))) == DriveFault.BAD_REQUEST
-        outside = verbs.ShardRead(b"d" * 16, 0, 10, (1 << 20) - 5)
+        assert fault(await world.ask(drive_ops.Commit(KEY, bytes(rotten)))) == DriveFault.CORRUPT
+        assert fault(await world.ask(drive_ops.Read(b""))) == DriveFault.BAD_REQUEST
+        outside = drive_ops.ShardRead(b"d" * 16, 0, 10, (1 << 20) - 5)
         assert fault(await world.ask(outside)) == DriveFault.BAD_REQUEST
-        assert isinstance(await world.ask(verbs.Check()), verbs.Usage)
+        assert isinstance(await world.ask(drive_ops.Check()), drive_ops.Usage)
 
 
 async def test_a_catalog_that_rots_under_a_running_process_is_named_and_can_be_rebuilt(
@@ -301,30 +313,34 @@ async def test_a_catalog_that_rots_under_a_running_process_is_named_and_can_be_r
         for begin in range(0, len(keys), 250):
             await world.together(
                 *(
-                    verbs.Commit(key, object_record(new_epoch()), os.urandom(1500))
+                    drive_ops.Commit(key, object_record(new_epoch()), os.urandom(1500))
                     for key in keys[begin : begin + 250]
                 )
             )
         await world.ended()
         world.drive.start()  # what lay in the log alone is in a table now
-        await world.ask(verbs.Check())
+        await world.ask(drive_ops.Check())
         await world.ended()
         table = max((tmp_path / "catalog").glob("*.sst"), key=lambda file: file.stat().st_size)
         content = bytearray(table.read_bytes())
         content[len(content) // 2] ^= 1
         table.write_bytes(bytes(content))
         world.drive.start()
-        assert isinstance(await world.ask(verbs.Check()), verbs.Usage), "nobody knows yet"
-        assert fault(await world.ask(verbs.Retire())) == DriveFault.BAD_REQUEST
-        assert fault(await world.ask(verbs.Scan("bucket", limit=len(keys)))) == DriveFault.CORRUPT
-        said = await world.ask(verbs.Check())
-        assert isinstance(said, verbs.Failed) and said.fault == DriveFault.CORRUPT
+        assert isinstance(await world.ask(drive_ops.Check()), drive_ops.Usage), "nobody knows yet"
+        assert fault(await world.ask(drive_ops.Retire())) == DriveFault.BAD_REQUEST
+        assert (
+            fault(await world.ask(drive_ops.Scan("bucket", limit=len(keys)))) == DriveFault.CORRUPT
+        )
+        said = await world.ask(drive_ops.Check())
+        assert isinstance(said, drive_ops.Failed) and said.fault == DriveFault.CORRUPT
         assert "holdfast drive rebuild" in said.detail
-        assert isinstance(await world.ask(verbs.Read(keys[0])), verbs.State), "the rest is served"
-        assert await world.ask(verbs.Retire()) == verbs.Done()
+        assert isinstance(await world.ask(drive_ops.Read(keys[0])), drive_ops.State), (
+            "the rest is served"
+        )
+        assert await world.ask(drive_ops.Retire()) == drive_ops.Done()
         assert (tmp_path / "retired" / "catalog").exists()
         await world.format()
-        assert await world.ask(verbs.Read(keys[0])) == verbs.State(ep.ZERO, ep.ZERO)
+        assert await world.ask(drive_ops.Read(keys[0])) == drive_ops.State(ep.ZERO, ep.ZERO)
 
 
 async def test_a_process_that_cannot_be_started_is_tried_again(
@@ -342,4 +358,4 @@ async def test_a_process_that_cannot_be_started_is_tried_again(
         monkeypatch.setattr(socket, "socketpair", none_left)
         await world.crash()
         assert not failures
-        assert isinstance(await world.ask(verbs.Check()), verbs.Usage)
+        assert isinstance(await world.ask(drive_ops.Check()), drive_ops.Usage)

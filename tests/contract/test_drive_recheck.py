@@ -13,15 +13,15 @@ from pathlib import Path
 
 import pytest
 
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
-from node.runtime.drive import layout, recheck
-from node.runtime.drive.catalog import lost_tail
-from node.runtime.drive.catalog.engine import Engine
-from node.runtime.drive.faults import DriveError
-from node.runtime.drive.serve import HEAD, Server
-from node.runtime.drive.store import DriveOptions
-from node.runtime.drive.witness import Witness
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
+from node.storage_engine import layout, recheck
+from node.storage_engine.catalog import lost_tail
+from node.storage_engine.catalog.engine import Engine
+from node.storage_engine.faults import DriveError
+from node.storage_engine.serve import HEAD, Server
+from node.storage_engine.store import DriveOptions
+from node.storage_engine.witness import Witness
 from tests.contract.drive_world import (
     DRIVE,
     LONG_S,
@@ -48,12 +48,12 @@ class Life:
         self.thread = threading.Thread(target=self.server.run, daemon=True)
         self.thread.start()
 
-    def ask(self, verb: verbs.Verb) -> verbs.Reply:
-        frame = DRIVE + verbs.encode(verb)
+    def ask(self, op: drive_ops.DriveOp) -> drive_ops.Reply:
+        frame = DRIVE + drive_ops.encode(op)
         self.socket.sendall(HEAD.pack(len(frame) + 4, 1) + frame)
         head = self.socket.recv(HEAD.size, socket.MSG_WAITALL)
         length, _ = HEAD.unpack(head)
-        return verbs.decode_reply(self.socket.recv(length - 4, socket.MSG_WAITALL))
+        return drive_ops.decode_reply(self.socket.recv(length - 4, socket.MSG_WAITALL))
 
     def end(self) -> None:
         """As by SIGKILL: nothing is written any more, and all that is open is let go."""
@@ -89,12 +89,12 @@ def arena() -> mmap.mmap:
 
 def stage(life: Life, arena: mmap.mmap, content: bytes) -> None:
     arena[: len(content)] = content
-    for verb in (
-        verbs.StageOpen(DATA, b""),
-        verbs.StageWrite(DATA, 0, 0, len(content)),
-        verbs.StageSync(DATA, len(content)),
+    for op in (
+        drive_ops.StageOpen(DATA, b""),
+        drive_ops.StageWrite(DATA, 0, 0, len(content)),
+        drive_ops.StageSync(DATA, len(content)),
     ):
-        assert life.ask(verb) == verbs.Done()
+        assert life.ask(op) == drive_ops.Done()
 
 
 @pytest.mark.parametrize("damaged", [False, True])
@@ -106,13 +106,13 @@ def test_after_a_failed_sync_the_drive_is_read_back_before_it_answers(
     life = Life(tmp_path, arena, witness)
     stage(life, arena, content)
     epoch = new_epoch(1)
-    assert life.ask(verbs.Commit(KEY, object_record(epoch, data=(DATA,)))) == verbs.Committed(
-        True, epoch
-    )
+    assert life.ask(
+        drive_ops.Commit(KEY, object_record(epoch, data=(DATA,)))
+    ) == drive_ops.Committed(True, epoch)
     sick.failing = True
-    reply = life.ask(verbs.Commit(OTHER, object_record(new_epoch(1)), b"x"))
-    assert isinstance(reply, verbs.Failed), "nothing is acknowledged after a failed sync"
-    assert fault(life.ask(verbs.Read(KEY))) == DriveFault.CONDEMNED
+    reply = life.ask(drive_ops.Commit(OTHER, object_record(new_epoch(1)), b"x"))
+    assert isinstance(reply, drive_ops.Failed), "nothing is acknowledged after a failed sync"
+    assert fault(life.ask(drive_ops.Read(KEY))) == DriveFault.CONDEMNED
     life.end()
 
     file = tmp_path / "shards" / DATA.hex()[:2] / DATA.hex()
@@ -121,25 +121,27 @@ def test_after_a_failed_sync_the_drive_is_read_back_before_it_answers(
         rotten[-1] ^= 1
         file.write_bytes(bytes(rotten))
     life = Life(tmp_path, arena, witness)
-    assert isinstance(life.ask(verbs.Read(KEY)), verbs.Failed), "it cannot be opened yet"
+    assert isinstance(life.ask(drive_ops.Read(KEY)), drive_ops.Failed), "it cannot be opened yet"
     assert witness.doubted
     life.end()
 
     sick.failing = False
     life = Life(tmp_path, arena, witness)
-    state = life.ask(verbs.Read(KEY))
-    assert isinstance(state, verbs.State) and state.entries[0].epoch == epoch
+    state = life.ask(drive_ops.Read(KEY))
+    assert isinstance(state, drive_ops.State) and state.entries[0].epoch == epoch
     assert not witness.doubted
-    check = life.ask(verbs.ShardCheck(DATA, len(content)))
+    check = life.ask(drive_ops.ShardCheck(DATA, len(content)))
     if damaged:
         assert fault(check) == DriveFault.NOT_FOUND, (
             "the census finds it missing, and repair brings it"
         )
         assert set_aside(tmp_path) == [bytes(rotten)]
     else:
-        assert check == verbs.Count(len(content))
-    usage = life.ask(verbs.Check())
-    assert isinstance(usage, verbs.Usage) and usage.scrub.started_s > 0, "all else is for the scrub"
+        assert check == drive_ops.Count(len(content))
+    usage = life.ask(drive_ops.Check())
+    assert isinstance(usage, drive_ops.Usage) and usage.scrub.started_s > 0, (
+        "all else is for the scrub"
+    )
     life.end()
 
 
@@ -149,7 +151,7 @@ def test_a_device_that_still_fails_is_not_opened(
     (tmp_path / layout.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
     witness = Witness()
     life = Life(tmp_path, arena, witness)
-    assert isinstance(life.ask(verbs.Read(KEY)), verbs.State)
+    assert isinstance(life.ask(drive_ops.Read(KEY)), drive_ops.State)
     life.end()
     witness.doubt()
 
@@ -158,12 +160,12 @@ def test_a_device_that_still_fails_is_not_opened(
 
     monkeypatch.setattr(os, "posix_fadvise", broken)
     life = Life(tmp_path, arena, witness)
-    reply = life.ask(verbs.Read(KEY))
-    assert isinstance(reply, verbs.Failed) and "Input/output" in reply.detail
+    reply = life.ask(drive_ops.Read(KEY))
+    assert isinstance(reply, drive_ops.Failed) and "Input/output" in reply.detail
     life.end()
     monkeypatch.undo()
     life = Life(tmp_path, arena, witness)
-    assert isinstance(life.ask(verbs.Read(KEY)), verbs.State)
+    assert isinstance(life.ask(drive_ops.Read(KEY)), drive_ops.State)
     life.end()
 
 
@@ -171,23 +173,25 @@ async def test_a_device_that_lost_synced_writes_never_votes_again(tmp_path: Path
     """A catalog of some moments ago lies there: nothing in it is rotten, and it has forgotten an answer."""
     catalog, older = tmp_path / "drive" / "catalog", tmp_path / "older"
     async with drive_world(tmp_path / "drive") as world:
-        await world.ask(verbs.Commit(KEY, object_record(new_epoch())))
+        await world.ask(drive_ops.Commit(KEY, object_record(new_epoch())))
         await world.ended()
         shutil.copytree(catalog, older)
         world.drive.start()
-        await world.ask(verbs.Commit(OTHER, object_record(new_epoch())))
+        await world.ask(drive_ops.Commit(OTHER, object_record(new_epoch())))
         await world.crash()
-        assert isinstance(await world.ask(verbs.Read(OTHER)), verbs.State), "a crash loses nothing"
+        assert isinstance(await world.ask(drive_ops.Read(OTHER)), drive_ops.State), (
+            "a crash loses nothing"
+        )
         await world.ended()
         shutil.rmtree(catalog)
         shutil.copytree(older, catalog)
         world.drive.start()
-        reply = await world.ask(verbs.Read(KEY))
-        assert isinstance(reply, verbs.Failed) and reply.fault == DriveFault.FORGETFUL
+        reply = await world.ask(drive_ops.Read(KEY))
+        assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.FORGETFUL
         assert "forgotten" in reply.detail and "made a new drive" in reply.detail
     async with drive_world(tmp_path / "drive", formatted=False) as world:
-        reply = await world.ask(verbs.Read(KEY))
-        assert isinstance(reply, verbs.Failed) and "forgotten" in reply.detail, (
+        reply = await world.ask(drive_ops.Read(KEY))
+        assert isinstance(reply, drive_ops.Failed) and "forgotten" in reply.detail, (
             "nor at the next start"
         )
 
@@ -201,7 +205,7 @@ def test_a_drive_that_fails_once_more_while_it_is_read_back_is_tried_again(
     life = Life(tmp_path, arena, witness)
     stage(life, arena, shard_file())
     epoch = new_epoch(1)
-    life.ask(verbs.Commit(KEY, object_record(epoch, data=(DATA,))))
+    life.ask(drive_ops.Commit(KEY, object_record(epoch, data=(DATA,))))
     life.end()
     witness.doubt()
 
@@ -214,9 +218,9 @@ def test_a_drive_that_fails_once_more_while_it_is_read_back_is_tried_again(
 
     monkeypatch.setattr(Engine, "get", once)
     life = Life(tmp_path, arena, witness)
-    assert isinstance(life.ask(verbs.Read(KEY)), verbs.Failed) and not failures
-    assert isinstance(life.ask(verbs.Check()), verbs.Usage)
-    assert isinstance(life.ask(verbs.Read(KEY)), verbs.State) and not witness.doubted
+    assert isinstance(life.ask(drive_ops.Read(KEY)), drive_ops.Failed) and not failures
+    assert isinstance(life.ask(drive_ops.Check()), drive_ops.Usage)
+    assert isinstance(life.ask(drive_ops.Read(KEY)), drive_ops.State) and not witness.doubted
     life.end()
 
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from node.protocol import verbs
-from node.runtime.drive.shards.remains import Remains
+from node.protocol import drive_ops
 from node.runtime.drive_client import DriveSettings
+from node.storage_engine.shards.remains import Remains
 from tests.contract.drive_world import (
     NO_RESERVE,
     World,
@@ -25,10 +25,10 @@ async def write_and_delete(world: World) -> bytes:
     """-> the tombstone's epoch."""
     await world.stage(DATA, b"content")
     first, second = new_epoch(), new_epoch(2)
-    await world.ask(verbs.Commit(KEY, object_record(first, data=(DATA,))))
-    await world.ask(verbs.Decided(KEY, first))
-    await world.ask(verbs.Commit(KEY, tombstone(second, first)))
-    await world.ask(verbs.Decided(KEY, second))
+    await world.ask(drive_ops.Commit(KEY, object_record(first, data=(DATA,))))
+    await world.ask(drive_ops.Decided(KEY, first))
+    await world.ask(drive_ops.Commit(KEY, tombstone(second, first)))
+    await world.ask(drive_ops.Decided(KEY, second))
     return second
 
 
@@ -43,7 +43,7 @@ async def test_a_reader_finishes_and_a_tidy_end_leaves_nothing(tmp_path: Path) -
 
 async def test_a_drive_is_told_of_readers(tmp_path: Path) -> None:
     async with drive_world(tmp_path / "disk") as world:
-        assert await world.ask(verbs.ShardKeep((DATA, bytes(16)))) == verbs.Done()
+        assert await world.ask(drive_ops.ShardKeep((DATA, bytes(16)))) == drive_ops.Done()
 
 
 async def test_a_file_that_a_record_names_again_stays(tmp_path: Path) -> None:
@@ -52,9 +52,9 @@ async def test_a_file_that_a_record_names_again_stays(tmp_path: Path) -> None:
         deleted = await write_and_delete(world)
         third = new_epoch(3)
         await world.stage(DATA, b"content")
-        await world.ask(verbs.Commit(KEY, object_record(third, deleted, data=(DATA,))))
+        await world.ask(drive_ops.Commit(KEY, object_record(third, deleted, data=(DATA,))))
         for _ in range(30):  # well beyond the lazy flush that lets the old reference go
-            await world.ask(verbs.Check())
+            await world.ask(drive_ops.Check())
             await asyncio.sleep(0.05)
         assert await world.read(DATA, 7) == b"content"
 

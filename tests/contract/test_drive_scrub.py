@@ -7,10 +7,10 @@ from pathlib import Path
 from erasure import frame
 from erasure.stripe import StripeLayout
 from node.limits import KIB
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
-from node.runtime.drive import layout
+from node.protocol.drive_ops import DriveFault
+from node.storage_engine import layout
 from tests.contract.drive_world import World, drive_world, fault, new_epoch, object_record
 
 KEY = b"bucket\0key"
@@ -34,8 +34,8 @@ def set_aside(path: Path) -> list[bytes]:
     return [each.read_bytes() for each in found]
 
 
-async def scan(world: World, block: int, size: int) -> verbs.Reply:
-    return await world.ask(verbs.ShardScan(DATA, size, block, 16 * KIB))
+async def scan(world: World, block: int, size: int) -> drive_ops.Reply:
+    return await world.ask(drive_ops.ShardScan(DATA, size, block, 16 * KIB))
 
 
 async def test_a_file_is_verified_piece_by_piece_and_set_aside_when_rebuilt(tmp_path: Path) -> None:
@@ -44,23 +44,25 @@ async def test_a_file_is_verified_piece_by_piece_and_set_aside_when_rebuilt(tmp_
         await world.stage(DATA, content)
         epoch = new_epoch(1)
         record = object_record(epoch, ep.ZERO, data=(DATA,))
-        await world.ask(verbs.Commit(KEY, record))
+        await world.ask(drive_ops.Commit(KEY, record))
         blocks, block = [], 0
         while True:
             answer = await scan(world, block, len(content))
-            assert isinstance(answer, verbs.ShardScanned), answer
+            assert isinstance(answer, drive_ops.ShardScanned), answer
             blocks.append(block)
             block = answer.next_block
             if not block:
                 break
         assert blocks == [0, 2, 4]
-        page = await world.ask(verbs.Scrub(b"", 1, 1))
-        assert isinstance(page, verbs.ScrubPage) and not page.faults
+        page = await world.ask(drive_ops.Scrub(b"", 1, 1))
+        assert isinstance(page, drive_ops.ScrubPage) and not page.faults
         assert page.files == ((KEY, epoch, DATA, len(content)),) and page.next_after == b""
         rotten = bytearray(content)
         rotten[-1] ^= 1
         world.file(DATA).write_bytes(bytes(rotten))
-        assert isinstance(await scan(world, 0, len(content)), verbs.ShardScanned), "not there yet"
+        assert isinstance(await scan(world, 0, len(content)), drive_ops.ShardScanned), (
+            "not there yet"
+        )
         assert fault(await scan(world, 4, len(content))) == DriveFault.CORRUPT
         assert fault(await scan(world, 0, len(content) + 1)) == DriveFault.CORRUPT
         await world.stage(DATA, content)
@@ -71,11 +73,11 @@ async def test_a_file_is_verified_piece_by_piece_and_set_aside_when_rebuilt(tmp_
 
 
 async def test_progress_outlives_a_restart(tmp_path: Path) -> None:
-    state = verbs.ScrubState(b"bucket\0k", 5.0, 3.0, 7, 8, 1)
+    state = drive_ops.ScrubState(b"bucket\0k", 5.0, 3.0, 7, 8, 1)
     async with drive_world(tmp_path) as world:
-        assert await world.ask(verbs.ScrubMark(state)) == verbs.Done()
-        usage = await world.ask(verbs.Check())
-        assert isinstance(usage, verbs.Usage) and usage.scrub == state
+        assert await world.ask(drive_ops.ScrubMark(state)) == drive_ops.Done()
+        usage = await world.ask(drive_ops.Check())
+        assert isinstance(usage, drive_ops.Usage) and usage.scrub == state
     async with drive_world(tmp_path) as world:
-        usage = await world.ask(verbs.Check())
-        assert isinstance(usage, verbs.Usage) and usage.scrub == state
+        usage = await world.ask(drive_ops.Check())
+        assert isinstance(usage, drive_ops.Usage) and usage.scrub == state

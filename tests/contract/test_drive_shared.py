@@ -13,12 +13,12 @@ from pathlib import Path
 import pytest
 
 from node.errors import TargetFailed
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
 from node.runtime.arena import Arena
-from node.runtime.drive.door import ARENA_SHIFT
-from node.runtime.drive.inbox import HEAD
 from node.runtime.drive_client import SharedDrive
+from node.storage_engine.door import ARENA_SHIFT
+from node.storage_engine.inbox import HEAD
 from tests.contract.drive_world import (
     DRIVE,
     LONG_S,
@@ -73,17 +73,17 @@ async def test_all_callers_meet_one_drive_with_an_arena_each(tmp_path: Path) -> 
         staged = await asyncio.gather(
             *(each.stage(*what) for each, *what in zip(everybody, ids, contents, strict=True))
         )
-        assert staged == [[verbs.Done()] * 3] * len(everybody)
+        assert staged == [[drive_ops.Done()] * 3] * len(everybody)
         for reader in everybody:
             found = [
                 await reader.read(each, len(data)) for each, data in zip(ids, contents, strict=True)
             ]
             assert found == contents
-        commit = verbs.Commit(b"bucket\0key", object_record(of := new_epoch()), b"abc", 0)
-        assert await callers[0].ask(commit) == verbs.Committed(True, of)
+        commit = drive_ops.Commit(b"bucket\0key", object_record(of := new_epoch()), b"abc", 0)
+        assert await callers[0].ask(commit) == drive_ops.Committed(True, of)
         for reader in everybody:
-            state = await reader.ask(verbs.Read(b"bucket\0key"))
-            assert isinstance(state, verbs.State) and state.highest == of
+            state = await reader.ask(drive_ops.Read(b"bucket\0key"))
+            assert isinstance(state, drive_ops.State) and state.highest == of
 
 
 async def test_a_worker_that_ends_takes_nothing_from_the_others(tmp_path: Path) -> None:
@@ -91,22 +91,22 @@ async def test_a_worker_that_ends_takes_nothing_from_the_others(tmp_path: Path) 
         data_id, content = os.urandom(16), os.urandom(5000)
         await gone.stage(data_id, content)
         unfinished = os.urandom(16)
-        assert await gone.ask(verbs.StageOpen(unfinished, b"")) == verbs.Done()
+        assert await gone.ask(drive_ops.StageOpen(unfinished, b"")) == drive_ops.Done()
         assert node.file(unfinished).exists()
         gone.drive.stop()
         await node.gone(unfinished)
         assert await stays.read(data_id, len(content)) == content
         # Memory of a worker that is gone is nobody's: not even a late verb may name it.
-        stray = verbs.ShardRead(data_id, 0, 100, gone.number << ARENA_SHIFT)
+        stray = drive_ops.ShardRead(data_id, 0, 100, gone.number << ARENA_SHIFT)
 
         async def refused() -> bool:
             reply = await stays.ask(stray)
-            return isinstance(reply, verbs.Failed) and reply.fault == DriveFault.BAD_REQUEST
+            return isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.BAD_REQUEST
 
         async with asyncio.timeout(LONG_S):
             while not await refused():  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
-        assert fault(await node.ask(verbs.ShardRead(data_id, 0, 100, 9 << ARENA_SHIFT)))
+        assert fault(await node.ask(drive_ops.ShardRead(data_id, 0, 100, 9 << ARENA_SHIFT)))
 
 
 async def test_a_worker_is_connected_to_the_next_process_too(tmp_path: Path) -> None:
@@ -115,7 +115,7 @@ async def test_a_worker_is_connected_to_the_next_process_too(tmp_path: Path) -> 
         await node.crash()
         await until(lambda: worker.drive.running)
         await node.vouch()
-        assert isinstance(await worker.ask(verbs.Read(b"bucket\0key")), verbs.State)
+        assert isinstance(await worker.ask(drive_ops.Read(b"bucket\0key")), drive_ops.State)
 
 
 async def test_a_worker_that_takes_no_answers_is_cut_off(tmp_path: Path) -> None:
@@ -123,26 +123,26 @@ async def test_a_worker_that_takes_no_answers_is_cut_off(tmp_path: Path) -> None
     async with crew(tmp_path / "d") as (node, (hung, well)):
         data = object_record(of := new_epoch())
         shard = os.urandom(100_000)
-        commit = verbs.Commit(b"bucket\0key", data, shard, 0)
-        assert await node.ask(commit) == verbs.Committed(True, of)
+        commit = drive_ops.Commit(b"bucket\0key", data, shard, 0)
+        assert await node.ask(commit) == drive_ops.Committed(True, of)
         unread = node.drive.connect(3, hung.arena.descriptor, ARENA_BYTES)
         assert unread is not None
-        read = DRIVE + verbs.encode(verbs.Read(b"bucket\0key", True))
+        read = DRIVE + drive_ops.encode(drive_ops.Read(b"bucket\0key", True))
         unread.sendall((HEAD.pack(len(read) + 4, 0) + read) * 64)
         await until(lambda: select.select([unread], [], [], 0)[0])  # the drive has begun to answer
-        state = await well.ask(verbs.Read(b"bucket\0key"))
-        assert isinstance(state, verbs.State) and state.highest == of
+        state = await well.ask(drive_ops.Read(b"bucket\0key"))
+        assert isinstance(state, drive_ops.State) and state.highest == of
         hung.drive.attach(unread)  # it reads again
         with pytest.raises(TargetFailed):
             await hung.drive.submit(read)
         assert not hung.drive.running
         with pytest.raises(Exception, match="not running"):
-            await hung.drive.submit(DRIVE + verbs.encode(verbs.Check()))
+            await hung.drive.submit(DRIVE + drive_ops.encode(drive_ops.Check()))
 
 
 async def test_checks_of_all_callers_find_the_drive_well(tmp_path: Path) -> None:
     """A check writes and reads back: two of them at once would take each other's bytes for a fault."""
     async with crew(tmp_path / "d") as (node, callers):
         for _ in range(20):
-            asked = [each.ask(verbs.Check()) for each in (node, *callers, node)]
-            assert {type(reply) for reply in await asyncio.gather(*asked)} == {verbs.Usage}
+            asked = [each.ask(drive_ops.Check()) for each in (node, *callers, node)]
+            assert {type(reply) for reply in await asyncio.gather(*asked)} == {drive_ops.Usage}

@@ -14,12 +14,12 @@ import botocore.session
 import pytest
 from botocore.exceptions import ClientError
 
-from node.query import answers
-from node.query import api as face
-from node.query.actions import ACTIONS, VERSIONS
-from node.query.answers import Entries
-from node.query.errors import Refused
-from node.query.parameters import READERS
+from node.iam_api import answers
+from node.iam_api import api as face
+from node.iam_api.actions import ACTIONS, VERSIONS
+from node.iam_api.answers import Entries
+from node.iam_api.errors import Refused
+from node.iam_api.parameters import READERS
 from tests.fakes.query_world import QueryWorld
 from tests.fakes.s3_world import listening
 from tests.unit.identity_world import REGION

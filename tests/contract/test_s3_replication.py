@@ -10,8 +10,8 @@ import pytest
 
 from node.config.options import Remote, Secret
 from node.errors import CodedError, TargetFailed
-from node.features.remote import RemoteBucket
 from node.model.replication import REPLICA_HEADER
+from node.remote_s3.client import RemoteBucket
 from node.runtime.http import Requests
 from node.runtime.system import SystemClock
 from tests.contract.test_s3_configuration import refused

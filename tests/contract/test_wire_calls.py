@@ -24,7 +24,7 @@ from node.errors import (
 )
 from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
-from node.peer.inbound import Handler, PeerContext
+from node.peer_api.inbound import Handler, PeerContext
 from node.rpc.errors import STALE_INCARNATION, UNKNOWN_NODE, WRONG_SECRET, WRONG_TARGET
 from node.rpc.link import LinkState
 from node.rpc.methods import Lane, Method

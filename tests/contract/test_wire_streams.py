@@ -14,7 +14,7 @@ from node.errors import DriveFailed, Shed, TargetDown, TargetFailed
 from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS
-from node.peer.inbound import PeerContext
+from node.peer_api.inbound import PeerContext
 from node.rpc.client import Peers
 from node.rpc.methods import Lane
 from node.runtime import grpc_wire

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 
 from node.guard.guard import Guard
-from node.peer.inbound import Answer, Handler, Inbound, PeerContext
+from node.peer_api.inbound import Answer, Handler, Inbound, PeerContext
 from node.rpc.auth import ClusterKeys, Roster
 from node.rpc.client import Peers
 from node.rpc.link import Identity

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable, Mapping
 
 from node.protocol.record import Kind, decode
-from node.runtime.drive.catalog import rows
+from node.storage_engine.catalog import rows
 from tests.crash.drive import CrashDrive
 from tests.crash.story import Story
 from tests.crash.world import CrashWorld

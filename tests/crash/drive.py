@@ -1,7 +1,7 @@
 """A drive in memory whose syncs take time, and which a power-off may cut at any operation.
 
 What is written is seen at once and durable after the next flush; answers that name it wait for that, as
-node.runtime.drive.catalog.syncer has it. A power-off keeps, loses or tears what was not flushed: of the catalog
+node.storage_engine.catalog.syncer has it. A power-off keeps, loses or tears what was not flushed: of the catalog
 a beginning of its batches is left, since its log is read up to the first broken record; of a shard file that
 was being written anything may be left.
 """
@@ -13,9 +13,9 @@ import random
 from collections.abc import Callable
 from typing import Protocol
 
+from node.drives.gate import operation_of
 from node.limits import DRIVE_LAZY_SYNC_S, DRIVE_UNLINK_AFTER_S
-from node.protocol import verbs
-from node.store.drive_gate import operation_of
+from node.protocol import drive_ops
 from tests.crash.points import Unsynced
 from tests.fakes.memory_drive import Disk, MemoryDrive
 
@@ -64,7 +64,7 @@ class CrashDrive(MemoryDrive):
         return self.disk.engine.unsynced + len(self.stages)
 
     # ---- serving ---------------------------------------------------------------------------------
-    def _serve(self, frame: bytes, answered: Callable[[verbs.Reply], None]) -> None:
+    def _serve(self, frame: bytes, answered: Callable[[drive_ops.Reply], None]) -> None:
         name = operation_of(frame[16:]) or "unknown"
         counted = name != "Check"  # the drive state check is no part of any story
         if counted and not self.watch.before(name, name not in _READING):

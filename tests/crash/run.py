@@ -27,7 +27,7 @@ _SIZES = {
     "node.objects.multipart.MIN_PART_BYTES": _sizes.PART_BYTES,
     "node.shards.writer.STRIPE_DATA_BYTES": _sizes.STRIPE_BYTES,
     "node.shards.writer.INLINE_SHARD_BYTES": _sizes.INLINE_SHARD_BYTES,
-    "node.store.drive_gate.DRIVE_STATE_CHECK_S": 30.0,  # no story is about the watch over drives
+    "node.drives.gate.DRIVE_STATE_CHECK_S": 30.0,  # no story is about the watch over drives
 }
 PATIENCE_S = 5.0  # of who looks while nodes are dark
 SETTLED_S = 11.0  # then every lease that nobody refreshes is over

@@ -13,16 +13,16 @@ from locks.messages import LockMode
 from node.buckets.listing import Lister
 from node.errors import OutcomeUnknown, Undecided
 from node.objects.upload_records import UploadRecords
+from node.protocol import drive_ops
 from node.protocol import register as reg
-from node.protocol import verbs
-from node.protocol.judge import Outcome, Verdict, judge
+from node.protocol.drive_ops import DriveFault
+from node.protocol.read_rules import Outcome, Verdict, judge
 from node.protocol.record import Kind
-from node.protocol.verbs import DriveFault
 from node.quorum.lookup import Lookup
 from node.repair.heal import Healed, Healer
-from node.runtime.drive.catalog.catalog import Catalog
-from node.runtime.drive.catalog.keys import Keys
 from node.shards.receiver import ShardReceiver
+from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.keys import Keys
 from tests.crash import checkers
 from tests.crash.drive import CrashDrive
 from tests.crash.points import Back, Point, Unsynced, Victim, When
@@ -52,7 +52,7 @@ def test_without_sync_before_the_answer(monkeypatch: pytest.MonkeyPatch) -> None
     story, point = STORIES["overwrite-inline"], moment("FINISH to", Victim.ALL, "overwrite-inline")
     crash(story, point)
     commit = Keys.commit
-    monkeypatch.setattr(Keys, "commit", lambda self, verb: (commit(self, verb)[0], False))
+    monkeypatch.setattr(Keys, "commit", lambda self, op: (commit(self, op)[0], False))
     assert "shows old, not one of ['new']: new was acknowledged" in complaint(story, point)
 
 
@@ -90,11 +90,11 @@ async def _a_commit_is_on_its_way(world: CrashWorld) -> None:
     world.notes["let go"] = late_commits(world, OTHER)
     own = world.disks[world.names[OTHER - 1]]
     for disk in own:
-        disk.refuse = lambda verb: DriveFault.IO if isinstance(verb, verbs.Commit) else None
+        disk.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
     with pytest.raises(OutcomeUnknown):
         await world.put("k", content(1_000, 9), at=OTHER)
     for disk in own:
-        disk.refuse = lambda verb: None
+        disk.refuse = lambda op: None
 
 
 async def _put_then_it_arrives(world: CrashWorld) -> None:
@@ -244,7 +244,7 @@ def test_half_written_files_that_stay(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_flags_that_do_not_arrive(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Keys, "decided", lambda self, verb: (verbs.Done(), False))
+    monkeypatch.setattr(Keys, "decided", lambda self, op: (drive_ops.Done(), False))
     assert "repair does not end" in complaint(STORIES["put-inline"], None)
 
 

@@ -8,11 +8,11 @@ from collections.abc import Hashable
 
 from node.errors import OutcomeUnknown, Unavailable
 from node.limits import COLLECT_AFTER_S, COLLECT_SETTLE_S, COLLECT_STRAY_S
+from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
+from node.protocol.drive_ops import DriveFault
 from node.repair.pending import turn_of
-from node.runtime.drive.catalog import rows
+from node.storage_engine.catalog import rows
 from tests.crash.story import (
     KEY,
     LARGE_NEW,
@@ -78,7 +78,7 @@ async def _lose_a_shard(world: CrashWorld) -> None:
     view = node.engine.cluster.views[0]
     encoded = records.catalog_key("bucket", key)
     found = await world.on(3, lambda o, d: node.engine.lookup.find(view, encoded, deadline=d))
-    entry = verbs.Enqueue(encoded, found.record.epoch, (slot,))
+    entry = drive_ops.Enqueue(encoded, found.record.epoch, (slot,))
     await world.on(
         3,
         lambda o, d: node.engine.healer.ask(view, dict.fromkeys(range(view.n), entry), d),
@@ -103,8 +103,8 @@ def _half_written(data: bytes, reached: int, nodes: tuple[int, ...]) -> Step:
         disks = [disk for disks in world.disks.values() for disk in disks]
         chosen = [disk for node in nodes for disk in world.disks[world.names[node - 1]]][:reached]
         for disk in disks:
-            disk.refuse = lambda verb, refuses=disk not in chosen: (
-                DriveFault.IO if isinstance(verb, verbs.Commit) and refuses else None
+            disk.refuse = lambda op, refuses=disk not in chosen: (
+                DriveFault.IO if isinstance(op, drive_ops.Commit) and refuses else None
             )
         world.lose = lambda sender, target, what: what == "COMMIT answer"
         try:
@@ -115,7 +115,7 @@ def _half_written(data: bytes, reached: int, nodes: tuple[int, ...]) -> Step:
             raise AssertionError("nobody may have told the coordinator")
         world.lose = lambda sender, target, what: False
         for disk in disks:
-            disk.refuse = lambda verb: None
+            disk.refuse = lambda op: None
 
     return prepare
 

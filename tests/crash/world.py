@@ -11,11 +11,11 @@ from typing import Any
 from node.errors import Unavailable
 from node.identity.copies import DriveCopies
 from node.identity.replica import Replica
+from node.identity.sealed_directory import Keks, Vault
 from node.identity.service import Identity
 from node.identity.uses import KeyUses
-from node.identity.vault import Keks, Vault
 from node.limits import DRIVE_STAGED_KEEP_S
-from node.peer.spread import PeerSpread
+from node.peer_api.spread import PeerSpread
 from tests.crash.drive import CrashDrive
 from tests.crash.points import Event, Kind, Point, Unsynced, Victim, When
 from tests.fakes.cluster_world import TICKET_S, ClusterWorld, FakeNode
@@ -80,7 +80,7 @@ class Meter:
 
 
 class _DriveWatch:
-    """node.store's view of a meter: tests.crash.drive.Watch for one drive."""
+    """node.drives's view of a meter: tests.crash.drive.Watch for one drive."""
 
     def __init__(self, world: CrashWorld, node: FakeNode, index: int) -> None:
         self._world, self._node, self._index = world, node, index

@@ -30,6 +30,7 @@ from node.cluster.pools import LEVEL
 from node.cluster.topology import ErasureSet, Slot, Topology
 from node.config.levels import NEWEST
 from node.config.options import Remote
+from node.drives.gate import DriveGate
 from node.errors import HoldfastError, TargetDown, TargetFailed
 from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS
@@ -43,7 +44,7 @@ from node.limits import (
 from node.model.objects import NewObject
 from node.objects.service import Objects
 from node.observe.condition import Step
-from node.peer.inbound import PeerContext
+from node.peer_api.inbound import PeerContext
 from node.quorum.epochs import KnownEpochs
 from node.quorum.sets import DRIVES_ONLINE, VIEW
 from node.repair.census import Census
@@ -52,7 +53,6 @@ from node.runtime.arena import Arena
 from node.runtime.http import Answer
 from node.runtime.ports import Clock
 from node.shards.bodies import BytesBody
-from node.store.drive_gate import DriveGate
 from tests.fakes.memory_drive import Disk, MemoryDrive
 from tests.fakes.virtual_time import LoopClock, SeededRng, run_virtual
 

@@ -16,8 +16,8 @@ from node.console import models
 from node.console.app import create_console
 from node.errors import CodedError
 from node.guard.guard import Guard
+from node.iam_api.inside import Inside
 from node.identity.openid import Issuers
-from node.query.inside import Inside
 from node.runtime.http import fetch
 from node.s3.app import create_app
 from tests.fakes.memory_store import MemoryStore

@@ -10,12 +10,12 @@ import httpx
 
 from iam.sigv4 import encode_pairs, sign_headers
 from node.guard.guard import Guard
+from node.iam_api.inside import Inside
 from node.identity.openid import Issuers
-from node.madmin.api import MadminApi
-from node.madmin.door import PREFIX, Door
-from node.madmin.sealing import Sealer, seal, unseal
-from node.madmin.shapes import Services
-from node.query.inside import Inside
+from node.minio_admin.api import MadminApi
+from node.minio_admin.door import PREFIX, Door
+from node.minio_admin.sealing import Sealer, seal, unseal
+from node.minio_admin.shapes import Services
 from node.runtime.http import fetch
 from tests.fakes.console_world import Console, FakeSettings
 from tests.fakes.s3_world import FakeMetrics

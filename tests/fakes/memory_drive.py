@@ -19,21 +19,21 @@ from node.limits import (
     DRIVE_STAGED_KEEP_S,
     DRIVE_UNLINK_AFTER_S,
 )
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
-from node.runtime.drive.catalog.catalog import Catalog
-from node.runtime.drive.catalog.keys import Keys
-from node.runtime.drive.catalog.scans import Scans
-from node.runtime.drive.catalog.scrub import Scrubs
-from node.runtime.drive.catalog.several import several
-from node.runtime.drive.faults import DriveError
-from node.runtime.drive.shards.remains import Remains
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
+from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.keys import Keys
+from node.storage_engine.catalog.scans import Scans
+from node.storage_engine.catalog.scrub import Scrubs
+from node.storage_engine.catalog.several import several
+from node.storage_engine.faults import DriveError
+from node.storage_engine.shards.remains import Remains
 
 DELAY_S = 0.0005
 
 
 class MemoryEngine:
-    """node.runtime.drive.catalog.engine.Engine without a disk."""
+    """node.storage_engine.catalog.engine.Engine without a disk."""
 
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes] = {}
@@ -142,8 +142,8 @@ class Disk:
         self.full = False
         self.hung = False
         self.delay_s = DELAY_S
-        self.refuse: Callable[[verbs.Verb], DriveFault | None] = lambda verb: None
-        self.seen: Callable[[verbs.Verb], None] = lambda verb: None
+        self.refuse: Callable[[drive_ops.DriveOp], DriveFault | None] = lambda op: None
+        self.seen: Callable[[drive_ops.DriveOp], None] = lambda op: None
 
     # The drive as the catalog's measure of space.
     def need(self, count: int) -> None:
@@ -152,7 +152,7 @@ class Disk:
 
 
 class MemoryDrive:
-    """node.store.drive_gate.DriveService over a Disk: one life of its process."""
+    """node.drives.gate.DriveService over a Disk: one life of its process."""
 
     on_change: Callable[[bool], None] | None = None
     on_failed: Callable[[bytes], None] | None = None
@@ -170,31 +170,31 @@ class MemoryDrive:
         time = asyncio.get_running_loop().time
         keys, scans = Keys(self.catalog, disk, time), Scans(self.catalog)  # type: ignore[arg-type]
         scrubs = Scrubs(self.catalog)
-        self._small: dict[type, Callable[[Any], tuple[verbs.Reply, bool]]] = {
-            verbs.Read: keys.read,
-            verbs.Fence: keys.fence,
-            verbs.Commit: keys.commit,
-            verbs.CommitCopy: keys.commit,
-            verbs.Decided: keys.decided,
-            verbs.Discard: keys.discard,
-            verbs.Repair: keys.repair,
-            verbs.Collect: keys.collect,
-            verbs.BucketFence: keys.bucket_fence,
-            verbs.Adopt: keys.adopt,
-            verbs.Promise: keys.promise,
-            verbs.Repaired: keys.repaired,
-            verbs.Enqueue: keys.enqueue,
-            verbs.Scan: scans.scan,
-            verbs.Entries: scans.entries,
-            verbs.Pending: scans.pending,
-            verbs.Tombstones: scans.tombstones,
-            verbs.Standing: keys.standing,
-            verbs.Filled: keys.filled,
-            verbs.Tallies: self.catalog.tallies.tell,
-            verbs.Recount: self.catalog.tallies.recount,
-            verbs.Scrub: scrubs.page,
-            verbs.ShardKeep: self._keep,
-            verbs.ScrubMark: scrubs.mark,
+        self._small: dict[type, Callable[[Any], tuple[drive_ops.Reply, bool]]] = {
+            drive_ops.Read: keys.read,
+            drive_ops.Fence: keys.fence,
+            drive_ops.Commit: keys.commit,
+            drive_ops.CommitCopy: keys.commit,
+            drive_ops.Decided: keys.decided,
+            drive_ops.Discard: keys.discard,
+            drive_ops.Repair: keys.repair,
+            drive_ops.Collect: keys.collect,
+            drive_ops.BucketFence: keys.bucket_fence,
+            drive_ops.Adopt: keys.adopt,
+            drive_ops.Promise: keys.promise,
+            drive_ops.Repaired: keys.repaired,
+            drive_ops.Enqueue: keys.enqueue,
+            drive_ops.Scan: scans.scan,
+            drive_ops.Entries: scans.entries,
+            drive_ops.Pending: scans.pending,
+            drive_ops.Tombstones: scans.tombstones,
+            drive_ops.Standing: keys.standing,
+            drive_ops.Filled: keys.filled,
+            drive_ops.Tallies: self.catalog.tallies.tell,
+            drive_ops.Recount: self.catalog.tallies.recount,
+            drive_ops.Scrub: scrubs.page,
+            drive_ops.ShardKeep: self._keep,
+            drive_ops.ScrubMark: scrubs.mark,
         }
         self.stages: dict[bytes, bytearray] = {}
         self._identity_version = 0
@@ -243,17 +243,17 @@ class MemoryDrive:
             answer.set_exception(TargetFailed("the drive's process is gone"))
             return answer
 
-        def answered(reply: verbs.Reply) -> None:
-            encoded = verbs.encode(reply)
+        def answered(reply: drive_ops.Reply) -> None:
+            encoded = drive_ops.encode(reply)
             if not answer.done():
                 answer.set_result(encoded)
-            if isinstance(reply, verbs.Failed) and self.on_failed is not None:
+            if isinstance(reply, drive_ops.Failed) and self.on_failed is not None:
                 self.on_failed(encoded)
 
         loop.call_later(self.disk.delay_s, self._serve, frame, answered)
         return answer
 
-    def _serve(self, frame: bytes, answered: Callable[[verbs.Reply], None]) -> None:
+    def _serve(self, frame: bytes, answered: Callable[[drive_ops.Reply], None]) -> None:
         if not self.running:
             return
         if self.disk.hung:
@@ -267,25 +267,25 @@ class MemoryDrive:
         self.submit(frame).add_done_callback(lambda f: answered(f.exception() or f.result()))  # type: ignore[arg-type]
 
     # ---- verbs -----------------------------------------------------------------------------------
-    def answer(self, frame: bytes) -> tuple[verbs.Reply, bool]:
+    def answer(self, frame: bytes) -> tuple[drive_ops.Reply, bool]:
         """-> the answer, and whether it waits for a flush."""
-        drive_id, verb = frame[:16], verbs.decode_verb(frame[16:])
+        drive_id, op = frame[:16], drive_ops.decode_verb(frame[16:])
         try:
-            if drive_id != self.disk.drive_id and not isinstance(verb, verbs.Check):
+            if drive_id != self.disk.drive_id and not isinstance(op, drive_ops.Check):
                 raise DriveError(DriveFault.WRONG_DRIVE, "another drive")
-            if isinstance(verb, verbs.Several):
-                return several(self._done, verb)
-            return self._done(verb)
+            if isinstance(op, drive_ops.Several):
+                return several(self._done, op)
+            return self._done(op)
         except DriveError as error:
             return error.reply(), False
 
-    def _done(self, verb: verbs.Verb) -> tuple[verbs.Reply, bool]:
-        self.disk.seen(verb)
-        fault = self.disk.refuse(verb)
+    def _done(self, op: drive_ops.DriveOp) -> tuple[drive_ops.Reply, bool]:
+        self.disk.seen(op)
+        fault = self.disk.refuse(op)
         if fault is not None:
             raise DriveError(fault, "refused, for the test")
-        small = self._small.get(type(verb))
-        return self._large(verb) if small is None else small(verb)
+        small = self._small.get(type(op))
+        return self._large(op) if small is None else small(op)
 
     def _end_batch(self, waits: bool) -> None:
         catalog = self.catalog
@@ -310,10 +310,10 @@ class MemoryDrive:
             loop = asyncio.get_running_loop()
             loop.call_later(DRIVE_UNLINK_AFTER_S + 0.1, self._bury)
 
-    def _keep(self, verb: verbs.ShardKeep) -> tuple[verbs.Reply, bool]:
-        self._remains.are_read(verb.data_ids)
+    def _keep(self, op: drive_ops.ShardKeep) -> tuple[drive_ops.Reply, bool]:
+        self._remains.are_read(op.data_ids)
         asyncio.get_running_loop().call_later(DRIVE_UNLINK_AFTER_S + 0.1, self._bury)
-        return verbs.Done(), False
+        return drive_ops.Done(), False
 
     def _bury(self) -> None:
         if self.running:
@@ -322,7 +322,7 @@ class MemoryDrive:
                     self.disk.files.pop(data_id, None)
 
     def housekeep(self, now_s: float) -> None:
-        """What node.runtime.drive.store does every minute; `now_s`: of the wall clock."""
+        """What node.storage_engine.store does every minute; `now_s`: of the wall clock."""
         for data_id, since_s in list(self._touched.items()):
             if since_s < now_s - DRIVE_STAGE_IDLE_S:
                 self._touched.pop(data_id)
@@ -341,54 +341,52 @@ class MemoryDrive:
     def _owned(self, data_id: bytes) -> bool:
         return data_id in self.catalog.staged or self.catalog.data(data_id) is not None
 
-    def _large(self, verb: verbs.Verb) -> tuple[verbs.Reply, bool]:
+    def _large(self, op: drive_ops.DriveOp) -> tuple[drive_ops.Reply, bool]:
         files, catalog = self.disk.files, self.catalog
-        match verb:
-            case verbs.StageOpen():
-                self.disk.need(len(verb.header))
-                self.stages[verb.data_id] = bytearray(verb.header)
-                self._touched[verb.data_id] = self._wall()
-            case verbs.StageWrite():
-                self.disk.need(verb.length)
-                stage = self._stage(verb.data_id)
-                self._touched[verb.data_id] = self._wall()
-                end = verb.offset + verb.length
+        match op:
+            case drive_ops.StageOpen():
+                self.disk.need(len(op.header))
+                self.stages[op.data_id] = bytearray(op.header)
+                self._touched[op.data_id] = self._wall()
+            case drive_ops.StageWrite():
+                self.disk.need(op.length)
+                stage = self._stage(op.data_id)
+                self._touched[op.data_id] = self._wall()
+                end = op.offset + op.length
                 if len(stage) < end:
                     stage.extend(bytes(end - len(stage)))
-                stage[verb.offset : end] = self._arena[
-                    verb.arena_offset : verb.arena_offset + verb.length
-                ]
-            case verbs.StageSync():
-                stage = self._stage(verb.data_id)
-                if len(stage) != verb.size:
-                    raise DriveError(DriveFault.BAD_REQUEST, f"{len(stage)} bytes, not {verb.size}")
-                files[verb.data_id] = self.stages.pop(verb.data_id)
-                catalog.add_staged(verb.data_id, verb.size)
-                return verbs.Done(), True
-            case verbs.StageDrop():
-                self.stages.pop(verb.data_id, None)
-                if verb.data_id in catalog.staged:
-                    self._drop_staged(verb.data_id)
-            case verbs.ShardRead():
-                at = verb.offset
-                for length, arena_offset in ((verb.length, verb.arena_offset), *verb.more):
-                    data = self._file(verb.data_id)[at : at + length]
+                stage[op.offset : end] = self._arena[op.arena_offset : op.arena_offset + op.length]
+            case drive_ops.StageSync():
+                stage = self._stage(op.data_id)
+                if len(stage) != op.size:
+                    raise DriveError(DriveFault.BAD_REQUEST, f"{len(stage)} bytes, not {op.size}")
+                files[op.data_id] = self.stages.pop(op.data_id)
+                catalog.add_staged(op.data_id, op.size)
+                return drive_ops.Done(), True
+            case drive_ops.StageDrop():
+                self.stages.pop(op.data_id, None)
+                if op.data_id in catalog.staged:
+                    self._drop_staged(op.data_id)
+            case drive_ops.ShardRead():
+                at = op.offset
+                for length, arena_offset in ((op.length, op.arena_offset), *op.more):
+                    data = self._file(op.data_id)[at : at + length]
                     self._arena[arena_offset : arena_offset + len(data)] = data
                     at += len(data)
-                return verbs.Count(at - verb.offset), False
-            case verbs.ShardCheck():
-                return self._check(verb), False
-            case verbs.IdentityRead():
-                return verbs.Blob(self.disk.identity), False
-            case verbs.IdentityWrite():
-                if verb.version >= self._identity_version:
-                    self.disk.need(len(verb.data))
-                    self.disk.identity = verb.data
-                    self._identity_version = verb.version
-            case verbs.ShardScan():
-                return self._scan(verb), False
-            case verbs.Check():
-                usage = verbs.Usage(
+                return drive_ops.Count(at - op.offset), False
+            case drive_ops.ShardCheck():
+                return self._check(op), False
+            case drive_ops.IdentityRead():
+                return drive_ops.Blob(self.disk.identity), False
+            case drive_ops.IdentityWrite():
+                if op.version >= self._identity_version:
+                    self.disk.need(len(op.data))
+                    self.disk.identity = op.data
+                    self._identity_version = op.version
+            case drive_ops.ShardScan():
+                return self._scan(op), False
+            case drive_ops.Check():
+                usage = drive_ops.Usage(
                     1 << 40,
                     1 << 39,
                     0,
@@ -402,23 +400,23 @@ class MemoryDrive:
                 return usage, False
             case _:
                 raise DriveError(DriveFault.BAD_REQUEST, "not for a formatted drive")
-        return verbs.Done(), False
+        return drive_ops.Done(), False
 
-    def _check(self, verb: verbs.ShardCheck) -> verbs.Reply:
-        if verb.data_id not in self.catalog.staged and self.catalog.data(verb.data_id) is None:
-            raise DriveError(DriveFault.NOT_FOUND, f"{verb.data_id.hex()} is not stored here")
-        data = self._file(verb.data_id)
-        if len(data) != verb.size:
-            raise DriveError(DriveFault.CORRUPT, f"{len(data)} bytes of {verb.size}")
-        if verb.deep:
-            check_frames(bytes(data), verb.data_id)
-        return verbs.Count(len(data))
+    def _check(self, op: drive_ops.ShardCheck) -> drive_ops.Reply:
+        if op.data_id not in self.catalog.staged and self.catalog.data(op.data_id) is None:
+            raise DriveError(DriveFault.NOT_FOUND, f"{op.data_id.hex()} is not stored here")
+        data = self._file(op.data_id)
+        if len(data) != op.size:
+            raise DriveError(DriveFault.CORRUPT, f"{len(data)} bytes of {op.size}")
+        if op.deep:
+            check_frames(bytes(data), op.data_id)
+        return drive_ops.Count(len(data))
 
-    def _scan(self, verb: verbs.ShardScan) -> verbs.Reply:
-        data = bytes(self._file(verb.data_id))
-        if verb.size and len(data) != verb.size:
-            raise DriveError(DriveFault.CORRUPT, f"{len(data)} bytes of {verb.size}")
-        return verbs.ShardScanned(*scan_frames(data, verb.data_id, verb.block, verb.max_bytes))
+    def _scan(self, op: drive_ops.ShardScan) -> drive_ops.Reply:
+        data = bytes(self._file(op.data_id))
+        if op.size and len(data) != op.size:
+            raise DriveError(DriveFault.CORRUPT, f"{len(data)} bytes of {op.size}")
+        return drive_ops.ShardScanned(*scan_frames(data, op.data_id, op.block, op.max_bytes))
 
     def _stage(self, data_id: bytes) -> bytearray:
         try:
@@ -434,7 +432,7 @@ class MemoryDrive:
 
 
 def check_frames(data: bytes, data_id: bytes) -> None:
-    """What node.runtime.drive.shards.whole does to a file, on bytes."""
+    """What node.storage_engine.shards.whole does to a file, on bytes."""
     scan_frames(data, data_id, 0, 1 << 62)
 
 
@@ -442,7 +440,7 @@ def scan_frames(data: bytes, data_id: bytes, block: int, max_bytes: int) -> tupl
     """The same to a piece of it."""
     import os
 
-    from node.runtime.drive.shards.whole import scan_blocks
+    from node.storage_engine.shards.whole import scan_blocks
 
     descriptor = os.memfd_create("shard")
     try:

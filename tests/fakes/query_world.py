@@ -8,12 +8,12 @@ import boto3
 from botocore.config import Config
 
 from node.guard.guard import Guard
+from node.iam_api.api import QueryApi
 from node.identity.openid import Issuers
 from node.identity.replica import Replica
+from node.identity.sealed_directory import Vault
 from node.identity.service import Identity
 from node.identity.uses import KeyUses
-from node.identity.vault import Vault
-from node.query.api import QueryApi
 from node.runtime.http import fetch
 from node.runtime.system import SystemClock, SystemRng
 from tests.fakes.s3_world import ROOT, ROOT_SECRET, FakeSettings, World

@@ -83,7 +83,7 @@ WRONG_FRAMING: tuple[tuple[bytes, ...], ...] = (
 _GOOD_QUERY = {"partNumber": "1", "uploadId": "{upload}"}
 _GOOD_HEADERS = {"x-amz-copy-source": f"/{BUCKET}/another-key"}
 _NEEDED_QUERY = dict.fromkeys(
-    (f"{verb}BucketInventoryConfiguration" for verb in ("Get", "Put", "Delete")), (("id", "i"),)
+    (f"{op}BucketInventoryConfiguration" for op in ("Get", "Put", "Delete")), (("id", "i"),)
 )
 _PREFLIGHT = (("origin", "https://a.example"), ("access-control-request-method", "PUT"))
 _NEEDED_HEADERS = {

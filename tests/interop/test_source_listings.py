@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from node.config.options import Remote, Secret
-from node.features.remote import RemoteBucket
 from node.migration.source_pages import SourcePages
+from node.remote_s3.client import RemoteBucket
 from node.runtime.http import Requests
 from node.runtime.system import SystemClock
 from tests.interop.source_data import set_versioning

@@ -12,16 +12,16 @@ from pathlib import Path
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol import register as reg
-from node.protocol import verbs
 from node.protocol.register import Entry, Register
-from node.runtime.drive.catalog.catalog import Catalog
-from node.runtime.drive.catalog.engine import Engine
-from node.runtime.drive.catalog.keys import Keys
-from node.runtime.drive.faults import DriveError
-from node.runtime.drive.layout import Space
+from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.engine import Engine
+from node.storage_engine.catalog.keys import Keys
+from node.storage_engine.faults import DriveError
+from node.storage_engine.layout import Space
 from tests.contract.drive_world import NO_RESERVE
 
 DRIVE = bytes(range(16))
@@ -69,59 +69,59 @@ class Oracle:
         other.keys, other.floor, other.let_go = dict(self.keys), self.floor, set(self.let_go)
         return other
 
-    def apply(self, verb: verbs.Verb) -> object:
-        before = {e.epoch for e in self.keys.get(verb.key, Register()).entries}  # type: ignore[union-attr]
-        answer = self._apply(verb)
-        after = {e.epoch for e in self.keys.get(verb.key, Register()).entries}  # type: ignore[union-attr]
+    def apply(self, op: drive_ops.DriveOp) -> object:
+        before = {e.epoch for e in self.keys.get(op.key, Register()).entries}  # type: ignore[union-attr]
+        answer = self._apply(op)
+        after = {e.epoch for e in self.keys.get(op.key, Register()).entries}  # type: ignore[union-attr]
         self.let_go |= before - after
         return answer
 
-    def _apply(self, verb: verbs.Verb) -> object:
-        key = verb.key  # type: ignore[union-attr]
+    def _apply(self, op: drive_ops.DriveOp) -> object:
+        key = op.key  # type: ignore[union-attr]
         state = self.keys.get(key, Register())
         answer: object = None
-        match verb:
-            case verbs.Commit():
-                got = rec.decode(verb.record)
+        match op:
+            case drive_ops.Commit():
+                got = rec.decode(op.record)
                 if got.epoch in self.let_go:
                     return True
-                entry = Entry(got.epoch, False, (verb.record, verb.shard))
+                entry = Entry(got.epoch, False, (op.record, op.shard))
                 state, answer = reg.commit(state, self.floor, got.base, entry)
-            case verbs.Fence():
-                state = reg.fence(state, verb.epoch)
-            case verbs.Decided():
-                state, _ = reg.decided(state, verb.epoch)
-            case verbs.Discard():
-                found = state.find(verb.epoch)
+            case drive_ops.Fence():
+                state = reg.fence(state, op.epoch)
+            case drive_ops.Decided():
+                state, _ = reg.decided(state, op.epoch)
+            case drive_ops.Discard():
+                found = state.find(op.epoch)
                 if found is None or not found.decided:
-                    state, _ = reg.discard(state, verb.epoch)
-            case verbs.Repair():
-                got = rec.decode(verb.record)
-                entry = Entry(got.epoch, True, (verb.record, verb.shard))
+                    state, _ = reg.discard(state, op.epoch)
+            case drive_ops.Repair():
+                got = rec.decode(op.record)
+                entry = Entry(got.epoch, True, (op.record, op.shard))
                 state, _, answer = reg.repair(state, self.floor, entry)
-            case verbs.Collect():
-                found = state.find(verb.epoch)
+            case drive_ops.Collect():
+                found = state.find(op.epoch)
                 if found and rec.decode(found.payload[0]).kind == rec.Kind.TOMBSTONE:
-                    after, self.floor = reg.collect(state, self.floor, verb.epoch)
+                    after, self.floor = reg.collect(state, self.floor, op.epoch)
                     if after is None:
                         self.keys.pop(key, None)
                         return None
         self.keys[key] = state
         return answer
 
-    def answer(self, key: bytes) -> verbs.State:
+    def answer(self, key: bytes) -> drive_ops.State:
         state = self.keys.get(key, Register())
         entries = tuple(
-            verbs.HeldEntry(
+            drive_ops.HeldEntry(
                 e.epoch, rec.decode(e.payload[0]).base, e.decided, e.payload[0], e.payload[1]
             )
             for e in state.entries
         )
-        return verbs.State(reg.highest_answered(state, self.floor), self.floor, entries)
+        return drive_ops.State(reg.highest_answered(state, self.floor), self.floor, entries)
 
 
 @st.composite
-def messages(draw: st.DrawFn) -> verbs.Verb:
+def messages(draw: st.DrawFn) -> drive_ops.DriveOp:
     key = draw(st.sampled_from(KEYS))
     of = draw(st.sampled_from(EPOCHS))
     kind = draw(st.integers(0, 11))
@@ -130,16 +130,16 @@ def messages(draw: st.DrawFn) -> verbs.Verb:
     tombstone = of[-1] == 2 and ep.number(of) % 2 == 0
     shard = b"" if tombstone else (LARGE if ep.number(of) % 3 == 0 else SMALL)
     if kind < 5:
-        return verbs.Commit(key, record(of, base, tombstone=tombstone, shard=shard), shard)
+        return drive_ops.Commit(key, record(of, base, tombstone=tombstone, shard=shard), shard)
     if kind < 7:
-        return verbs.Decided(key, of)
+        return drive_ops.Decided(key, of)
     if kind == 7:
-        return verbs.Fence(key, of)
+        return drive_ops.Fence(key, of)
     if kind == 8:
-        return verbs.Discard(key, of)
+        return drive_ops.Discard(key, of)
     if kind == 9:
-        return verbs.Repair(key, record(of, base, tombstone=tombstone, shard=shard), shard)
-    return verbs.Collect(key, of)
+        return drive_ops.Repair(key, record(of, base, tombstone=tombstone, shard=shard), shard)
+    return drive_ops.Collect(key, of)
 
 
 class Drive:
@@ -153,14 +153,14 @@ class Drive:
         self.engine = Engine(str(self.path / "catalog"))
         self.catalog = Catalog(self.engine, DRIVE, lambda: 1000.0)
         self.keys = Keys(self.catalog, Space(str(self.path), NO_RESERVE))
-        self.verbs: dict[type, Callable[..., tuple[verbs.Reply, bool]]] = {
-            verbs.Read: self.keys.read,
-            verbs.Commit: self.keys.commit,
-            verbs.Fence: self.keys.fence,
-            verbs.Decided: self.keys.decided,
-            verbs.Discard: self.keys.discard,
-            verbs.Repair: self.keys.repair,
-            verbs.Collect: self.keys.collect,
+        self.verbs: dict[type, Callable[..., tuple[drive_ops.Reply, bool]]] = {
+            drive_ops.Read: self.keys.read,
+            drive_ops.Commit: self.keys.commit,
+            drive_ops.Fence: self.keys.fence,
+            drive_ops.Decided: self.keys.decided,
+            drive_ops.Discard: self.keys.discard,
+            drive_ops.Repair: self.keys.repair,
+            drive_ops.Collect: self.keys.collect,
         }
         self.synced = self.log_sizes()
 
@@ -197,8 +197,8 @@ def drive() -> Iterator[Drive]:
         shutil.rmtree(root)
 
 
-def states(one: Drive) -> dict[bytes, verbs.Reply]:
-    return {key: one.keys.read(verbs.Read(key, True))[0] for key in KEYS}
+def states(one: Drive) -> dict[bytes, drive_ops.Reply]:
+    return {key: one.keys.read(drive_ops.Read(key, True))[0] for key in KEYS}
 
 
 def buried(one: Drive) -> int:
@@ -213,29 +213,29 @@ QUIET = settings(
 )
 
 
-def step(one: Drive, oracle: Oracle, verb: verbs.Verb) -> None:
-    expected = oracle.apply(verb)
+def step(one: Drive, oracle: Oracle, op: drive_ops.DriveOp) -> None:
+    expected = oracle.apply(op)
     try:
-        reply, _ = one.verbs[type(verb)](verb)
+        reply, _ = one.verbs[type(op)](op)
     except DriveError:
-        assert isinstance(verb, verbs.Discard | verbs.Collect)
+        assert isinstance(op, drive_ops.Discard | drive_ops.Collect)
         return
-    if isinstance(verb, verbs.Commit):
-        assert isinstance(reply, verbs.Committed)
+    if isinstance(op, drive_ops.Commit):
+        assert isinstance(reply, drive_ops.Committed)
         assert reply.accepted == expected
-        assert reply.highest == oracle.answer(verb.key).highest
-    elif isinstance(verb, verbs.Repair):
-        assert reply == verbs.RepairDone(expected)  # type: ignore[arg-type]
+        assert reply.highest == oracle.answer(op.key).highest
+    elif isinstance(op, drive_ops.Repair):
+        assert reply == drive_ops.RepairDone(expected)  # type: ignore[arg-type]
 
 
 @QUIET
 @given(batches, st.sets(st.integers(0, 13)))
-def test_it_is_the_register(script: list[list[verbs.Verb]], reopen: set[int]) -> None:
+def test_it_is_the_register(script: list[list[drive_ops.DriveOp]], reopen: set[int]) -> None:
     oracle = Oracle()
     with drive() as one:
         for index, batch in enumerate(script):
-            for verb in batch:
-                step(one, oracle, verb)
+            for op in batch:
+                step(one, oracle, op)
                 assert states(one) == {key: oracle.answer(key) for key in KEYS}
                 assert one.catalog.tombstones == buried(one)
             one.catalog.write_out()
@@ -246,26 +246,26 @@ def test_it_is_the_register(script: list[list[verbs.Verb]], reopen: set[int]) ->
             assert states(one) == {key: oracle.answer(key) for key in KEYS}
 
 
-def _twice_around_a_collection() -> list[list[verbs.Verb]]:
+def _twice_around_a_collection() -> list[list[drive_ops.DriveOp]]:
     """A delete comes again after its tombstone has gone: yes, and the highest epoch is the floor that it left."""
     key, of = KEYS[0], epoch(2, 2)
-    commit = verbs.Commit(key, record(of, epoch(1, 1), tombstone=True, shard=b""))
-    return [[commit, verbs.Decided(key, of), verbs.Collect(key, of), commit]]
+    commit = drive_ops.Commit(key, record(of, epoch(1, 1), tombstone=True, shard=b""))
+    return [[commit, drive_ops.Decided(key, of), drive_ops.Collect(key, of), commit]]
 
 
 @QUIET
 @given(batches, st.sets(st.integers(0, 13)), st.floats(0, 1))
 @example(_twice_around_a_collection(), set(), 0.0)
 def test_power_off_leaves_a_prefix_with_all_that_was_synced(
-    script: list[list[verbs.Verb]], flushes: set[int], torn: float
+    script: list[list[drive_ops.DriveOp]], flushes: set[int], torn: float
 ) -> None:
     oracle = Oracle()
     with drive() as one:
         history = [oracle.copy()]
         kept = 0
         for index, batch in enumerate(script):
-            for verb in batch:
-                step(one, oracle, verb)
+            for op in batch:
+                step(one, oracle, op)
             one.catalog.write_out()
             history.append(oracle.copy())
             if index in flushes:
@@ -281,7 +281,7 @@ def test_power_off_leaves_a_prefix_with_all_that_was_synced(
 @QUIET
 @given(batches)
 def test_an_answer_waits_exactly_while_what_it_names_could_be_forgotten(
-    script: list[list[verbs.Verb]],
+    script: list[list[drive_ops.DriveOp]],
 ) -> None:
     """After a batch of which nothing was synced: a key's answer goes at once only if a power-off keeps its
     epochs and top (flags may go)."""
@@ -290,11 +290,11 @@ def test_an_answer_waits_exactly_while_what_it_names_could_be_forgotten(
         one.flush()
         durable = oracle.copy()
         for batch in script:
-            for verb in batch:
-                step(one, oracle, verb)
+            for op in batch:
+                step(one, oracle, op)
             for key in KEYS:
-                reply, waits = one.keys.read(verbs.Read(key))
-                assert isinstance(reply, verbs.State)
+                reply, waits = one.keys.read(drive_ops.Read(key))
+                assert isinstance(reply, drive_ops.State)
                 before = durable.answer(key)
                 known = {e.epoch for e in before.entries}
                 new = {e.epoch for e in reply.entries} - known
@@ -304,7 +304,7 @@ def test_an_answer_waits_exactly_while_what_it_names_could_be_forgotten(
             one.flush()
             durable = oracle.copy()
             for key in KEYS:
-                assert not one.keys.read(verbs.Read(key))[1]
+                assert not one.keys.read(drive_ops.Read(key))[1]
 
 
 # ---- records that share their data -------------------------------------------------------------------------
@@ -338,22 +338,22 @@ def test_a_file_lives_as_long_as_any_record_names_it(steps: list[tuple[str, byte
             data_id = FILES[ep.number(of) // 3 % 2]
             base = epoch(ep.number(of) - 1, 1) if ep.number(of) > 1 else ep.ZERO
             there = one.catalog.data(data_id) is not None or data_id in one.catalog.staged
-            verb: verbs.Verb
+            op: drive_ops.DriveOp
             match what:
                 case "stage":
                     one.catalog.add_staged(data_id, 3)
                     continue
                 case "commit":
-                    verb = verbs.Commit(key, _described(of, base, data_id))
+                    op = drive_ops.Commit(key, _described(of, base, data_id))
                 case "repair":
-                    verb = verbs.Repair(key, _described(of, base, data_id))
+                    op = drive_ops.Repair(key, _described(of, base, data_id))
                 case "decided":
-                    verb = verbs.Decided(key, of)
+                    op = drive_ops.Decided(key, of)
                 case _:
-                    verb = verbs.Discard(key, of)
+                    op = drive_ops.Discard(key, of)
             held = {e.epoch for e in one.catalog.load(key).entries}
             try:
-                one.verbs[type(verb)](verb)
+                one.verbs[type(op)](op)
             except DriveError:
                 assert what == "discard" or not there
             named = [rec.decode(e.payload.record) for e in one.catalog.load(key).entries]

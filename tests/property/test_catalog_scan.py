@@ -12,15 +12,15 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
-from node.protocol import verbs
-from node.runtime.drive.catalog import rows
-from node.runtime.drive.catalog.catalog import Catalog
-from node.runtime.drive.catalog.engine import Engine
-from node.runtime.drive.catalog.keys import Keys
-from node.runtime.drive.catalog.scans import Scans
-from node.runtime.drive.layout import Space
+from node.storage_engine.catalog import rows
+from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.engine import Engine
+from node.storage_engine.catalog.keys import Keys
+from node.storage_engine.catalog.scans import Scans
+from node.storage_engine.layout import Space
 from tests.contract.drive_world import NO_RESERVE
 
 OBJECT, TOMBSTONE, UNDECIDED = "object", "tombstone", "undecided"
@@ -59,22 +59,20 @@ class Listing:
                 epoch=epoch, base=ep.ZERO, kind=rec.Kind.OBJECT, mtime_ns=7, size=len(key), etag=key
             )
         name = rec.catalog_key(bucket, key)
-        self.keys.commit(verbs.Commit(name, rec.encode(record)))
+        self.keys.commit(drive_ops.Commit(name, rec.encode(record)))
         if kind != UNDECIDED:
-            self.keys.decided(verbs.Decided(name, epoch))
+            self.keys.decided(drive_ops.Decided(name, epoch))
 
-    def pages(self, verb: verbs.Scan) -> list[verbs.Listed]:
+    def pages(self, op: drive_ops.Scan) -> list[drive_ops.Listed]:
         """All pages, each taken up after the last entry of the one before."""
-        found: list[verbs.Listed] = []
-        after = verb.after
+        found: list[drive_ops.Listed] = []
+        after = op.after
         while True:
             page, _ = self.scans.scan(
-                verbs.Scan(
-                    verb.bucket, verb.prefix, after, verb.delimiter, verb.limit, verb.records
-                )
+                drive_ops.Scan(op.bucket, op.prefix, after, op.delimiter, op.limit, op.records)
             )
-            assert isinstance(page, verbs.Page)
-            assert len(page.entries) <= verb.limit + 1
+            assert isinstance(page, drive_ops.Page)
+            assert len(page.entries) <= op.limit + 1
             found.extend(page.entries)
             if not page.more:
                 return found
@@ -128,54 +126,56 @@ def test_pages_put_together_are_the_model(
     listing: Listing, keys: dict[str, str], prefix: str, delimiter: str, after: str, limit: int
 ) -> None:
     bucket = listing.bucket(keys)
-    verb = verbs.Scan(bucket, prefix.encode(), after.encode(), delimiter.encode(), limit, True)
-    found = listing.pages(verb)
-    expected = model(keys, verb.prefix, verb.after, verb.delimiter)
+    op = drive_ops.Scan(bucket, prefix.encode(), after.encode(), delimiter.encode(), limit, True)
+    found = listing.pages(op)
+    expected = model(keys, op.prefix, op.after, op.delimiter)
     assert [(e.key, e.kind, e.decided) for e in found] == expected
     for entry in found:
         if entry.kind == 1:
             assert (entry.size, entry.mtime_ns) == (len(entry.key.decode()), 7)
             assert rec.decode(entry.record).etag == entry.etag == entry.key.decode()
-    page, _ = listing.scans.scan(verb)
-    assert isinstance(page, verbs.Page)
-    same, _ = listing.scans.scan(rec.replace(verb, known=verbs.digest(page)))
-    assert isinstance(same, verbs.Same)
+    page, _ = listing.scans.scan(op)
+    assert isinstance(page, drive_ops.Page)
+    same, _ = listing.scans.scan(rec.replace(op, known=drive_ops.digest(page)))
+    assert isinstance(same, drive_ops.Same)
 
 
 def test_a_page_is_the_same_only_with_the_same_writes(listing: Listing) -> None:
     here, there = {"a": OBJECT, "b": UNDECIDED, "c": TOMBSTONE}, {"a": OBJECT, "b": OBJECT}
     pages = []
     for keys in (here, there, here | {"d": OBJECT}):
-        page, _ = listing.scans.scan(verbs.Scan(listing.bucket(keys)))
-        assert isinstance(page, verbs.Page)
+        page, _ = listing.scans.scan(drive_ops.Scan(listing.bucket(keys)))
+        assert isinstance(page, drive_ops.Page)
         pages.append(page)
     bucket = f"bucket{listing.number:05d}"
-    more = verbs.Page(pages[-1].entries, True)
+    more = drive_ops.Page(pages[-1].entries, True)
     for other in (*pages[:-1], more):
-        answer, _ = listing.scans.scan(verbs.Scan(bucket, known=verbs.digest(other)))
+        answer, _ = listing.scans.scan(drive_ops.Scan(bucket, known=drive_ops.digest(other)))
         assert answer == pages[-1]
 
 
 def test_a_page_of_the_census_is_the_same_only_with_the_same_writes(listing: Listing) -> None:
     keys = {"a": OBJECT, "b": UNDECIDED, "c": TOMBSTONE}
     older, start = (listing.bucket(keys).encode() for _ in range(2))
-    other, _ = listing.scans.entries(verbs.Entries(older))
-    page, _ = listing.scans.entries(verbs.Entries(start))
-    assert isinstance(page, verbs.RawPage) and isinstance(other, verbs.RawPage)
+    other, _ = listing.scans.entries(drive_ops.Entries(older))
+    page, _ = listing.scans.entries(drive_ops.Entries(start))
+    assert isinstance(page, drive_ops.RawPage) and isinstance(other, drive_ops.RawPage)
     for known, same in (
         (page, True),
-        (verbs.RawPage(page.entries, page.floor, True), False),
-        (verbs.RawPage(page.entries[:-1], page.floor, False), False),
+        (drive_ops.RawPage(page.entries, page.floor, True), False),
+        (drive_ops.RawPage(page.entries[:-1], page.floor, False), False),
         (other, False),
     ):
-        answer, _ = listing.scans.entries(verbs.Entries(start, known=verbs.raw_digest(known)))
-        assert isinstance(answer, verbs.RawPage) and answer.same == same
+        answer, _ = listing.scans.entries(
+            drive_ops.Entries(start, known=drive_ops.raw_digest(known))
+        )
+        assert isinstance(answer, drive_ops.RawPage) and answer.same == same
         assert answer.entries == (() if same else page.entries)
         assert answer.floor == page.floor
-    first, _ = listing.scans.entries(verbs.Entries(start, 2))
-    assert isinstance(first, verbs.RawPage) and first.more
-    again, _ = listing.scans.entries(verbs.Entries(start, 2, known=verbs.raw_digest(first)))
-    assert isinstance(again, verbs.RawPage) and again.same
+    first, _ = listing.scans.entries(drive_ops.Entries(start, 2))
+    assert isinstance(first, drive_ops.RawPage) and first.more
+    again, _ = listing.scans.entries(drive_ops.Entries(start, 2, known=drive_ops.raw_digest(first)))
+    assert isinstance(again, drive_ops.RawPage) and again.same
 
     # A row that rotted is not the write that it was.
     key = page.entries[0].key
@@ -183,19 +183,19 @@ def test_a_page_of_the_census_is_the_same_only_with_the_same_writes(listing: Lis
     value = engine.get(rows.REGISTER + key)
     assert value is not None
     engine.write({rows.REGISTER + key: value[:-9] + bytes((value[-9] ^ 1,)) + value[-8:]}, {})
-    rotten, _ = listing.scans.entries(verbs.Entries(start, known=verbs.raw_digest(page)))
-    assert isinstance(rotten, verbs.RawPage) and not rotten.same
+    rotten, _ = listing.scans.entries(drive_ops.Entries(start, known=drive_ops.raw_digest(page)))
+    assert isinstance(rotten, drive_ops.RawPage) and not rotten.same
     assert (rotten.entries[0].key, rotten.entries[0].newest) == (key, b"")
 
 
 def test_the_census_walk_and_what_is_pending_come_in_pages(listing: Listing) -> None:
     bucket = listing.bucket({f"k{i}": UNDECIDED if i % 3 else OBJECT for i in range(20)})
     start = bucket.encode() + b"\0"
-    walked: list[verbs.RawEntry] = []
+    walked: list[drive_ops.RawEntry] = []
     after = start
     while not walked or walked[-1].key < start + b"k9":
-        page, _ = listing.scans.entries(verbs.Entries(after, 7))
-        assert isinstance(page, verbs.RawPage)
+        page, _ = listing.scans.entries(drive_ops.Entries(after, 7))
+        assert isinstance(page, drive_ops.RawPage)
         walked.extend(page.entries)
         after = page.entries[-1].key
     mine = {e.key[len(start) :].decode(): e for e in walked if e.key.startswith(start)}
@@ -204,13 +204,13 @@ def test_the_census_walk_and_what_is_pending_come_in_pages(listing: Listing) -> 
     assert {k for k, e in mine.items() if not e.decided} == {f"k{i}" for i in range(20) if i % 3}
 
     queued = rec.catalog_key(bucket, "k0")
-    listing.keys.enqueue(verbs.Enqueue(queued, mine["k0"].newest, (4, 2)))
-    listing.keys.enqueue(verbs.Enqueue(queued, mine["k0"].newest, (3,)))
-    pending: list[verbs.PendingEntry] = []
+    listing.keys.enqueue(drive_ops.Enqueue(queued, mine["k0"].newest, (4, 2)))
+    listing.keys.enqueue(drive_ops.Enqueue(queued, mine["k0"].newest, (3,)))
+    pending: list[drive_ops.PendingEntry] = []
     after = start
     while True:
-        one, _ = listing.scans.pending(verbs.Pending(after, 3))
-        assert isinstance(one, verbs.PendingPage)
+        one, _ = listing.scans.pending(drive_ops.Pending(after, 3))
+        assert isinstance(one, drive_ops.PendingPage)
         pending.extend(one.entries)
         if not one.more:
             break
@@ -221,8 +221,8 @@ def test_the_census_walk_and_what_is_pending_come_in_pages(listing: Listing) -> 
     }
     assert [(e.key, e.missed) for e in ours if e.decided] == [(queued, (2, 3, 4))]
     depth = one.depth_repair
-    listing.keys.repaired(verbs.Repaired(queued, mine["k0"].newest))
-    listing.keys.repaired(verbs.Repaired(queued, mine["k0"].newest))
-    after_repair, _ = listing.scans.pending(verbs.Pending(start, 100))
-    assert isinstance(after_repair, verbs.PendingPage)
+    listing.keys.repaired(drive_ops.Repaired(queued, mine["k0"].newest))
+    listing.keys.repaired(drive_ops.Repaired(queued, mine["k0"].newest))
+    after_repair, _ = listing.scans.pending(drive_ops.Pending(start, 100))
+    assert isinstance(after_repair, drive_ops.PendingPage)
     assert after_repair.depth_repair == depth - 1

@@ -34,8 +34,8 @@ from iam.model import (
 )
 from iam.signer import sign_headers
 from node.guard.guard import Guard
+from node.iam_api.api import QueryApi
 from node.identity.openid import Issuers
-from node.query.api import QueryApi
 from node.runtime.http import fetch
 from tests.fakes.s3_world import FakeMetrics
 from tests.fakes.virtual_time import SeededRng, run_virtual

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from node.protocol import epoch as ep
 from node.protocol import register as reg
-from node.protocol.judge import Answer, Held, Outcome, judge
+from node.protocol.read_rules import Answer, Held, Outcome, judge
 from node.protocol.register import Entry, Register, Repaired
 from tests.model.commit_model import INIT, YES, Model
 

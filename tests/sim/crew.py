@@ -12,10 +12,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from node.app.crew import letters
-from node.app.crew.overheard import Silent
 from node.app.worker import Worker
 from node.app.worker_process import NoPeers
+from node.app.workers import letters
+from node.app.workers.overheard import Silent
 from node.errors import HoldfastError, TargetFailed
 from node.rpc.errors import decode_error, encode_error
 from node.runtime.arena import Arena
@@ -30,7 +30,7 @@ _FORK_S = 0.05  # from the question for a worker to its first line of code
 
 
 class SimLine:
-    """node.app.crew.channel.Line: one end, in its life."""
+    """node.app.workers.channel.Line: one end, in its life."""
 
     def __init__(self, life: Life, handlers: Mapping[int, Callable[[bytes], Any]]) -> None:
         self.life = life
@@ -116,7 +116,7 @@ def _told(error: BaseException) -> HoldfastError:
 
 
 class SimSharedDrive:
-    """node.store.drive_gate.DriveService of a worker."""
+    """node.drives.gate.DriveService of a worker."""
 
     def __init__(self, node: SimDriveProcess, life: Life, number: int, arena: Arena) -> None:
         self.on_change: Callable[[bool], None] | None = None
@@ -169,7 +169,7 @@ class SimSharedDrive:
 
 
 class SimHired:
-    """node.app.crew.workplace.Hired."""
+    """node.app.workers.workplace.Hired."""
 
     def __init__(self, line: SimLine, life: Life) -> None:
         self.line, self.life = line, life
@@ -183,7 +183,7 @@ class SimHired:
 
 
 class SimWorkplace:
-    """node.app.crew.workplace.Workplace of one life of a node."""
+    """node.app.workers.workplace.Workplace of one life of a node."""
 
     def __init__(self, world: World, box: Box, life: Life, drives: list[SimDriveProcess]) -> None:
         self._world, self._box, self._life, self._drives = world, box, life, drives

@@ -22,18 +22,18 @@ from unittest import mock
 
 from node import limits
 from node.errors import HoldfastError, Shed, TargetFailed
-from node.protocol.verbs import DriveFault
+from node.protocol.drive_ops import DriveFault
 from node.runtime.arena import Arena
-from node.runtime.drive import layout, serve, store
-from node.runtime.drive.catalog import watermarks
-from node.runtime.drive.catalog.catalog import Catalog
-from node.runtime.drive.catalog.syncer import Encoded
-from node.runtime.drive.faults import DriveError
-from node.runtime.drive.inbox import HEAD, Message
-from node.runtime.drive.serve import Server
-from node.runtime.drive.shards import direct, files, remains, sweep, vectors, whole
-from node.runtime.drive.store import DriveOptions
-from node.runtime.drive.witness import Witness
+from node.storage_engine import layout, serve, store
+from node.storage_engine.catalog import watermarks
+from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.syncer import Encoded
+from node.storage_engine.faults import DriveError
+from node.storage_engine.inbox import HEAD, Message
+from node.storage_engine.serve import Server
+from node.storage_engine.shards import direct, files, remains, sweep, vectors, whole
+from node.storage_engine.store import DriveOptions
+from node.storage_engine.witness import Witness
 from tests.fakes.memory_drive import MemoryEngine
 from tests.sim.filesystem import Disk, FileSystem, SimOpen, SimOs
 from tests.sim.loop import Life, current_life
@@ -96,7 +96,7 @@ class Log(MemoryEngine):
 
 
 class SimEngine:
-    """node.runtime.drive.catalog.engine.Engine on the disk at a path."""
+    """node.storage_engine.catalog.engine.Engine on the disk at a path."""
 
     damage = ""  # rows rot one by one here, never a whole block
 
@@ -149,7 +149,7 @@ class SimEngine:
 
 
 class SimSyncer:
-    """node.runtime.drive.catalog.syncer.Syncer with timers in place of its thread."""
+    """node.storage_engine.catalog.syncer.Syncer with timers in place of its thread."""
 
     is_quick = False  # every flush takes its time here
 
@@ -315,7 +315,7 @@ class SimDrive:
 
 
 class SimDriveProcess:
-    """node.store.drive_gate.DriveService: the node's end, and the process behind it."""
+    """node.drives.gate.DriveService: the node's end, and the process behind it."""
 
     def __init__(
         self, drive: SimDrive, arena: Arena, owner: Life, *, unlink_after_s: float

@@ -17,10 +17,10 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import TYPE_CHECKING
 
+from node.drives.gate import operation_of
 from node.limits import DRIVE_LAZY_SYNC_S, DRIVE_RECALL_S
+from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol import verbs
-from node.store.drive_gate import operation_of
 from tests.sim.history import Kind
 from tests.sim.nemesis import let_go
 from tests.sim.watch import collect_tombstones
@@ -152,7 +152,7 @@ def _dark_at_commit(world: World, writer: int, numbers: tuple[int, ...]) -> Iter
     """The others lose power while the writer's first commit is on its way to them."""
 
     def cut(number: int, _drive: SimDrive, frame: bytes) -> None:
-        if number == writer and operation_of(frame[16:]) == verbs.Commit.__name__:
+        if number == writer and operation_of(frame[16:]) == drive_ops.Commit.__name__:
             world.on_verb = lambda number, drive, frame: None
             for each in numbers:
                 world.power_off(each)

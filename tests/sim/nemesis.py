@@ -15,8 +15,8 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from locks.messages import ForceRelease, encode
-from node.protocol import verbs
-from node.store.drive_gate import operation_of
+from node.drives.gate import operation_of
+from node.protocol import drive_ops
 from tests.sim.filesystem import Disk
 from tests.sim.loop import Life
 
@@ -171,7 +171,7 @@ async def frozen_lock_holder(harm: Harm) -> None:
 
     def freeze(n: int, _drive: SimDrive, frame: bytes) -> None:
         nonlocal armed
-        if armed and n == number and operation_of(frame[16:]) == verbs.Commit.__name__:
+        if armed and n == number and operation_of(frame[16:]) == drive_ops.Commit.__name__:
             armed = False
             world.freeze(number)
             # Long enough to be passed over; now and then so short that its links still stand.

@@ -2,7 +2,7 @@
 
     peer    a method that a node asks of another (node.rpc.methods): its handler says nothing
     stream  messages of one kind of wire stream (links, uploads, downloads): sent, never received
-    drive   a verb (node.protocol.verbs): the drive's process has it and says nothing
+    drive   a verb (node.protocol.drive_ops): the drive's process has it and says nothing
     cpu     work handed to threads: never done
 
 What is silenced is kept. `speak` lets all of it go on, as late as that is: an answer that nobody waits for
@@ -19,8 +19,8 @@ from dataclasses import dataclass
 from typing import Any
 from unittest import mock
 
+from node.drives.gate import NO_DRIVE, operation_of
 from node.rpc.methods import Method
-from node.store.drive_gate import NO_DRIVE, operation_of
 from tests.sim import world as worlds
 from tests.sim.drive import SimDriveProcess
 from tests.sim.loop import current_life

@@ -12,15 +12,15 @@ from typing import Any
 from unittest import mock
 
 from locks.driver import HeldLock
-from node.protocol import judge as judging
+from node.protocol import drive_ops
+from node.protocol import read_rules as judging
 from node.protocol import register as registers
-from node.protocol import verbs
-from node.protocol.judge import Answer, Outcome, Verdict
+from node.protocol.read_rules import Answer, Outcome, Verdict
 from node.protocol.register import Entry, Register
 from node.quorum import lookup
-from node.runtime.drive.catalog.let_go import LetGo
-from node.runtime.drive.catalog.syncer import Encoded
-from node.runtime.drive.store import Store
+from node.storage_engine.catalog.let_go import LetGo
+from node.storage_engine.catalog.syncer import Encoded
+from node.storage_engine.store import Store
 from tests.sim.drive import SimSyncer
 
 
@@ -48,12 +48,12 @@ def _commit_alone(
 _rules_commit = registers.commit
 
 
-def _fence_in_words(self: Store, verb: object) -> tuple[verbs.Reply, bool] | None:
+def _fence_in_words(self: Store, op: object) -> tuple[drive_ops.Reply, bool] | None:
     """Answers as if it had promised, and forgets it. Not in Keys: a drive that is open has its methods bound."""
-    if not isinstance(verb, verbs.Fence):
-        return _rules_small(self, verb)
-    state, waits = _rules_small(self, verbs.Read(verb.key))
-    return verbs.State(max(state.highest, verb.epoch), state.floor, state.entries), waits
+    if not isinstance(op, drive_ops.Fence):
+        return _rules_small(self, op)
+    state, waits = _rules_small(self, drive_ops.Read(op.key))
+    return drive_ops.State(max(state.highest, op.epoch), state.floor, state.entries), waits
 
 
 _rules_small = Store.small

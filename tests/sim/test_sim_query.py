@@ -1,6 +1,6 @@
 """Every action of the IAM and STS APIs ends in time though nothing that a node asks ever answers.
 
-The actions and their parameters are those of node/query/actions.py: a new one is asked without being named here.
+The actions and their parameters are those of node/iam_api/actions.py: a new one is asked without being named here.
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ import json
 from urllib.parse import urlencode
 
 from node.guard.policy import ADMIN
+from node.iam_api.actions import ACTIONS
+from node.iam_api.shapes import Action
 from node.limits import KEY_USE_PAUSE_S
-from node.query.actions import ACTIONS
-from node.query.shapes import Action
 from tests.sim.client import Answer, Client
 from tests.sim.silence import Silence, ports
 from tests.sim.world import World, simulate

@@ -9,8 +9,8 @@ from locks.errors import LockError
 from locks.messages import LockMode
 from node.errors import HoldfastError
 from node.limits import LOCK_LEASE_S
+from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol import verbs
 from node.protocol.record import Kind
 from node.quorum.sets import SetView
 
@@ -98,7 +98,7 @@ async def collect_tombstones(world: World) -> None:
                 box = world.boxes[number]
                 if box.serving and box.life is not None and box.node is not None:
                     ask = box.node.gate.ask(
-                        drive_id, verbs.Collect(key, epoch), deadline=world.now + 2.0
+                        drive_id, drive_ops.Collect(key, epoch), deadline=world.now + 2.0
                     )
                     box.life.spawn(_quietly(ask))
             world.faults["tombstone collected"] += 1

@@ -50,10 +50,10 @@ from node.app.machine import Machine
 from node.config.options import Secret
 from node.config.settings import Settings
 from node.config.volumes import Volume
+from node.drives.gate import DriveState
 from node.guard.breaker import BreakerState
 from node.limits import MIB
 from node.runtime.shutdown import Ending
-from node.store.drive_gate import DriveState
 from tests.fakes.virtual_time import SeededRng
 from tests.sim.client import Client
 from tests.sim.crew import SimLine, SimWorkplace

@@ -12,8 +12,8 @@ from node.cluster.forming import Forming
 from node.config.options import Secret
 from node.config.settings import Settings
 from node.config.volumes import node_names, parse_volumes
+from node.drives.format import Format, decode_format
 from node.errors import DriveFailed, HoldfastError
-from node.store.format import Format, decode_format
 from tests.fakes.virtual_time import SeededRng
 
 T = TypeVar("T")

@@ -12,9 +12,9 @@ from node.buckets.documents import Document, DocumentConflict
 from node.errors import HoldfastError, QuorumLost
 from node.guard.guard import Guard
 from node.identity.replica import Replica, announcement, applied
+from node.identity.sealed_directory import Keks, Vault
 from node.identity.service import Identity
 from node.identity.uses import KeyUses
-from node.identity.vault import Keks, Vault
 from node.runtime.ports import Clock
 from tests.fakes.virtual_time import LoopClock, SeededRng
 

@@ -16,9 +16,9 @@ from node.cluster.pools import CAPACITY, FREE, LEVEL, LISTED, REVISION, Pools
 from node.cluster.topology import Topology, build_topology
 from node.config.levels import NEWEST
 from node.config.volumes import digest_of
+from node.drives.format import Format
 from node.errors import Unavailable
 from node.status.pools import change as change_of
-from node.store.format import Format
 from tests.fakes.virtual_time import SeededRng
 from tests.unit.forming_world import KeptLog, SteppedClock, World
 

@@ -17,9 +17,9 @@ from hypothesis import strategies as st
 from node.app.audited import Audited
 from node.config.settings import WrongConfig, load
 from node.errors import Unavailable
-from node.features.audit_log import AuditLog, Outbox, PlainFile, to_syslog
 from node.limits import AUDIT_BATCH_BYTES, AUDIT_LINE_BYTES, AUDIT_WAITING_BYTES
 from node.observe import audit as present
+from node.observe.audit_log import AuditLog, Outbox, PlainFile, to_syslog
 from node.runtime.system import SystemClock
 from tests.fakes.waiting import until
 
@@ -161,7 +161,7 @@ def test_a_target_that_may_be_silent_needs_an_outbox() -> None:
 
 
 class Log:
-    """Of node.features.audit_log.AuditLog what requests see."""
+    """Of node.observe.audit_log.AuditLog what requests see."""
 
     refuses = True
 

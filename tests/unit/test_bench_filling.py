@@ -5,14 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 
 from bench.filling import fill
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
-from node.protocol import verbs
-from node.runtime.drive.catalog.catalog import Catalog
-from node.runtime.drive.catalog.engine import Engine
-from node.runtime.drive.catalog.keys import Keys
-from node.runtime.drive.catalog.scans import Scans
-from node.runtime.drive.layout import Space
+from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.engine import Engine
+from node.storage_engine.catalog.keys import Keys
+from node.storage_engine.catalog.scans import Scans
+from node.storage_engine.layout import Space
 from tests.contract.drive_world import NO_RESERVE
 
 DRIVE = bytes(range(16))
@@ -28,21 +28,23 @@ def test_a_filled_bucket_is_listed_and_counted(tmp_path: Path) -> None:
     record = rec.Record(epoch=epoch, base=ep.ZERO, kind=rec.Kind.OBJECT, mtime_ns=7, owner="me")
     name = rec.catalog_key("bucket", "k0")
     keys = Keys(catalog, Space(str(tmp_path), NO_RESERVE))
-    keys.commit(verbs.Commit(name, rec.encode(record)))
-    keys.decided(verbs.Decided(name, epoch))
+    keys.commit(drive_ops.Commit(name, rec.encode(record)))
+    keys.decided(drive_ops.Decided(name, epoch))
     catalog.write_out()
     catalog.engine.close()
 
     fill(tmp_path, "bucket", "k0", [f"k{n}" for n in range(1, 4)])
 
     catalog = opened(tmp_path)
-    page, _ = Scans(catalog).scan(verbs.Scan("bucket"))
-    assert isinstance(page, verbs.Page)
+    page, _ = Scans(catalog).scan(drive_ops.Scan("bucket"))
+    assert isinstance(page, drive_ops.Page)
     assert [(one.key, one.decided, one.owner) for one in page.entries] == [
         (b"k%d" % n, True, "me") for n in range(4)
     ]
     assert len({one.epoch for one in page.entries}) == 4
-    assert catalog.tallies.tell(verbs.Tallies(("bucket",)))[0] == verbs.Tallied((verbs.Tally(4),))
-    counted, _ = catalog.tallies.recount(verbs.Recount(100))
-    assert counted == verbs.Recounted(True, 4)
+    assert catalog.tallies.tell(drive_ops.Tallies(("bucket",)))[0] == drive_ops.Tallied(
+        (drive_ops.Tally(4),)
+    )
+    counted, _ = catalog.tallies.recount(drive_ops.Recount(100))
+    assert counted == drive_ops.Recounted(True, 4)
     catalog.engine.close()

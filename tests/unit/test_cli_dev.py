@@ -18,9 +18,9 @@ from node.cli.dev import Credentials, LocalCluster, Member, choose_credentials, 
 from node.config.options import BY_NAME
 from node.config.reserve import DEFAULT_RESERVE, Reserve, parse_reserve
 from node.config.settings import WrongConfig, load
+from node.drives.format import encode_format, new_format, new_pool
 from node.errors import ConfigError
 from node.limits import GIB
-from node.store.format import encode_format, new_format, new_pool
 from tests.cluster.dev_world import free_base_port
 from tests.fakes.waiting import until
 

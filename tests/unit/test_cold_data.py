@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from node.errors import CodedError, NoSuchKey, Unavailable
-from node.features import cold as cold_storage
-from node.features import cold_transfer
 from node.limits import MIB
 from node.model import cold
 from node.model.lifecycle_rules import rules_of
 from node.model.objects import ByteRange
+from node.object_jobs import cold as cold_storage
+from node.object_jobs import cold_transfer
 from node.objects import cold as cold_reading
 from node.runtime.http import Answer
 from tests.fakes.cluster_world import simulate_with

@@ -9,13 +9,13 @@ import threading
 
 import pytest
 
-from node.app.crew import letters
-from node.app.crew.channel import Answer, Channel
-from node.app.crew.letters import Subject
-from node.app.crew.nursery import Nursery
-from node.app.crew.owners import first_owner, owner_process
-from node.app.crew.relay import Relay, answer
-from node.app.crew.told_epochs import ToldEpochs
+from node.app.workers import letters
+from node.app.workers.channel import Answer, Channel
+from node.app.workers.letters import Subject
+from node.app.workers.nursery import Nursery
+from node.app.workers.owners import first_owner, owner_process
+from node.app.workers.relay import Relay, answer
+from node.app.workers.told_epochs import ToldEpochs
 from node.config import resources, workers
 from node.config.settings import load
 from node.errors import NoSuchBucket, TargetFailed

@@ -15,7 +15,7 @@ from node import limits
 from node.cli.app import app
 from node.config.options import OPTIONS, VARIABLES
 from node.config.settings import load
-from node.query import compatibility as query_compatibility
+from node.iam_api import compatibility as query_compatibility
 from node.s3.operations import compatibility
 from node.s3.operations.table import UNSUPPORTED
 from tests.unit import documents

@@ -3,10 +3,10 @@
 import pytest
 
 from node.limits import DRIVE_EMBEDDED_SHARD_BYTES
+from node.protocol import drive_ops
 from node.protocol import record as rec
-from node.protocol import verbs
 from node.protocol.epoch import ZERO
-from node.runtime.drive.faults import DriveError
+from node.storage_engine.faults import DriveError
 from tests.property.test_catalog_oracle import drive, epoch
 
 KEY, KEPT = b"bucket\0key", b"bucket\0kept"
@@ -19,21 +19,21 @@ def inline(of):
     )
 
 
-COPY = verbs.CommitCopy(KEPT, inline(COPIED), (KEY, WRITTEN))
+COPY = drive_ops.CommitCopy(KEPT, inline(COPIED), (KEY, WRITTEN))
 
 
 def shards(keys, key):
-    return [entry.shard for entry in keys.read(verbs.Read(key, True))[0].entries]
+    return [entry.shard for entry in keys.read(drive_ops.Read(key, True))[0].entries]
 
 
 @pytest.mark.parametrize("size", [20, DRIVE_EMBEDDED_SHARD_BYTES + 1])
 def test_a_copy_outlives_its_source_and_may_be_asked_for_twice(size):
     with drive() as one:
-        one.keys.commit(verbs.Commit(KEY, inline(WRITTEN), b"s" * size))
+        one.keys.commit(drive_ops.Commit(KEY, inline(WRITTEN), b"s" * size))
         vote, waits_for_a_sync = one.keys.commit(COPY)
         assert vote.accepted and waits_for_a_sync
-        one.keys.commit(verbs.Commit(KEY, rec.encode(rec.tombstone(DELETED, WRITTEN, 2, 0))))
-        one.keys.decided(verbs.Decided(KEY, DELETED))
+        one.keys.commit(drive_ops.Commit(KEY, rec.encode(rec.tombstone(DELETED, WRITTEN, 2, 0))))
+        one.keys.decided(drive_ops.Decided(KEY, DELETED))
         assert one.keys.commit(COPY)[0].accepted
         assert shards(one.keys, KEY) == [b""]
         assert shards(one.keys, KEPT) == [b"s" * size]
@@ -41,7 +41,10 @@ def test_a_copy_outlives_its_source_and_may_be_asked_for_twice(size):
 
 @pytest.mark.parametrize(
     "held",
-    [verbs.Repair(KEY, inline(WRITTEN), bare=True), verbs.Repair(KEY, inline(DELETED), b"other")],
+    [
+        drive_ops.Repair(KEY, inline(WRITTEN), bare=True),
+        drive_ops.Repair(KEY, inline(DELETED), b"other"),
+    ],
     ids=["without its shard", "another version"],
 )
 def test_nothing_is_taken_without_the_shard(held):
@@ -49,14 +52,14 @@ def test_nothing_is_taken_without_the_shard(held):
         one.keys.repair(held)
         with pytest.raises(DriveError) as refused:
             one.keys.commit(COPY)
-        assert refused.value.fault is verbs.DriveFault.NOT_FOUND
+        assert refused.value.fault is drive_ops.DriveFault.NOT_FOUND
         assert shards(one.keys, KEPT) == []
 
 
 def test_a_promise_that_follows_a_copy_holds():
     with drive() as one:
-        one.keys.commit(verbs.Commit(KEY, inline(WRITTEN), b"shard"))
+        one.keys.commit(drive_ops.Commit(KEY, inline(WRITTEN), b"shard"))
         one.keys.commit(COPY)
-        one.keys.fence(verbs.Fence(KEY, epoch(5, 1)))
-        late = verbs.Commit(KEY, rec.encode(rec.tombstone(DELETED, WRITTEN, 2, 0)))
+        one.keys.fence(drive_ops.Fence(KEY, epoch(5, 1)))
+        late = drive_ops.Commit(KEY, rec.encode(rec.tombstone(DELETED, WRITTEN, 2, 0)))
         assert not one.keys.commit(late)[0].accepted

@@ -9,8 +9,8 @@ import pytest
 import rocksdict
 
 from node.limits import COMPACTION_NICE, KIB
-from node.runtime.drive.catalog.engine import Engine
-from node.runtime.drive.faults import DriveError
+from node.storage_engine.catalog.engine import Engine
+from node.storage_engine.faults import DriveError
 
 ROWS = 12_000
 READS = 200

@@ -8,21 +8,21 @@ from dataclasses import replace
 
 import pytest
 
+from node.drives import gate
+from node.drives.gate import DriveGate, DriveState
 from node.errors import DeadlineExceeded, DriveFailed, HoldfastError, TargetDown, TargetFailed
 from node.guard.guard import Guard
 from node.guard.policy import DRIVE_OPERATIONS
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
 from node.runtime.ports import Clock
 from node.runtime.system import SystemClock, SystemRng
-from node.store import drive_gate
-from node.store.drive_gate import DriveGate, DriveState
 from tests.fakes.virtual_time import LoopClock, run_virtual
 from tests.fakes.waiting import until
 
 DRIVE = b"d" * 16
 CHECK_S = 0.05
-USAGE = verbs.Usage(100, 50, 1, 0, 0, 0.001)
+USAGE = drive_ops.Usage(100, 50, 1, 0, 0, 0.001)
 
 
 class FakeDrive:
@@ -35,11 +35,11 @@ class FakeDrive:
         self.restarts = 0
         self.frames: list[bytes] = []
         self.held: list[asyncio.Future[bytes]] = []
-        self.reply: Callable[[verbs.Verb], verbs.Reply | None] = self.healthy
+        self.reply: Callable[[drive_ops.DriveOp], drive_ops.Reply | None] = self.healthy
 
     @staticmethod
-    def healthy(verb: verbs.Verb) -> verbs.Reply | None:
-        return USAGE if isinstance(verb, verbs.Check) else verbs.Done()
+    def healthy(op: drive_ops.DriveOp) -> drive_ops.Reply | None:
+        return USAGE if isinstance(op, drive_ops.Check) else drive_ops.Done()
 
     def submit(self, frame: bytes, /) -> asyncio.Future[bytes]:
         self.frames.append(frame)
@@ -47,23 +47,23 @@ class FakeDrive:
         if not self.running:
             future.set_exception(TargetFailed("not running"))
             return future
-        reply = self.reply(verbs.decode_verb(frame[16:]))
+        reply = self.reply(drive_ops.decode_verb(frame[16:]))
         if reply is None:
             self.held.append(future)
         else:
-            if isinstance(reply, verbs.Failed) and self.on_failed is not None:
-                self.on_failed(verbs.encode(reply))
-            future.set_result(verbs.encode(reply))
+            if isinstance(reply, drive_ops.Failed) and self.on_failed is not None:
+                self.on_failed(drive_ops.encode(reply))
+            future.set_result(drive_ops.encode(reply))
         return future
 
     def send(self, frame: bytes, answered: Callable[[bytes | HoldfastError], None], /) -> None:
         self.submit(frame).add_done_callback(lambda f: answered(f.exception() or f.result()))  # type: ignore[arg-type]
 
-    def release(self, reply: verbs.Reply) -> None:
+    def release(self, reply: drive_ops.Reply) -> None:
         held, self.held = self.held, []
         for future in held:
             if not future.done():
-                future.set_result(verbs.encode(reply))
+                future.set_result(drive_ops.encode(reply))
 
     def start(self) -> None:
         self.up(True)
@@ -129,9 +129,9 @@ class World:
         clock = clock or SystemClock()
         self.gate = DriveGate([("/d0", self.drive)], Guard(clock, SystemRng()), clock, self.metrics)
 
-    def call(self, verb: verbs.Verb, **more: object) -> asyncio.Future[bytes]:
+    def call(self, op: drive_ops.DriveOp, **more: object) -> asyncio.Future[bytes]:
         deadline = asyncio.get_running_loop().time() + 20
-        return self.gate.call(DRIVE, verb, deadline=deadline, **more)  # type: ignore[arg-type]
+        return self.gate.call(DRIVE, op, deadline=deadline, **more)  # type: ignore[arg-type]
 
     async def until(self, state: DriveState) -> None:
         await until(lambda: self.gate.state(DRIVE) is state)
@@ -143,10 +143,10 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
     rows = {
         name: replace(row, attempt_s=row.attempt_s / 60) for name, row in DRIVE_OPERATIONS.items()
     }
-    monkeypatch.setattr(drive_gate, "DRIVE_OPERATIONS", rows)
-    monkeypatch.setattr(drive_gate, "DRIVE_STATE_CHECK_S", CHECK_S)
-    monkeypatch.setattr(drive_gate, "DRIVE_SICK_CHECK_S", CHECK_S / 2)
-    monkeypatch.setattr(drive_gate, "NEXT_PROBE_S", CHECK_S / 10)
+    monkeypatch.setattr(gate, "DRIVE_OPERATIONS", rows)
+    monkeypatch.setattr(gate, "DRIVE_STATE_CHECK_S", CHECK_S)
+    monkeypatch.setattr(gate, "DRIVE_SICK_CHECK_S", CHECK_S / 2)
+    monkeypatch.setattr(gate, "NEXT_PROBE_S", CHECK_S / 10)
     one = World()
     one.gate.start()
     one.gate.bind(0, DRIVE, "2-7")
@@ -156,44 +156,46 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
 
 async def test_verbs_go_to_the_drive_they_are_meant_for(world: World) -> None:
     await world.until(DriveState.ONLINE)
-    assert await world.call(verbs.Read(b"k")) == verbs.encode(verbs.Done())
-    assert world.drive.frames[-1] == DRIVE + verbs.encode(verbs.Read(b"k"))
+    assert await world.call(drive_ops.Read(b"k")) == drive_ops.encode(drive_ops.Done())
+    assert world.drive.frames[-1] == DRIVE + drive_ops.encode(drive_ops.Read(b"k"))
     deadline = asyncio.get_running_loop().time() + 20
     with pytest.raises(DriveFailed) as refused:
-        await world.gate.ask(b"?" * 16, verbs.Read(b"k"), deadline=deadline)
+        await world.gate.ask(b"?" * 16, drive_ops.Read(b"k"), deadline=deadline)
     assert refused.value.fault == DriveFault.WRONG_DRIVE
-    reply = verbs.decode_reply(await world.gate.call(DRIVE, b"\x93", deadline=deadline))
-    assert isinstance(reply, verbs.Failed) and reply.fault == DriveFault.BAD_REQUEST
-    await world.gate.ask_at(0, verbs.FormatRead(), deadline=deadline)
-    assert world.drive.frames[-1] == bytes(16) + verbs.encode(verbs.FormatRead())
+    reply = drive_ops.decode_reply(await world.gate.call(DRIVE, b"\x93", deadline=deadline))
+    assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.BAD_REQUEST
+    await world.gate.ask_at(0, drive_ops.FormatRead(), deadline=deadline)
+    assert world.drive.frames[-1] == bytes(16) + drive_ops.encode(drive_ops.FormatRead())
     (drive,) = world.gate.local_drives()
     assert (drive.index, drive.label, drive.usage) == (0, "2-7", USAGE)
 
 
 async def test_every_verb_has_a_policy_row_and_is_known_by_its_tag() -> None:
-    assert {drive_gate.operation_of(verbs.encode(v)) for v in (verbs.Check(), verbs.Scan("b"))} == {
+    assert {
+        gate.operation_of(drive_ops.encode(v)) for v in (drive_ops.Check(), drive_ops.Scan("b"))
+    } == {
         "Check",
         "Scan",
     }
-    assert {verb.__name__ for verb in verbs.Verb.__args__} == set(DRIVE_OPERATIONS)
+    assert {op.__name__ for op in drive_ops.DriveOp.__args__} == set(DRIVE_OPERATIONS)
 
 
 async def test_a_slab_stays_pinned_until_the_drive_itself_answers(world: World) -> None:
     await world.until(DriveState.ONLINE)
     slab = Slab()
-    world.drive.reply = lambda verb: None if isinstance(verb, verbs.ShardRead) else USAGE
-    call = world.call(verbs.ShardRead(b"d" * 16, 0, 1, 0), slabs=(slab,))
+    world.drive.reply = lambda op: None if isinstance(op, drive_ops.ShardRead) else USAGE
+    call = world.call(drive_ops.ShardRead(b"d" * 16, 0, 1, 0), slabs=(slab,))
     with pytest.raises(DeadlineExceeded):
         await call
     assert slab.pins == 1, "the drive may still write into it"
-    cancelled = world.call(verbs.ShardRead(b"d" * 16, 0, 1, 0), slabs=(slab,))
+    cancelled = world.call(drive_ops.ShardRead(b"d" * 16, 0, 1, 0), slabs=(slab,))
     cancelled.cancel()
     await asyncio.sleep(0)
     assert slab.pins == 2
-    world.drive.release(verbs.Count(1))
+    world.drive.release(drive_ops.Count(1))
     await asyncio.sleep(0)
     assert slab.pins == 0
-    ended = world.call(verbs.ShardRead(b"d" * 16, 0, 1, 0), slabs=(slab,))
+    ended = world.call(drive_ops.ShardRead(b"d" * 16, 0, 1, 0), slabs=(slab,))
     world.drive.up(False)
     with pytest.raises(TargetFailed):
         await ended
@@ -205,10 +207,10 @@ async def test_a_hung_drive_is_refused_at_once_counted_and_comes_back_by_itself(
     world: World,
 ) -> None:
     await world.until(DriveState.ONLINE)
-    world.drive.reply = lambda verb: None
+    world.drive.reply = lambda op: None
     await world.until(DriveState.HUNG)
     with pytest.raises(TargetDown):
-        await world.call(verbs.Read(b"k"))
+        await world.call(drive_ops.Read(b"k"))
     sent = len(world.drive.frames)
     counted = len(world.metrics.timeouts)
     # Each check that is due counts, though none is sent to a drive that hangs.
@@ -216,40 +218,40 @@ async def test_a_hung_drive_is_refused_at_once_counted_and_comes_back_by_itself(
     assert len(world.drive.frames) == sent
     assert set(world.metrics.timeouts) == {"2-7"}
     assert max(world.metrics.checks) >= CHECK_S
-    answered: list[verbs.Verb] = []
+    answered: list[drive_ops.DriveOp] = []
 
-    def back(verb: verbs.Verb) -> verbs.Reply | None:
-        answered.append(verb)
-        return FakeDrive.healthy(verb)
+    def back(op: drive_ops.DriveOp) -> drive_ops.Reply | None:
+        answered.append(op)
+        return FakeDrive.healthy(op)
 
     world.drive.reply = back
     world.drive.release(USAGE)
     await world.until(DriveState.ONLINE)
-    assert len(answered) >= 3 and all(isinstance(v, verbs.Check) for v in answered)
-    await world.call(verbs.Read(b"k"))
+    assert len(answered) >= 3 and all(isinstance(v, drive_ops.Check) for v in answered)
+    await world.call(drive_ops.Read(b"k"))
 
 
 async def test_verbs_that_fail_in_a_row_take_the_drive_out_before_the_next_check(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await world.until(DriveState.ONLINE)
-    world.drive.reply = lambda verb: None if isinstance(verb, verbs.Read) else USAGE
+    world.drive.reply = lambda op: None if isinstance(op, drive_ops.Read) else USAGE
     for outcome in await asyncio.gather(
-        *(world.call(verbs.Read(b"k")) for _ in range(3)), return_exceptions=True
+        *(world.call(drive_ops.Read(b"k")) for _ in range(3)), return_exceptions=True
     ):
         assert isinstance(outcome, DeadlineExceeded)
     with pytest.raises(TargetDown):
-        await world.call(verbs.Read(b"k"))
+        await world.call(drive_ops.Read(b"k"))
     assert DriveState.HUNG in world.metrics.states
 
 
 async def test_a_condemned_drive_is_started_anew(world: World) -> None:
     await world.until(DriveState.ONLINE)
-    world.drive.reply = lambda verb: verbs.Failed(DriveFault.CONDEMNED, "sync failed")
-    await world.call(verbs.Read(b"k"))
+    world.drive.reply = lambda op: drive_ops.Failed(DriveFault.CONDEMNED, "sync failed")
+    await world.call(drive_ops.Read(b"k"))
     await until(lambda: world.drive.restarts > 0)
     with pytest.raises(TargetDown):
-        await world.call(verbs.Read(b"k"))
+        await world.call(drive_ops.Read(b"k"))
     await world.until(DriveState.ONLINE)
     assert world.drive.restarts == 1
     assert (world.metrics.states[-4:]) == [
@@ -258,7 +260,7 @@ async def test_a_condemned_drive_is_started_anew(world: World) -> None:
         DriveState.CONDEMNED,
         DriveState.ONLINE,
     ]
-    check = verbs.encode(verbs.Check())
+    check = drive_ops.encode(drive_ops.Check())
     assert len(world.drive.frames) >= 3
     assert {frame[16:] for frame in world.drive.frames} == {check}
 
@@ -272,11 +274,11 @@ def test_a_drive_that_fails_each_sync_is_started_ever_less_often_and_serves_noth
         world.metrics.states.clear()
         good = 0
 
-        def sick(verb: verbs.Verb) -> verbs.Reply:
+        def sick(op: drive_ops.DriveOp) -> drive_ops.Reply:
             """Every second sync fails: never three good checks in a row."""
             nonlocal good
             good += 1
-            return USAGE if good % 2 else verbs.Failed(DriveFault.CONDEMNED, "sync failed")
+            return USAGE if good % 2 else drive_ops.Failed(DriveFault.CONDEMNED, "sync failed")
 
         restart = world.drive.restart
 
@@ -308,11 +310,11 @@ def test_one_hung_drive_is_enough_for_the_alert_on_timeouts(how: str) -> None:
         world.gate.bind(0, DRIVE, "2-7")
         await asyncio.sleep(60)
         assert not world.metrics.timeouts
-        checks = [f for f in world.drive.frames if f[16:] == verbs.encode(verbs.Check())]
+        checks = [f for f in world.drive.frames if f[16:] == drive_ops.encode(drive_ops.Check())]
         assert 15 <= len(checks) <= 25, "a drive that answers is asked every three seconds"
         if how == "gone":
             world.drive.up(False)
-        world.drive.reply = lambda verb: None
+        world.drive.reply = lambda op: None
         await asyncio.sleep(30)
         before = len(world.metrics.timeouts)
         await asyncio.sleep(300)
@@ -333,9 +335,9 @@ async def test_a_process_that_takes_long_to_start_is_not_hung(
     await world.until(DriveState.ONLINE)
     counted = len(world.metrics.timeouts)
     world.drive.up(False)
-    world.drive.reply = lambda verb: None
+    world.drive.reply = lambda op: None
     world.drive.up(True)
-    early = world.call(verbs.Read(b"k"))
+    early = world.call(drive_ops.Read(b"k"))
     with pytest.raises(DeadlineExceeded):  # it may queue, within its bound
         await early
     await asyncio.sleep(4 * CHECK_S)
@@ -345,8 +347,8 @@ async def test_a_process_that_takes_long_to_start_is_not_hung(
     world.drive.release(USAGE)
     await world.until(DriveState.ONLINE)
     world.drive.up(False)
-    monkeypatch.setattr(drive_gate, "DRIVE_START_S", 2 * CHECK_S)
-    world.drive.reply = lambda verb: None
+    monkeypatch.setattr(gate, "DRIVE_START_S", 2 * CHECK_S)
+    world.drive.reply = lambda op: None
     world.drive.up(True)
     await world.until(DriveState.HUNG)
 
@@ -362,7 +364,7 @@ async def test_states_are_what_the_check_says(world: World) -> None:
         (DriveFault.UNFORMATTED, DriveState.UNFORMATTED),
         (DriveFault.IO, DriveState.OFFLINE),
     ):
-        world.drive.reply = lambda verb, f=fault: verbs.Failed(f, "why")  # type: ignore[misc]
+        world.drive.reply = lambda op, f=fault: drive_ops.Failed(f, "why")  # type: ignore[misc]
         await world.until(state)
         assert world.gate.local_drives()[0].detail == "why"
     world.drive.reply = FakeDrive.healthy

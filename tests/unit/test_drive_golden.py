@@ -13,16 +13,16 @@ import msgspec
 import pytest
 import xxhash
 
+from node.drives import format as formats
+from node.drives.format import VERSION, FormatError, decode_format, encode_format, migrated
 from node.protocol import epoch as ep
 from node.protocol import record as rec
-from node.protocol.verbs import DriveFault
-from node.runtime.drive import layout
-from node.runtime.drive.catalog import catalog as catalogs
-from node.runtime.drive.catalog import rows
-from node.runtime.drive.catalog.catalog import Catalog
-from node.runtime.drive.faults import DriveError
-from node.store import format as formats
-from node.store.format import VERSION, FormatError, decode_format, encode_format, migrated
+from node.protocol.drive_ops import DriveFault
+from node.storage_engine import layout
+from node.storage_engine.catalog import catalog as catalogs
+from node.storage_engine.catalog import rows
+from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.faults import DriveError
 from tests.fakes.memory_drive import MemoryEngine
 
 DIRECTORY = Path(__file__).parent.parent / "golden" / "drive"

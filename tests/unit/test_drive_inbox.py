@@ -5,7 +5,7 @@ import random
 import pytest
 
 from node.limits import DRIVE_MESSAGE_BYTES, MIB
-from node.runtime.drive.inbox import HEAD, Garbled, Inbox
+from node.storage_engine.inbox import HEAD, Garbled, Inbox
 
 
 class Cutting:

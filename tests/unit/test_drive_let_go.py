@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from node.limits import ATTEMPT_LIFE_S, DRIVE_LET_GO_KEPT, DRIVE_RECALL_S
-from node.protocol import verbs
-from node.runtime.drive.catalog.keys import Keys
-from node.runtime.drive.catalog.let_go import LetGo
-from node.runtime.drive.layout import Space
+from node.protocol import drive_ops
+from node.storage_engine.catalog.keys import Keys
+from node.storage_engine.catalog.let_go import LetGo
+from node.storage_engine.layout import Space
 from tests.contract.drive_world import NO_RESERVE
 from tests.property.test_catalog_oracle import KEYS, SMALL, Drive, drive, epoch, record
 
@@ -14,10 +14,10 @@ FIRST, SECOND, THIRD = (epoch(number, 1) for number in (1, 2, 3))
 RIVAL = epoch(2, 2)  # on the first, as the second is
 
 
-def _commit(keys: Keys, of: bytes, base: bytes) -> verbs.Committed:
+def _commit(keys: Keys, of: bytes, base: bytes) -> drive_ops.Committed:
     data = record(of, base, tombstone=False, shard=SMALL)
-    reply, _ = keys.commit(verbs.Commit(KEYS[0], data, SMALL))
-    assert isinstance(reply, verbs.Committed)
+    reply, _ = keys.commit(drive_ops.Commit(KEYS[0], data, SMALL))
+    assert isinstance(reply, drive_ops.Committed)
     return reply
 
 
@@ -38,17 +38,17 @@ def test_a_late_commit_is_refused_for_sure_only_by_a_drive_that_cannot_have_had_
         keys = _opened(one, clock)
         for of, base in ((SECOND, FIRST), (THIRD, SECOND)):
             assert _commit(keys, of, base).accepted
-        keys.decided(verbs.Decided(KEYS[0], THIRD))
+        keys.decided(drive_ops.Decided(KEYS[0], THIRD))
         assert _commit(keys, SECOND, FIRST).accepted, "it was taken once"
 
         keys = _opened(one, clock)
         clock.now_s += 2
         refused = _commit(keys, SECOND, FIRST)
-        assert refused == verbs.Committed(False, THIRD, recalls_ms=2001)
+        assert refused == drive_ops.Committed(False, THIRD, recalls_ms=2001)
         # The third was written on the second, which is older than the rival: so the rival was never here.
-        assert _commit(keys, RIVAL, FIRST) == verbs.Committed(False, THIRD)
+        assert _commit(keys, RIVAL, FIRST) == drive_ops.Committed(False, THIRD)
         clock.now_s += DRIVE_RECALL_S
-        assert _commit(keys, SECOND, FIRST) == verbs.Committed(False, THIRD)
+        assert _commit(keys, SECOND, FIRST) == drive_ops.Committed(False, THIRD)
 
 
 def test_it_remembers_as_long_as_votes_count_or_knows_that_it_does_not() -> None:

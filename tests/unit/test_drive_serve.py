@@ -16,17 +16,17 @@ from types import SimpleNamespace
 import pytest
 
 from node import limits
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
-from node.runtime.drive import layout
-from node.runtime.drive.catalog import syncer
-from node.runtime.drive.catalog.engine import Engine
-from node.runtime.drive.faults import DriveError
-from node.runtime.drive.serve import HEAD, Server
-from node.runtime.drive.shards import files, sweep
-from node.runtime.drive.store import DriveOptions
+from node.protocol.drive_ops import DriveFault
+from node.storage_engine import layout
+from node.storage_engine.catalog import syncer
+from node.storage_engine.catalog.engine import Engine
+from node.storage_engine.faults import DriveError
+from node.storage_engine.serve import HEAD, Server
+from node.storage_engine.shards import files, sweep
+from node.storage_engine.store import DriveOptions
 from tests.contract.drive_world import NO_RESERVE
 from tests.fakes.footprint import remembered
 
@@ -39,12 +39,12 @@ def epoch(number: int) -> bytes:
     return ep.make(number, bytes(ep.ATTEMPT_BYTES))
 
 
-def commit(key: bytes, number: int, kind: rec.Kind = rec.Kind.OBJECT) -> verbs.Commit:
+def commit(key: bytes, number: int, kind: rec.Kind = rec.Kind.OBJECT) -> drive_ops.Commit:
     base = epoch(number - 1) if number > 1 else ep.ZERO
     record = rec.Record(
         epoch=epoch(number), base=base, kind=kind, mtime_ns=1, inline=kind is rec.Kind.OBJECT
     )
-    return verbs.Commit(key, rec.encode(record))
+    return drive_ops.Commit(key, rec.encode(record))
 
 
 class Served:
@@ -72,24 +72,24 @@ class Served:
         self.server = Server(options, theirs, mmap.mmap(-1, 4096))
         self.thread = threading.Thread(target=self.server.run, daemon=True)
         self.thread.start()
-        self.answers: dict[int, verbs.Reply] = {}
+        self.answers: dict[int, drive_ops.Reply] = {}
         self.calls = 0
         self.rest = b""
-        self.ask(verbs.Remember(vouch=True))
+        self.ask(drive_ops.Remember(vouch=True))
 
-    def send(self, *wanted: verbs.Verb) -> list[int]:
+    def send(self, *wanted: drive_ops.DriveOp) -> list[int]:
         """All in one write, so that they are one batch."""
         data = b""
         calls = []
-        for verb in wanted:
+        for op in wanted:
             self.calls += 1
-            frame = DRIVE + verbs.encode(verb)
+            frame = DRIVE + drive_ops.encode(op)
             data += HEAD.pack(len(frame) + 4, self.calls) + frame
             calls.append(self.calls)
         self.socket.sendall(data)
         return calls
 
-    def answer(self, call: int) -> verbs.Reply:
+    def answer(self, call: int) -> drive_ops.Reply:
         while call not in self.answers:
             received = self.socket.recv(65536)
             assert received, "the server has gone"
@@ -98,16 +98,16 @@ class Served:
                 length, number = HEAD.unpack_from(self.rest)
                 if len(self.rest) < 4 + length:
                     break
-                self.answers[number] = verbs.decode_reply(self.rest[8 : 4 + length])
+                self.answers[number] = drive_ops.decode_reply(self.rest[8 : 4 + length])
                 self.rest = self.rest[4 + length :]
         return self.answers[call]
 
-    def ask(self, verb: verbs.Verb) -> verbs.Reply:
-        return self.answer(self.send(verb)[0])
+    def ask(self, op: drive_ops.DriveOp) -> drive_ops.Reply:
+        return self.answer(self.send(op)[0])
 
     def unanswered(self, *calls: int) -> bool:
         """Whether none of these was answered, though a later question was."""
-        self.ask(verbs.Read(b"bucket\0unheard of"))
+        self.ask(drive_ops.Read(b"bucket\0unheard of"))
         return not any(call in self.answers for call in calls)
 
     def close(self) -> None:
@@ -121,7 +121,7 @@ def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Served]:
     """A device that takes its time: the serving thread never flushes by itself."""
     monkeypatch.setattr(limits, "DRIVE_SYNC_HERE_S", 0.0)
     one = Served(tmp_path, monkeypatch)
-    one.ask(verbs.Read(KEY))
+    one.ask(drive_ops.Read(KEY))
     yield one
     one.close()
 
@@ -132,21 +132,23 @@ def test_answers_that_name_unsynced_state_wait_for_the_flush_and_others_do_not(
     served.ask(commit(OTHER, 1))
     served.gate.clear()
     waiting = served.send(commit(KEY, 1))
-    waiting += served.send(verbs.Read(KEY), commit(KEY, 1), verbs.Scan("bucket"))
-    waiting += served.send(verbs.Fence(KEY, epoch(1)), commit(KEY, 3))
-    other = served.ask(verbs.Read(OTHER))
-    assert isinstance(other, verbs.State) and len(other.entries) == 1
-    assert served.ask(verbs.Decided(OTHER, epoch(1))) == verbs.Done()
+    waiting += served.send(drive_ops.Read(KEY), commit(KEY, 1), drive_ops.Scan("bucket"))
+    waiting += served.send(drive_ops.Fence(KEY, epoch(1)), commit(KEY, 3))
+    other = served.ask(drive_ops.Read(OTHER))
+    assert isinstance(other, drive_ops.State) and len(other.entries) == 1
+    assert served.ask(drive_ops.Decided(OTHER, epoch(1))) == drive_ops.Done()
     assert served.unanswered(*waiting)
     served.gate.set()
-    assert served.answer(waiting[0]) == verbs.Committed(True, epoch(1))
+    assert served.answer(waiting[0]) == drive_ops.Committed(True, epoch(1))
     read = served.answer(waiting[1])
-    assert isinstance(read, verbs.State) and read.highest == epoch(1)
+    assert isinstance(read, drive_ops.State) and read.highest == epoch(1)
     page = served.answer(waiting[3])
-    assert isinstance(page, verbs.Page) and [e.key for e in page.entries] == [b"key", b"other"]
-    assert served.answer(waiting[5]) == verbs.Committed(True, epoch(3))
+    assert isinstance(page, drive_ops.Page) and [e.key for e in page.entries] == [b"key", b"other"]
+    assert served.answer(waiting[5]) == drive_ops.Committed(True, epoch(3))
     served.gate.clear()
-    assert isinstance(served.ask(verbs.Read(KEY)), verbs.State), "synced now: answered at once"
+    assert isinstance(served.ask(drive_ops.Read(KEY)), drive_ops.State), (
+        "synced now: answered at once"
+    )
 
 
 def test_a_decided_write_is_durable_soon_though_nobody_waits_for_it(served: Served) -> None:
@@ -155,7 +157,7 @@ def test_a_decided_write_is_durable_soon_though_nobody_waits_for_it(served: Serv
     assert served.server.store is not None
     catalog = served.server.store.catalog
     served.gate.clear()
-    assert served.ask(verbs.Decided(KEY, epoch(1))) == verbs.Done()
+    assert served.ask(drive_ops.Decided(KEY, epoch(1))) == drive_ops.Done()
     decided = catalog.written
     assert catalog.durable < decided
     served.gate.set()
@@ -181,23 +183,28 @@ def test_a_flush_that_began_before_a_write_does_not_answer_it(served: Served) ->
 
 def test_the_floor_waits_too(served: Served) -> None:
     served.ask(commit(KEY, 1, rec.Kind.TOMBSTONE))
-    served.ask(verbs.Decided(KEY, epoch(1)))
+    served.ask(drive_ops.Decided(KEY, epoch(1)))
     served.gate.clear()
-    waiting = served.send(verbs.Collect(KEY, epoch(1)), verbs.Read(OTHER))
-    assert isinstance(served.ask(verbs.Decided(OTHER, epoch(9))), verbs.Done)
+    waiting = served.send(drive_ops.Collect(KEY, epoch(1)), drive_ops.Read(OTHER))
+    assert isinstance(served.ask(drive_ops.Decided(OTHER, epoch(9))), drive_ops.Done)
     assert not any(call in served.answers for call in waiting)
     served.gate.set()
-    assert served.answer(waiting[1]) == verbs.State(epoch(1), epoch(1))
+    assert served.answer(waiting[1]) == drive_ops.State(epoch(1), epoch(1))
 
 
 def test_a_failed_flush_condemns_the_drive_and_acknowledges_nothing(served: Served) -> None:
     served.broken = DriveError(DriveFault.IO, "log sync: Input/output error", condemns=True)
     reply = served.ask(commit(KEY, 1))
-    assert isinstance(reply, verbs.Failed) and reply.fault == DriveFault.IO
+    assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.IO
     served.broken = None
-    for verb in (verbs.Read(KEY), commit(OTHER, 1), verbs.Check(), verbs.StageDrop(b"d" * 16)):
-        after = served.ask(verb)
-        assert isinstance(after, verbs.Failed) and after.fault == DriveFault.CONDEMNED
+    for op in (
+        drive_ops.Read(KEY),
+        commit(OTHER, 1),
+        drive_ops.Check(),
+        drive_ops.StageDrop(b"d" * 16),
+    ):
+        after = served.ask(op)
+        assert isinstance(after, drive_ops.Failed) and after.fault == DriveFault.CONDEMNED
         assert "Input/output" in after.detail
 
 
@@ -219,15 +226,15 @@ def test_what_an_errno_of_a_shard_file_means(
     def failing(*_: object) -> int:
         raise OSError(number, os.strerror(number))
 
-    served.ask(verbs.StageOpen(b"d" * 16, b"header"))
+    served.ask(drive_ops.StageOpen(b"d" * 16, b"header"))
     monkeypatch.setattr(os, "pwritev", failing)
-    write = served.ask(verbs.StageWrite(b"d" * 16, 6, 0, 10))
-    assert isinstance(write, verbs.Failed) and write.fault == fault
+    write = served.ask(drive_ops.StageWrite(b"d" * 16, 6, 0, 10))
+    assert isinstance(write, drive_ops.Failed) and write.fault == fault
     monkeypatch.undo()
-    sync = served.ask(verbs.StageSync(b"d" * 16, 6))
-    assert isinstance(sync, verbs.Failed), "a file that missed a write is never whole"
-    state = served.ask(verbs.Read(KEY))
-    assert isinstance(state, verbs.Failed) is condemned
+    sync = served.ask(drive_ops.StageSync(b"d" * 16, 6))
+    assert isinstance(sync, drive_ops.Failed), "a file that missed a write is never whole"
+    state = served.ask(drive_ops.Read(KEY))
+    assert isinstance(state, drive_ops.Failed) is condemned
 
 
 def test_an_unreadable_shard_file_condemns_nothing(
@@ -236,20 +243,20 @@ def test_an_unreadable_shard_file_condemns_nothing(
     def failing(*_: object) -> int:
         raise OSError(errno.EIO, "Input/output error")
 
-    served.ask(verbs.StageOpen(b"d" * 16, b"header"))
-    served.ask(verbs.StageSync(b"d" * 16, 6))
+    served.ask(drive_ops.StageOpen(b"d" * 16, b"header"))
+    served.ask(drive_ops.StageSync(b"d" * 16, 6))
     monkeypatch.setattr(os, "preadv", failing)
-    read = served.ask(verbs.ShardRead(b"d" * 16, 0, 6, 0))
-    assert isinstance(read, verbs.Failed) and read.fault == DriveFault.IO
-    assert isinstance(served.ask(verbs.Read(KEY)), verbs.State)
+    read = served.ask(drive_ops.ShardRead(b"d" * 16, 0, 6, 0))
+    assert isinstance(read, drive_ops.Failed) and read.fault == DriveFault.IO
+    assert isinstance(served.ask(drive_ops.Read(KEY)), drive_ops.State)
 
 
 def test_frames_may_come_in_any_pieces(served: Served) -> None:
-    frame = DRIVE + verbs.encode(commit(KEY, 1))
+    frame = DRIVE + drive_ops.encode(commit(KEY, 1))
     data = HEAD.pack(len(frame) + 4, 7777) + frame
     for cut in range(0, len(data), 7):
         served.socket.sendall(data[cut : cut + 7])
-    assert served.answer(7777) == verbs.Committed(True, epoch(1))
+    assert served.answer(7777) == drive_ops.Committed(True, epoch(1))
 
 
 def test_what_nobody_came_for_is_dropped_in_time(
@@ -261,20 +268,20 @@ def test_what_nobody_came_for_is_dropped_in_time(
         file.write_bytes(b"?")
     os.utime(old, (1, 1))
     monkeypatch.setattr(limits, "DRIVE_HOUSEKEEPING_S", 0.0)
-    served.ask(verbs.StageOpen(unfinished, b"header"))
-    served.ask(verbs.StageOpen(unnamed, b"header"))
-    served.ask(verbs.StageSync(unnamed, 6))
+    served.ask(drive_ops.StageOpen(unfinished, b"header"))
+    served.ask(drive_ops.StageOpen(unnamed, b"header"))
+    served.ask(drive_ops.StageSync(unnamed, 6))
     store = served.server.store
     assert store is not None
     paths = [Path(store.files.path_of(data_id)) for data_id in (unfinished, unnamed)]
-    served.ask(verbs.Check())
+    served.ask(drive_ops.Check())
     assert all(path.exists() for path in paths)
     monkeypatch.setattr(limits, "DRIVE_STAGE_IDLE_S", -1.0)
     monkeypatch.setattr(limits, "DRIVE_STAGED_KEEP_S", -1.0)
-    served.ask(verbs.Check())
+    served.ask(drive_ops.Check())
     finished = time.monotonic() + LONG_S
     while any(path.exists() for path in (*paths, old)) and time.monotonic() < finished:
-        served.ask(verbs.Read(KEY))
+        served.ask(drive_ops.Read(KEY))
     assert not any(path.exists() for path in (*paths, old)) and young.exists()
     lost = rec.Record(
         epoch=epoch(1),
@@ -283,8 +290,8 @@ def test_what_nobody_came_for_is_dropped_in_time(
         mtime_ns=1,
         parts=(rec.Part(1, 6, unnamed, 1),),
     )
-    reply = served.ask(verbs.Commit(KEY, rec.encode(lost)))
-    assert isinstance(reply, verbs.Failed) and reply.fault == DriveFault.NOT_FOUND
+    reply = served.ask(drive_ops.Commit(KEY, rec.encode(lost)))
+    assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.NOT_FOUND
 
 
 def test_completing_ten_thousand_parts_is_one_commit(served: Served) -> None:
@@ -300,11 +307,11 @@ def test_completing_ten_thousand_parts_is_one_commit(served: Served) -> None:
         mtime_ns=1,
         parts=tuple(rec.Part(i + 1, 6, data_id, 1) for i, data_id in enumerate(ids)),
     )
-    reply = served.ask(verbs.Commit(KEY, rec.encode(record)))
-    assert reply == verbs.Committed(True, epoch(1))
+    reply = served.ask(drive_ops.Commit(KEY, rec.encode(record)))
+    assert reply == drive_ops.Committed(True, epoch(1))
     assert not store.catalog.staged
-    walk = served.ask(verbs.Entries())
-    assert isinstance(walk, verbs.RawPage) and len(walk.entries[0].data) == 10_000
+    walk = served.ask(drive_ops.Entries())
+    assert isinstance(walk, drive_ops.RawPage) and len(walk.entries[0].data) == 10_000
 
 
 def rotten(change: Callable[[Engine], None], path: Path) -> None:
@@ -328,45 +335,50 @@ def test_a_rotten_row_is_never_ignored_and_a_repair_rebuilds_it(
 
     rotten(flip, tmp_path)
     served = Served(tmp_path, monkeypatch)
-    for verb in (verbs.Read(KEY), commit(KEY, 2), verbs.Scan("bucket"), verbs.Fence(KEY, epoch(5))):
-        reply = served.ask(verb)
-        assert isinstance(reply, verbs.Failed) and reply.fault == DriveFault.CORRUPT
-    walk = served.ask(verbs.Entries())
-    assert isinstance(walk, verbs.RawPage)
+    for op in (
+        drive_ops.Read(KEY),
+        commit(KEY, 2),
+        drive_ops.Scan("bucket"),
+        drive_ops.Fence(KEY, epoch(5)),
+    ):
+        reply = served.ask(op)
+        assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.CORRUPT
+    walk = served.ask(drive_ops.Entries())
+    assert isinstance(walk, drive_ops.RawPage)
     assert [(e.key, e.kind, e.newest) for e in walk.entries] == [(KEY, 0, b"")]
-    refused = served.ask(verbs.Repair(KEY, commit(KEY, 2).record))
-    assert isinstance(refused, verbs.Failed) and refused.fault == DriveFault.CORRUPT
+    refused = served.ask(drive_ops.Repair(KEY, commit(KEY, 2).record))
+    assert isinstance(refused, drive_ops.Failed) and refused.fault == DriveFault.CORRUPT
     # What the row had promised is gone with it: the others' promises come along.
-    repaired = served.ask(verbs.Repair(KEY, commit(KEY, 2).record, highest=epoch(9)))
-    assert isinstance(repaired, verbs.RepairDone)
-    state = served.ask(verbs.Read(KEY))
-    assert isinstance(state, verbs.State) and [e.epoch for e in state.entries] == [epoch(2)]
+    repaired = served.ask(drive_ops.Repair(KEY, commit(KEY, 2).record, highest=epoch(9)))
+    assert isinstance(repaired, drive_ops.RepairDone)
+    state = served.ask(drive_ops.Read(KEY))
+    assert isinstance(state, drive_ops.State) and [e.epoch for e in state.entries] == [epoch(2)]
     assert state.highest == epoch(9)
-    pending = served.ask(verbs.Pending())
-    assert isinstance(pending, verbs.PendingPage) and pending.depth_in_doubt == 0
+    pending = served.ask(drive_ops.Pending())
+    assert isinstance(pending, drive_ops.PendingPage) and pending.depth_in_doubt == 0
     served.close()
 
 
 def test_several_decided_marks_are_one_verb_and_a_bad_one_stops_no_other(served: Served) -> None:
     for key in (KEY, OTHER):
-        assert served.ask(commit(key, 1)) == verbs.Committed(True, epoch(1))
+        assert served.ask(commit(key, 1)) == drive_ops.Committed(True, epoch(1))
     assert undecided(served) == {KEY, OTHER}
     marks = [
-        verbs.Mark(KEY, epoch(1)),
-        verbs.Mark(b"", epoch(1)),
-        verbs.Mark(OTHER, epoch(1), (3,)),
+        drive_ops.Mark(KEY, epoch(1)),
+        drive_ops.Mark(b"", epoch(1)),
+        drive_ops.Mark(OTHER, epoch(1), (3,)),
     ]
-    reply = served.ask(verbs.Decided.of(marks))
-    assert isinstance(reply, verbs.Failed) and reply.fault == DriveFault.BAD_REQUEST
+    reply = served.ask(drive_ops.Decided.of(marks))
+    assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.BAD_REQUEST
     assert undecided(served) == set()
-    page = served.ask(verbs.Pending())
-    assert isinstance(page, verbs.PendingPage)
+    page = served.ask(drive_ops.Pending())
+    assert isinstance(page, drive_ops.PendingPage)
     assert [(e.key, e.missed) for e in page.entries if e.decided] == [(OTHER, (3,))]
 
 
 def undecided(served: Served) -> set[bytes]:
-    page = served.ask(verbs.Pending())
-    assert isinstance(page, verbs.PendingPage)
+    page = served.ask(drive_ops.Pending())
+    assert isinstance(page, drive_ops.PendingPage)
     return {entry.key for entry in page.entries if not entry.decided}
 
 
@@ -412,33 +424,33 @@ def test_quick_flushes_are_done_by_the_serving_thread_until_one_is_slow(
 
     monkeypatch.setattr(Engine, "flush", slow)
     for number in (1, 2, 3, 4, 5):
-        assert quick.ask(commit(KEY, number)) == verbs.Committed(True, epoch(number))
+        assert quick.ask(commit(KEY, number)) == drive_ops.Committed(True, epoch(number))
     assert threads[:4] == [quick.thread.name] * 4
     assert threads[4] == "syncer", "the fourth took longer than a thread is worth"
 
 
 def test_a_quick_flush_is_over_before_anything_of_its_batch_is_answered(quick: Served) -> None:
     quick.gate.clear()
-    calls = quick.send(commit(KEY, 1), verbs.Read(KEY))
+    calls = quick.send(commit(KEY, 1), drive_ops.Read(KEY))
     assert quick.began.wait(LONG_S)
     quick.socket.settimeout(0.2)
     with pytest.raises(TimeoutError):
         quick.socket.recv(1, socket.MSG_PEEK)
     quick.socket.settimeout(LONG_S)
     quick.gate.set()
-    assert quick.answer(calls[0]) == verbs.Committed(True, epoch(1))
+    assert quick.answer(calls[0]) == drive_ops.Committed(True, epoch(1))
     state = quick.answer(calls[1])
-    assert isinstance(state, verbs.State) and state.highest == epoch(1)
+    assert isinstance(state, drive_ops.State) and state.highest == epoch(1)
 
 
 def test_a_quick_flush_that_fails_acknowledges_nothing_and_condemns(quick: Served) -> None:
     quick.broken = DriveError(DriveFault.IO, "log sync", condemns=True)
-    calls = quick.send(commit(KEY, 1), verbs.Read(OTHER))
+    calls = quick.send(commit(KEY, 1), drive_ops.Read(OTHER))
     for call in calls:
         reply = quick.answer(call)
-        assert isinstance(reply, verbs.Failed) and reply.fault == DriveFault.CONDEMNED
+        assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.CONDEMNED
     after = quick.ask(commit(KEY, 2))
-    assert isinstance(after, verbs.Failed) and after.fault == DriveFault.CONDEMNED
+    assert isinstance(after, drive_ops.Failed) and after.fault == DriveFault.CONDEMNED
 
 
 def test_deciding_drops_what_came_in_below_by_repair(served: Served) -> None:
@@ -446,14 +458,14 @@ def test_deciding_drops_what_came_in_below_by_repair(served: Served) -> None:
     older = commit(KEY, 1).record
     served.ask(commit(KEY, 2))
     refused = served.ask(commit(KEY, 2))
-    assert refused == verbs.Committed(True, epoch(2))
-    served.ask(verbs.Repair(KEY, older))
-    state = served.ask(verbs.Read(KEY))
-    assert isinstance(state, verbs.State)
+    assert refused == drive_ops.Committed(True, epoch(2))
+    served.ask(drive_ops.Repair(KEY, older))
+    state = served.ask(drive_ops.Read(KEY))
+    assert isinstance(state, drive_ops.State)
     assert [entry.epoch for entry in state.entries] == [epoch(1), epoch(2)]
-    served.ask(verbs.Decided(KEY, epoch(2)))
-    state = served.ask(verbs.Read(KEY))
-    assert isinstance(state, verbs.State)
+    served.ask(drive_ops.Decided(KEY, epoch(2)))
+    state = served.ask(drive_ops.Read(KEY))
+    assert isinstance(state, drive_ops.State)
     assert [(entry.epoch, entry.decided) for entry in state.entries] == [(epoch(2), True)]
 
 
@@ -469,16 +481,16 @@ def test_a_drive_that_was_full_takes_files_as_soon_as_there_is_room(
     with monkeypatch.context() as patch:
         patch.setattr(layout.Space, "need", full)
         for number in range(4):
-            reply = served.ask(verbs.StageOpen(bytes([number]) * 16, b"header"))
-            assert isinstance(reply, verbs.Failed) and reply.fault == DriveFault.NO_SPACE
-    assert served.ask(verbs.StageOpen(b"d" * 16, b"header")) == verbs.Done()
+            reply = served.ask(drive_ops.StageOpen(bytes([number]) * 16, b"header"))
+            assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.NO_SPACE
+    assert served.ask(drive_ops.StageOpen(b"d" * 16, b"header")) == drive_ops.Done()
 
 
 def test_a_file_of_which_a_part_found_no_room_takes_none(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     data = b"d" * 16
-    served.ask(verbs.StageOpen(data, b"header"))
+    served.ask(drive_ops.StageOpen(data, b"header"))
     store = served.server.store
     assert store is not None and Path(store.files.path_of(data)).exists()
 
@@ -486,7 +498,7 @@ def test_a_file_of_which_a_part_found_no_room_takes_none(
         raise OSError(errno.ENOSPC, "No space left on device")
 
     monkeypatch.setattr(os, "pwritev", full)
-    assert isinstance(served.ask(verbs.StageWrite(data, 6, 0, 10)), verbs.Failed)
+    assert isinstance(served.ask(drive_ops.StageWrite(data, 6, 0, 10)), drive_ops.Failed)
     assert not Path(store.files.path_of(data)).exists()
     assert not store.files.open_count()
 
@@ -494,15 +506,15 @@ def test_a_file_of_which_a_part_found_no_room_takes_none(
 def test_a_file_that_two_nodes_repair_is_whole_or_is_refused(served: Served) -> None:
     """The second one begins it anew while the first is nearly through."""
     data = b"d" * 16
-    assert served.ask(verbs.StageOpen(data, b"header")) == verbs.Done()
-    assert served.ask(verbs.StageWrite(data, 6, 0, 100)) == verbs.Done()
-    assert served.ask(verbs.StageOpen(data, b"header")) == verbs.Done()
-    assert served.ask(verbs.StageWrite(data, 106, 0, 100)) == verbs.Done()
-    reply = served.ask(verbs.StageSync(data, 206))
-    assert isinstance(reply, verbs.Failed), "its middle was never written"
-    assert served.ask(verbs.StageWrite(data, 6, 0, 100)) == verbs.Done()
-    assert served.ask(verbs.StageWrite(data, 106, 0, 100)) == verbs.Done()
-    assert served.ask(verbs.StageSync(data, 206)) == verbs.Done(), "the second one goes on"
+    assert served.ask(drive_ops.StageOpen(data, b"header")) == drive_ops.Done()
+    assert served.ask(drive_ops.StageWrite(data, 6, 0, 100)) == drive_ops.Done()
+    assert served.ask(drive_ops.StageOpen(data, b"header")) == drive_ops.Done()
+    assert served.ask(drive_ops.StageWrite(data, 106, 0, 100)) == drive_ops.Done()
+    reply = served.ask(drive_ops.StageSync(data, 206))
+    assert isinstance(reply, drive_ops.Failed), "its middle was never written"
+    assert served.ask(drive_ops.StageWrite(data, 6, 0, 100)) == drive_ops.Done()
+    assert served.ask(drive_ops.StageWrite(data, 106, 0, 100)) == drive_ops.Done()
+    assert served.ask(drive_ops.StageSync(data, 206)) == drive_ops.Done(), "the second one goes on"
 
 
 def test_a_tidy_end_removes_what_is_in_line_to_go(
@@ -511,18 +523,18 @@ def test_a_tidy_end_removes_what_is_in_line_to_go(
     """No sweep comes after it that would find what stayed."""
     served = Served(tmp_path, monkeypatch)
     data = b"d" * 16
-    served.ask(verbs.StageOpen(data, b"header"))
-    assert served.ask(verbs.StageSync(data, 6)) == verbs.Done()
+    served.ask(drive_ops.StageOpen(data, b"header"))
+    assert served.ask(drive_ops.StageSync(data, 6)) == drive_ops.Done()
     store = served.server.store
     assert store is not None
     busy = threading.Event()
     for _ in range(limits.DRIVE_FILE_THREADS):
         store.files.run(lambda: busy.wait(LONG_S), lambda _: None)
     try:
-        served.ask(verbs.StageDrop(data))
+        served.ask(drive_ops.StageDrop(data))
         finished = time.monotonic() + LONG_S
         while not store.files.leaving() and time.monotonic() < finished:
-            served.ask(verbs.Read(KEY))
+            served.ask(drive_ops.Read(KEY))
         path = Path(store.files.path_of(data))
         assert path.exists()
         served.close()
@@ -542,7 +554,7 @@ def test_relaxed_durability_remembers_no_more_the_longer_it_runs(tmp_path: Path)
     sizes = set()
     for number in range(50):
         store.small(commit(b"bucket\0%d" % number, 1))
-        store.small(verbs.Decided(b"bucket\0%d" % number, epoch(1)))
+        store.small(drive_ops.Decided(b"bucket\0%d" % number, epoch(1)))
         store.end_batch([], [])
         sizes.add(remembered(store.catalog))
     assert len(sizes) == 1
@@ -556,16 +568,16 @@ def test_a_rotten_entry_of_the_repair_queue_holds_up_no_other(
 ) -> None:
     first = Served(tmp_path, monkeypatch)
     for key in (KEY, OTHER):
-        first.ask(verbs.Enqueue(key, epoch(1), (3,)))
+        first.ask(drive_ops.Enqueue(key, epoch(1), (3,)))
     first.close()
     rotten(lambda engine: engine.write({b"q" + KEY: b"rot"}, {}), tmp_path)
     served = Served(tmp_path, monkeypatch)
-    page = served.ask(verbs.Pending())
-    assert isinstance(page, verbs.PendingPage)
+    page = served.ask(drive_ops.Pending())
+    assert isinstance(page, drive_ops.PendingPage)
     assert [entry.key for entry in page.entries] == [OTHER] and page.depth_repair == 1
-    assert served.ask(verbs.Enqueue(KEY, epoch(1), (4,))) == verbs.Done()
-    page = served.ask(verbs.Pending())
-    assert isinstance(page, verbs.PendingPage)
+    assert served.ask(drive_ops.Enqueue(KEY, epoch(1), (4,))) == drive_ops.Done()
+    page = served.ask(drive_ops.Pending())
+    assert isinstance(page, drive_ops.PendingPage)
     assert [entry.missed for entry in page.entries] == [(4,), (3,)] and page.depth_repair == 2
     served.close()
 
@@ -574,8 +586,8 @@ def test_a_rotten_row_of_a_shard_file_is_one_that_is_missing_for_a_census(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first, data = Served(tmp_path, monkeypatch), b"d" * 16
-    first.ask(verbs.StageOpen(data, b"header"))
-    first.ask(verbs.StageSync(data, 6))
+    first.ask(drive_ops.StageOpen(data, b"header"))
+    first.ask(drive_ops.StageSync(data, 6))
     record = rec.Record(
         epoch=epoch(1),
         base=ep.ZERO,
@@ -583,12 +595,14 @@ def test_a_rotten_row_of_a_shard_file_is_one_that_is_missing_for_a_census(
         mtime_ns=1,
         parts=(rec.Part(1, 6, data, 1),),
     )
-    assert first.ask(verbs.Commit(KEY, rec.encode(record))) == verbs.Committed(True, epoch(1))
+    assert first.ask(drive_ops.Commit(KEY, rec.encode(record))) == drive_ops.Committed(
+        True, epoch(1)
+    )
     first.close()
     rotten(lambda engine: engine.write({b"d" + data: b"rot"}, {}), tmp_path)
     served = Served(tmp_path, monkeypatch)
-    walk = served.ask(verbs.Entries())
-    assert isinstance(walk, verbs.RawPage) and walk.entries[0].data == ((data, 0),)
+    walk = served.ask(drive_ops.Entries())
+    assert isinstance(walk, drive_ops.RawPage) and walk.entries[0].data == ((data, 0),)
     served.close()
 
 
@@ -596,7 +610,7 @@ def test_a_sweep_that_fails_leaves_no_list_that_grows_with_each_upload(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first = Served(tmp_path, monkeypatch)
-    first.ask(verbs.Read(KEY))
+    first.ask(drive_ops.Read(KEY))
     first.close()
     rotten(lambda engine: engine.write({b"mclean": None}, {}), tmp_path)  # as after a power-off
 
@@ -605,7 +619,7 @@ def test_a_sweep_that_fails_leaves_no_list_that_grows_with_each_upload(
 
     monkeypatch.setattr(sweep, "sweep", failing)
     served = Served(tmp_path, monkeypatch)
-    served.ask(verbs.Read(KEY))
+    served.ask(drive_ops.Read(KEY))
     for thread in threading.enumerate():
         if thread.name == "sweep":
             thread.join(LONG_S)
@@ -622,8 +636,12 @@ def test_the_serving_thread_moves_frames_only_while_that_is_quick(
     served: Served, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
     data, device = b"d" * 16, SimpleNamespace(now=0.0, takes_s=0.0, here=[])
-    served.ask(verbs.StageOpen(data, b"header"))
-    verb = verbs.ShardRead(data, 0, 6, 0) if call == "preadv" else verbs.StageWrite(data, 6, 0, 6)
+    served.ask(drive_ops.StageOpen(data, b"header"))
+    op = (
+        drive_ops.ShardRead(data, 0, 6, 0)
+        if call == "preadv"
+        else drive_ops.StageWrite(data, 6, 0, 6)
+    )
     move = getattr(os, call)
 
     def timed(*what: object) -> int:
@@ -632,7 +650,7 @@ def test_the_serving_thread_moves_frames_only_while_that_is_quick(
         return move(*what)
 
     def is_done_here() -> bool:
-        assert not isinstance(served.ask(verb), verbs.Failed)
+        assert not isinstance(served.ask(op), drive_ops.Failed)
         return device.here.pop()
 
     monkeypatch.setattr(os, call, timed)
@@ -640,7 +658,7 @@ def test_the_serving_thread_moves_frames_only_while_that_is_quick(
     assert not is_done_here(), "nothing is known of the device"
     assert any(is_done_here() for _ in range(1000))
 
-    for sent in served.send(verb, verb, verb):
+    for sent in served.send(op, op, op):
         served.answer(sent)
     assert device.here == [True, False, False], "one of a batch"
 

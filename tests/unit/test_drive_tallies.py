@@ -6,15 +6,15 @@ import random
 
 import pytest
 
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
-from node.protocol import verbs
+from node.protocol.drive_ops import Tally
 from node.protocol.record import SYSTEM_BUCKET, VERSION_PREFIX
-from node.protocol.verbs import Tally
-from node.runtime.drive.catalog import rows
-from node.runtime.drive.catalog.catalog import Catalog
-from node.runtime.drive.catalog.keys import Keys
-from node.runtime.drive.faults import DriveError
+from node.storage_engine.catalog import rows
+from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.keys import Keys
+from node.storage_engine.faults import DriveError
 from tests.fakes.memory_drive import Disk
 
 BUCKETS = ("one", "two", "empty")
@@ -43,17 +43,17 @@ class Drive:
     def put(self, bucket: str, key: str, size: int) -> None:
         name = rec.catalog_key(bucket, key)
         record = self.record(rec.Kind.OBJECT, size)
-        self.keys.commit(verbs.Commit(name, rec.encode(record)))
-        self.keys.decided(verbs.Decided(name, record.epoch))
+        self.keys.commit(drive_ops.Commit(name, rec.encode(record)))
+        self.keys.decided(drive_ops.Decided(name, record.epoch))
 
     def tallies(self) -> dict[str, Tally]:
-        answer, _ = self.catalog.tallies.tell(verbs.Tallies(BUCKETS))
-        assert isinstance(answer, verbs.Tallied)
+        answer, _ = self.catalog.tallies.tell(drive_ops.Tallies(BUCKETS))
+        assert isinstance(answer, drive_ops.Tallied)
         return dict(zip(BUCKETS, answer.tallies, strict=False))
 
-    def recount(self, keys: int = 1000) -> verbs.Recounted:
-        answer, _ = self.catalog.tallies.recount(verbs.Recount(keys))
-        assert isinstance(answer, verbs.Recounted)
+    def recount(self, keys: int = 1000) -> drive_ops.Recounted:
+        answer, _ = self.catalog.tallies.recount(drive_ops.Recount(keys))
+        assert isinstance(answer, drive_ops.Recounted)
         return answer
 
     def held(self) -> dict[str, Tally]:
@@ -90,19 +90,19 @@ def step(drive: Drive, rng: random.Random) -> None:
         case 0 | 1:
             base = max(register.highest, drive.catalog.floor)
             record = drive.record(kind, size, base)
-            drive.keys.commit(verbs.Commit(name, rec.encode(record)))
+            drive.keys.commit(drive_ops.Commit(name, rec.encode(record)))
         case 2 | 3:
-            drive.keys.decided(verbs.Decided(name, rng.choice(known)))
+            drive.keys.decided(drive_ops.Decided(name, rng.choice(known)))
         case 4:
             record = drive.record(kind, size)
-            drive.keys.repair(verbs.Repair(name, rec.encode(record)))
+            drive.keys.repair(drive_ops.Repair(name, rec.encode(record)))
         case 5:
             remove = rng.choice([drive.keys.discard, drive.keys.collect])
-            verb = verbs.Discard if remove == drive.keys.discard else verbs.Collect
+            op = drive_ops.Discard if remove == drive.keys.discard else drive_ops.Collect
             try:
-                remove(verb(name, rng.choice(known)))  # type: ignore[arg-type,operator]
+                remove(op(name, rng.choice(known)))  # type: ignore[arg-type,operator]
             except DriveError as error:
-                assert error.fault == verbs.DriveFault.BAD_REQUEST
+                assert error.fault == drive_ops.DriveFault.BAD_REQUEST
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -132,7 +132,7 @@ def test_a_recount_under_way_takes_in_what_changes_on_both_sides_of_its_place() 
     assert not drive.recount(keys=2).done
     for key in "acgi":
         drive.put("one", key, 100)
-    assert drive.recount() == verbs.Recounted(True, 6, mended=1)
+    assert drive.recount() == drive_ops.Recounted(True, 6, mended=1)
     assert drive.tallies() == drive.held() == {
         "one": Tally(8, 440), "two": Tally(), "empty": Tally()
     }  # fmt: skip
@@ -148,7 +148,7 @@ def test_a_catalog_from_before_there_were_tallies_tells_nothing_until_it_is_coun
     drive.disk.engine.write({rows.ROW_COUNTED: None, rows.TALLY + b"one": None}, {})
     drive.open()
     assert drive.tallies() == {} and not drive.catalog.tallies.counted_s
-    assert drive.recount() == verbs.Recounted(True, 1)
+    assert drive.recount() == drive_ops.Recounted(True, 1)
     assert drive.tallies()["one"] == Tally(1, 5)
 
 
@@ -176,6 +176,6 @@ def test_a_rotten_register_that_is_rebuilt_puts_the_tallies_in_doubt() -> None:
     name = rec.catalog_key("one", "a")
     drive.disk.engine.write({rows.REGISTER + name: b"rotten"}, {})
     record = drive.record(rec.Kind.OBJECT, 6)
-    drive.keys.repair(verbs.Repair(name, rec.encode(record), highest=record.epoch))
+    drive.keys.repair(drive_ops.Repair(name, rec.encode(record), highest=record.epoch))
     assert drive.tallies() == {}
     assert drive.recount().done and drive.tallies() == drive.held()

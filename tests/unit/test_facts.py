@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 import pytest
 
+from node.drives.gate import DriveState, LocalDrive
 from node.limits import PEER_FACTS_QUIET_S, PEER_FACTS_S
 from node.status.facts import Facts, NodeFacts
-from node.store.drive_gate import DriveState, LocalDrive
 
 PEERS = ("b:1", "c:1")
 

@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 from node.cluster.topology import build_topology
+from node.drives.boot import Kind, replacements
+from node.drives.format import FormatError, State
 from node.errors import ClientError, DriveFailed, HoldfastError
-from node.store.boot import Kind, replacements
-from node.store.format import FormatError, State
 from tests.unit.forming_world import PowerOff, World
 
 DRIVES = [(f"node{node}:9002", drive) for node in range(1, 5) for drive in range(4)]

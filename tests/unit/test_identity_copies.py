@@ -13,7 +13,7 @@ from iam.model import Directory, KeyStatus
 from node import limits
 from node.buckets.documents import Document
 from node.errors import Unavailable
-from node.identity.vault import DOCUMENT, Keks, Vault
+from node.identity.sealed_directory import DOCUMENT, Keks, Vault
 from tests.fakes.virtual_time import SeededRng, run_virtual
 from tests.unit.identity_world import CLUSTER_ID, KEKS, World
 

@@ -14,8 +14,8 @@ from iam.sigv4 import RequestParts
 from node import limits
 from node.errors import DeadlineExceeded, OutcomeUnknown, QuorumLost, Unavailable
 from node.identity.replica import IdentityUnreadable
+from node.identity.sealed_directory import DOCUMENT, Keks
 from node.identity.service import Caller
-from node.identity.vault import DOCUMENT, Keks
 from tests.fakes.virtual_time import run_virtual
 from tests.unit.identity_world import KEKS, ROOT_PASSWORD, ROOT_USER, World
 

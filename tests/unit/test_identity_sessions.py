@@ -17,7 +17,7 @@ from iam.sigv4 import RequestParts, sign_headers
 from node import limits
 from node.errors import Unavailable
 from node.identity.callers import Caller
-from node.identity.vault import Keks
+from node.identity.sealed_directory import Keks
 from tests.fakes.virtual_time import run_virtual
 from tests.unit.identity_world import KEKS, REGION, ROOT_PASSWORD, ROOT_USER, World
 

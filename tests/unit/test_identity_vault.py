@@ -7,7 +7,7 @@ import pytest
 from iam import directory as directories
 from iam.errors import CorruptDirectory, SealBroken, WrongSecret
 from iam.model import Directory
-from node.identity.vault import Keks, Vault, derive_keks
+from node.identity.sealed_directory import Keks, Vault, derive_keks
 from tests.fakes.virtual_time import SeededRng
 from tests.unit.identity_world import CLUSTER_ID
 

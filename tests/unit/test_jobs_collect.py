@@ -9,10 +9,10 @@ import pytest
 
 from node.errors import NoSuchKey, QuorumLost
 from node.limits import COLLECT_AFTER_S, COLLECT_SETTLE_S, COLLECT_STRAY_S, MIB
+from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
-from node.runtime.drive.catalog import rows
+from node.protocol.drive_ops import DriveFault
+from node.storage_engine.catalog import rows
 from tests.fakes.cluster_world import ClusterWorld, FakeNode, simulate
 from tests.fakes.memory_drive import Disk
 from tests.unit.test_objects_everyday import content
@@ -162,8 +162,8 @@ def test_a_drive_that_missed_the_delete_keeps_every_tombstone_until_it_is_repair
         await world.put("k", content(MIB))
         await repaired(world)
         late = world.disk(5)
-        late.refuse = lambda verb: (
-            DriveFault.IO if isinstance(verb, verbs.Commit | verbs.Repair) else None
+        late.refuse = lambda op: (
+            DriveFault.IO if isinstance(op, drive_ops.Commit | drive_ops.Repair) else None
         )
         await world.delete("k")
         await asyncio.sleep(COLLECT_AFTER_S + 5)
@@ -174,7 +174,7 @@ def test_a_drive_that_missed_the_delete_keeps_every_tombstone_until_it_is_repair
         await collect(world)
         await collect(world)
         assert sum(tombstones(world)) == 15
-        late.refuse = lambda verb: None
+        late.refuse = lambda op: None
         await absent(world, "k")
         await repaired(world)
         await collect_all(world)
@@ -213,11 +213,11 @@ def test_a_tombstone_below_the_floor_of_a_drive_with_an_older_version_is_written
         await world.put("k", content(3_000))
         await repaired(world)
         late = world.disk(5)
-        late.refuse = lambda verb: DriveFault.IO if isinstance(verb, verbs.Commit) else None
+        late.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
         for node in world.up():
             node.engine.pause.heard(True)
         await world.delete("k")
-        late.refuse = lambda verb: None
+        late.refuse = lambda op: None
         # Another key's long life ends: floors are above k's tombstone, which that drive has not got.
         for number in range(6):
             await world.put("other", b"%d" % number)
@@ -239,8 +239,8 @@ def test_waiting_repairs_come_first() -> None:
     async def story(world: ClusterWorld) -> None:
         await world.bucket()
         await deleted(world, "gone")
-        world.disk(5).refuse = lambda verb: (
-            DriveFault.IO if isinstance(verb, verbs.Commit | verbs.Repair) else None
+        world.disk(5).refuse = lambda op: (
+            DriveFault.IO if isinstance(op, drive_ops.Commit | drive_ops.Repair) else None
         )
         await world.put("k", b"1")
         await asyncio.sleep(3)
@@ -248,7 +248,7 @@ def test_waiting_repairs_come_first() -> None:
             await world.spawn(node.life, node.engine.repairs.round())
         await collect(world)
         assert sum(tombstones(world)) == 16
-        world.disk(5).refuse = lambda verb: None
+        world.disk(5).refuse = lambda op: None
         await repaired(world)
         await collect(world)
         assert sum(tombstones(world)) == 0
@@ -324,7 +324,7 @@ def test_what_the_standing_says_outlives_a_power_off_of_everything() -> None:
         (epoch,) = {
             drive.catalog.load(key).entries[-1].epoch for n in world.up() for drive in n.drives
         }
-        ask = verbs.Standing(((key, epoch),))
+        ask = drive_ops.Standing(((key, epoch),))
         answers = await world.spawn(
             node.life,
             node.engine.healer.ask(
@@ -332,29 +332,29 @@ def test_what_the_standing_says_outlives_a_power_off_of_everything() -> None:
             ),
         )
         told = [reply.kinds[0] for _, reply in sorted(answers.items())]
-        assert verbs.StandingKind.ALONE in told
+        assert drive_ops.StandingKind.ALONE in told
         for number in (1, 2, 3, 4):
             world.power_off(number)
         for number in (1, 2, 3, 4):
             await world.power_on(number)
         for slot, kind in enumerate(told):
-            if kind == verbs.StandingKind.ALONE:
-                after = verbs.StandingKind(
+            if kind == drive_ops.StandingKind.ALONE:
+                after = drive_ops.StandingKind(
                     await _standing(world, slot, ask)  # of the new life
                 )
-                assert after is verbs.StandingKind.ALONE, slot
+                assert after is drive_ops.StandingKind.ALONE, slot
 
     simulate(story)
 
 
-async def _standing(world: ClusterWorld, slot: int, ask: verbs.Standing) -> int:
+async def _standing(world: ClusterWorld, slot: int, ask: drive_ops.Standing) -> int:
     node = world.node(2)
     view = node.engine.cluster.views[0]
     answers = await world.spawn(
         node.life, node.engine.healer.ask(view, {slot: ask}, world.clock.monotonic() + 5)
     )
     reply = answers[slot]
-    assert isinstance(reply, verbs.Standings)
+    assert isinstance(reply, drive_ops.Standings)
     return reply.kinds[0]
 
 
@@ -382,8 +382,8 @@ def test_a_set_that_cannot_be_asked_keeps_no_tombstones_of_another() -> None:
             [world.disk_of(slot.drive_id) for slot in each.slots]
             for each in world.topology(world.names[0]).sets
         )
-        first[0].refuse = lambda verb: (
-            DriveFault.FILLING if isinstance(verb, verbs.Standing) else None
+        first[0].refuse = lambda op: (
+            DriveFault.FILLING if isinstance(op, drive_ops.Standing) else None
         )
         assert all(map(buried, (*first, *second)))
         await collect(world)

@@ -8,8 +8,8 @@ from collections import Counter
 import pytest
 
 from node.limits import DRIVE_STATE_CHECK_S, MIB, SCRUB_EVERY_S
-from node.protocol import verbs
-from node.runtime.drive.catalog import rows
+from node.protocol import drive_ops
+from node.storage_engine.catalog import rows
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.unit.test_objects_everyday import content
 from tests.unit.test_objects_faults import rot_file, rot_inline
@@ -27,7 +27,7 @@ async def due(world: ClusterWorld) -> None:
         for drive in node.drives:
             scrubber = node.engine.scrubber
             state = drive.catalog.scrub
-            past = verbs.ScrubState(finished_s=state.finished_s - SCRUB_EVERY_S - 1)
+            past = drive_ops.ScrubState(finished_s=state.finished_s - SCRUB_EVERY_S - 1)
             drive.catalog.scrub = past
             scrubber.states[drive.disk.drive_id] = past
 
@@ -45,7 +45,7 @@ def finds(world: ClusterWorld) -> Counter[str]:
     return found
 
 
-def states(world: ClusterWorld) -> list[verbs.ScrubState]:
+def states(world: ClusterWorld) -> list[drive_ops.ScrubState]:
     return [drive.catalog.scrub for node in world.up() for drive in node.drives]
 
 
@@ -59,7 +59,7 @@ def test_nothing_is_read_before_a_pass_is_due() -> None:
         world.on_send = lambda sender, target, what: sent.append(what)
         for node in world.up():
             for disk in world.disks[node.name]:
-                disk.seen = lambda verb: sent.append(type(verb).__name__)
+                disk.seen = lambda op: sent.append(type(op).__name__)
         await scrub(world)
         assert not sent
 
@@ -115,9 +115,9 @@ def test_a_pass_goes_on_where_it_was_after_a_power_off() -> None:
         node = world.node(2)
         seen: list[bytes] = []
 
-        def note(verb: verbs.Verb) -> None:
-            if isinstance(verb, verbs.Scrub):
-                seen.append(verb.after)
+        def note(op: drive_ops.DriveOp) -> None:
+            if isinstance(op, drive_ops.Scrub):
+                seen.append(op.after)
 
         world.disk(4).seen = note
         # Of this drive's rate a turn is too short: it ends in the middle.
@@ -128,8 +128,8 @@ def test_a_pass_goes_on_where_it_was_after_a_power_off() -> None:
         assert before.started_s and seen == [b""]
         # In the middle of a page: the same page again, and on from the file it was at.
         scans: list[tuple[bytes, int]] = []
-        world.disk(4).seen = lambda verb: (
-            scans.append((verb.data_id, verb.block)) if isinstance(verb, verbs.ShardScan) else None
+        world.disk(4).seen = lambda op: (
+            scans.append((op.data_id, op.block)) if isinstance(op, drive_ops.ShardScan) else None
         )
         await scrub(world, 2)
         assert scans
@@ -157,15 +157,15 @@ def test_a_drive_that_fails_does_not_keep_the_others_from_being_scrubbed() -> No
         await world.put("k", content(2 * MIB))
         await taken_in(world)
         await due(world)
-        world.disk(1).refuse = lambda verb: (
-            verbs.DriveFault.BAD_REQUEST if isinstance(verb, verbs.Scrub) else None
+        world.disk(1).refuse = lambda op: (
+            drive_ops.DriveFault.BAD_REQUEST if isinstance(op, drive_ops.Scrub) else None
         )
         await scrub(world, 1)
         drives = world.node(1).drives
         assert [bool(drive.catalog.scrub.started_s) for drive in drives] == [
             drive.disk is world.disk(1) for drive in drives
         ]
-        world.disk(1).refuse = lambda verb: None
+        world.disk(1).refuse = lambda op: None
         await scrub(world, 1)
         assert not any(drive.catalog.scrub.started_s for drive in drives)
 
@@ -205,9 +205,9 @@ def test_a_file_that_went_with_its_version_is_no_fault() -> None:
         found = finds(world)
         disk = world.disk(2)
 
-        def overwrite(verb: verbs.Verb) -> None:
+        def overwrite(op: drive_ops.DriveOp) -> None:
             # Between the page that names the file and the look at it, the key is written anew.
-            if isinstance(verb, verbs.ShardScan):
+            if isinstance(op, drive_ops.ShardScan):
                 disk.files.clear()
                 drive = next(d for n in world.up() for d in n.drives if d.disk is disk)
                 key = b"bucket\0k"

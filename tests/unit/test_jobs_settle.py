@@ -11,8 +11,8 @@ import pytest
 
 from node.errors import BucketNotEmpty, OutcomeUnknown
 from node.limits import MIB, RESOLVE_AFTER_S
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
 from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
 from tests.unit.test_objects_everyday import content
 from tests.unit.test_objects_tombstones import raise_floor_above_missed_write
@@ -56,13 +56,13 @@ def test_an_undecided_write_is_settled_and_counted_once_it_is_old(reached: int) 
         counts = Counts(world)
         disks = [disk for disks in world.disks.values() for disk in disks]
         for disk in disks[reached:]:
-            disk.refuse = lambda verb: DriveFault.IO if isinstance(verb, verbs.Commit) else None
+            disk.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
         world.lose = lambda sender, target, what: what == "COMMIT answer"
         with pytest.raises(OutcomeUnknown):
             await world.put("k", content(MIB))
         world.lose = lambda sender, target, what: False
         for disk in disks:
-            disk.refuse = lambda verb: None
+            disk.refuse = lambda op: None
         assert undecided(world) == reached
         for node in world.up():
             node.engine.pause.heard(True)  # repair may be paused, settlement is not
@@ -142,7 +142,7 @@ def test_one_that_cannot_be_settled_stays_counted_and_ages() -> None:
         await asyncio.sleep(3)
         disks = [disk for disks in world.disks.values() for disk in disks]
         for disk in disks[9:]:
-            disk.refuse = lambda verb: DriveFault.IO if isinstance(verb, verbs.Commit) else None
+            disk.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
         world.lose = lambda sender, target, what: what == "COMMIT answer"
         with pytest.raises(OutcomeUnknown):
             await world.put("k", content(2_000))
@@ -159,7 +159,7 @@ def test_one_that_cannot_be_settled_stays_counted_and_ages() -> None:
         assert any(node.engine.resolver.status.failed for node in world.up())
         await world.power_on(1)
         for disk in disks:
-            disk.refuse = lambda verb: None
+            disk.refuse = lambda op: None
         await world.repair()
         assert undecided(world) == 0
         assert await world.get("k", at=4) == content(2_000)

@@ -9,10 +9,10 @@ import pytest
 
 from node.limits import MAX_LIST_KEYS, SCAN_PAGE_BYTES
 from node.model.listings import Listing
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
-from node.protocol import verbs
-from node.runtime.drive.catalog import rows
+from node.storage_engine.catalog import rows
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.fakes.memory_drive import Disk, MemoryCursor
 
@@ -30,8 +30,8 @@ class Cost:
             self.rows += 1
             return item(cursor)
 
-        def seen(verb: verbs.Verb) -> None:
-            self.scans += isinstance(verb, verbs.Scan)
+        def seen(verb: drive_ops.DriveOp) -> None:
+            self.scans += isinstance(verb, drive_ops.Scan)
 
         monkeypatch.setattr(MemoryCursor, "item", looked_at)
         for disk in disks(world):
@@ -124,7 +124,7 @@ def test_what_one_drive_has_forgotten_to_be_decided_the_others_tell() -> None:
         for disk in disks(world):
             disk.seen = lambda verb: seen.update([type(verb)])
         assert [one.key for one in (await page(world)).objects] == keys
-        assert seen[verbs.Read] == 0 and seen[verbs.Scan] >= READ_QUORUM
+        assert seen[drive_ops.Read] == 0 and seen[drive_ops.Scan] >= READ_QUORUM
 
     simulate(story)
 
@@ -138,14 +138,14 @@ def test_drives_send_large_records_in_small_pages() -> None:
         record_bytes = SCAN_PAGE_BYTES // 4
         fill(world, "bucket", keys, metadata="m" * record_bytes)
         answers: Counter[int] = Counter()
-        decode = verbs.decode_reply
+        decode = drive_ops.decode_reply
 
-        def measured(data: bytes) -> verbs.Reply:
+        def measured(data: bytes) -> drive_ops.Reply:
             answers[len(data) // record_bytes] += 1
             return decode(data)
 
         with pytest.MonkeyPatch.context() as patched:
-            patched.setattr(verbs, "decode_reply", measured)
+            patched.setattr(drive_ops, "decode_reply", measured)
             found = await world.on(1, lambda o, d: o.list_versions("bucket", deadline=d))
         assert [version.key for version in found.versions] == keys
         assert max(answers) <= SCAN_PAGE_BYTES // record_bytes + 1

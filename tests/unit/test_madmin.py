@@ -9,9 +9,9 @@ import pytest
 
 from node.console import models
 from node.errors import CodedError, Unavailable
-from node.madmin.restarting import Restarts
-from node.madmin.sealing import Unopened, seal, unseal
-from node.madmin.table import ROUTES
+from node.minio_admin.restarting import Restarts
+from node.minio_admin.sealing import Unopened, seal, unseal
+from node.minio_admin.table import ROUTES
 from tests.fakes.console_world import FakeView
 from tests.fakes.foreign_archives import allow, iam_archive, identities
 from tests.fakes.madmin_world import Madmin, code_of

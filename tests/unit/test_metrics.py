@@ -13,6 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from locks.ports import LockObserver
 from node.console import ports as console
+from node.drives.gate import DriveMetrics, DriveState
 from node.guard.observer import Observer
 from node.identity import ports as identity
 from node.limits import METRIC_CHILDREN
@@ -24,7 +25,6 @@ from node.quorum.coordinator import WriteObserver
 from node.repair.queue import RepairObserver
 from node.runtime.ports import Clock
 from node.s3 import ports as s3
-from node.store.drive_gate import DriveMetrics, DriveState
 
 SPECIFIED = {
     "rustfs_disk_state_check_duration_seconds": ("histogram", ()),

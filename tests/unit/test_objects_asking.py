@@ -6,14 +6,14 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any
 
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.quorum.batches import ask_slots
 from node.quorum.sets import Members
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
 
 def test_a_slot_that_answers_too_little_counts_as_silent() -> None:
-    done = verbs.encode(verbs.Done())
+    done = drive_ops.encode(drive_ops.Done())
 
     def verbs_at(member: Members, items: Any, *, deadline: float) -> asyncio.Future[Any]:
         answer = asyncio.get_running_loop().create_future()
@@ -26,10 +26,10 @@ def test_a_slot_that_answers_too_little_counts_as_silent() -> None:
             clock=LoopClock(), reachable=lambda view: members, verbs_at=verbs_at
         )
         view: Any = SimpleNamespace(drive_of=(b"a", b"b"))
-        two = [verbs.Read(b"b\0k"), verbs.Read(b"b\0l")]
+        two = [drive_ops.Read(b"b\0k"), drive_ops.Read(b"b\0l")]
         told = await ask_slots(
             cluster, view, {0: two, 1: two}, deadline=LoopClock().monotonic() + 9
         )
-        assert told == {0: [verbs.Done()] * 2}
+        assert told == {0: [drive_ops.Done()] * 2}
 
     run_virtual(story())

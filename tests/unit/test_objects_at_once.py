@@ -10,8 +10,8 @@ import pytest
 from locks.messages import Acquire, LockMode, Owner, Release
 from node.errors import NoSuchKey, OutcomeUnknown
 from node.limits import EPOCHS_KEPT, LOCK_LEASE_S, QUIET_AFTER_S
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
-from node.protocol import verbs
 from node.quorum.epochs import KnownEpochs
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.unit.test_objects_tombstones import collect
@@ -31,8 +31,8 @@ class Traffic:
         for disk in (disk for disks in world.disks.values() for disk in disks):
             disk.refuse = self._count
 
-    def _count(self, verb: verbs.Verb) -> None:
-        self.asked[type(verb).__name__] += 1
+    def _count(self, op: drive_ops.DriveOp) -> None:
+        self.asked[type(op).__name__] += 1
 
     def clear(self) -> None:
         self.sent.clear()
@@ -250,9 +250,9 @@ def test_an_attempt_keeps_the_view_that_it_began_with() -> None:
         await world.put("other", b"v")
         views: set[int] = set()
 
-        def note(verb: verbs.Verb) -> None:
-            if isinstance(verb, verbs.Commit):
-                views.add(verb.view)
+        def note(op: drive_ops.DriveOp) -> None:
+            if isinstance(op, drive_ops.Commit):
+                views.add(op.view)
 
         owner = hold(world, (3, 4))
         for disk in (disk for disks in world.disks.values() for disk in disks):

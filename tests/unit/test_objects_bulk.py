@@ -12,13 +12,13 @@ import pytest
 from locks.messages import Acquire, LockMode, Owner
 from node.cluster.pools import LEVEL
 from node.config import levels
+from node.drives.gate import operation_of
 from node.errors import HoldfastError, NoSuchKey, PreconditionFailed
 from node.limits import DEAD_AFTER_S, DELETED_TOGETHER, MIB
 from node.model.objects import Conditions, Deletion, Gone
 from node.model.protection import Protected
+from node.protocol.drive_ops import CommitCopy, DriveFault
 from node.protocol.record import Kind, Record
-from node.protocol.verbs import CommitCopy, DriveFault
-from node.store.drive_gate import operation_of
 from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
 from tests.unit.test_objects_everyday import content
 from tests.unit.test_objects_lock import hold, locked_bucket
@@ -59,7 +59,7 @@ def verbs_heard(world: ClusterWorld) -> set[str | None]:
         member = node.engine.cluster.member
 
         def verbs(items, made, *, deadline, heard=member.verbs):
-            said.update(operation_of(verb) for _, verb in items)
+            said.update(operation_of(op) for _, op in items)
             return heard(items, made, deadline=deadline)
 
         member.verbs = verbs
@@ -437,8 +437,8 @@ def test_drives_that_have_nothing_to_copy_get_their_shards_from_others(lacking: 
         await versioned(world)
         await fill(world, names(4))
         for slot in range(16 - lacking, 16):
-            world.disk(slot).refuse = lambda verb: (
-                DriveFault.NOT_FOUND if isinstance(verb, CommitCopy) else None
+            world.disk(slot).refuse = lambda op: (
+                DriveFault.NOT_FOUND if isinstance(op, CommitCopy) else None
             )
         assert kinds(await delete_all(world, by_name(names(4)))) == {Kind.MARKER: 4}
         await hidden_and_whole(world, names(4))
@@ -453,11 +453,11 @@ def test_copies_whose_votes_were_lost_are_asked_for_again_as_copies() -> None:
         await fill(world, names(4))
         asked: Counter[tuple[int, bytes]] = Counter()
 
-        def late_once(slot, verb):
-            if not isinstance(verb, CommitCopy):
+        def late_once(slot, op):
+            if not isinstance(op, CommitCopy):
                 return None
-            asked[slot, verb.key] += 1
-            return DriveFault.IO if asked[slot, verb.key] == 1 else None
+            asked[slot, op.key] += 1
+            return DriveFault.IO if asked[slot, op.key] == 1 else None
 
         for slot in range(4, 16):
             world.disk(slot).refuse = partial(late_once, slot)

@@ -8,9 +8,9 @@ from collections import Counter
 
 import pytest
 
+from node.drives.gate import DriveState
 from node.limits import DRIVE_BULK_GROUPS
-from node.protocol import verbs
-from node.store.drive_gate import DriveState
+from node.protocol import drive_ops
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.fakes.memory_drive import MemoryDrive
 
@@ -27,7 +27,7 @@ def make_drives_slow(monkeypatch: pytest.MonkeyPatch) -> Counter[MemoryDrive]:
     submit = MemoryDrive.submit
 
     def submit_slowly(self: MemoryDrive, frame: bytes) -> asyncio.Future[bytes]:
-        if not isinstance(verbs.decode_verb(frame[16:]), verbs.StageWrite):
+        if not isinstance(drive_ops.decode_verb(frame[16:]), drive_ops.StageWrite):
             return submit(self, frame)
         loop = asyncio.get_running_loop()
         answer: asyncio.Future[bytes] = loop.create_future()

@@ -137,7 +137,7 @@ def test_writes_one_after_another_at_changing_nodes_are_told_in_that_order(
     async def story(world: Hooked) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         delivery = world.node(1).engine.delivery
-        monkeypatch.setattr("node.features.delivery.EVENTS_AT_ONCE", 1)
+        monkeypatch.setattr("node.object_jobs.delivery.EVENTS_AT_ONCE", 1)
         documents = world.node(1).engine.documents
         monkeypatch.setattr(documents, "read", slowly(documents.read))
         etags: list[str] = []
@@ -214,7 +214,7 @@ def test_who_cannot_answer_rests_longer_each_time_and_gets_all_of_it_in_order() 
 def test_a_refused_event_holds_up_its_key_alone_and_goes_at_last(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("node.features.delivery.EVENTS_KEEP_S", 30.0)
+    monkeypatch.setattr("node.object_jobs.delivery.EVENTS_KEEP_S", 30.0)
 
     async def story(world: Hooked) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})

@@ -20,8 +20,8 @@ from node.limits import LATE_DRIVE_S, MIB, QUIET_AFTER_S
 from node.model.listings import CompletedPart
 from node.model.objects import NewObject
 from node.observe.condition import Step
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
 from node.quorum.messages import ShardWriteHeader
 from node.shards.bodies import BytesBody
 from node.shards.receiver import ShardReceiver
@@ -40,7 +40,7 @@ def rot_file(disk: Disk, at: int = -5) -> None:
 
 def rot_inline(world: ClusterWorld, disk: Disk, key: str) -> None:
     """Flips a bit of an inline shard, and lets the row's checksum agree: rot from before it was sealed."""
-    from node.runtime.drive.catalog import rows
+    from node.storage_engine.catalog import rows
 
     name = b"bucket\0" + key.encode()
     row = rows.REGISTER + name
@@ -276,11 +276,11 @@ def test_one_shard_too_few_is_an_honest_error_and_never_wrong_bytes() -> None:
             (logged,) = [line for line in logs if line["event"] == "object data corrupt"]
             assert (logged["bucket"], logged["key"]) == ("bucket", key)
         # One hopeless object never stops the repair of the others.
-        world.disk(3).refuse = lambda verb: (
-            DriveFault.IO if isinstance(verb, verbs.Commit) else None
+        world.disk(3).refuse = lambda op: (
+            DriveFault.IO if isinstance(op, drive_ops.Commit) else None
         )
         await world.put("third", content(LARGE, 3))
-        world.disk(3).refuse = lambda verb: None
+        world.disk(3).refuse = lambda op: None
         for _ in range(5):
             for node in world.up():
                 await world.spawn(node.life, node.engine.repairs.round())

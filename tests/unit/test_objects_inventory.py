@@ -14,10 +14,10 @@ from urllib.parse import unquote
 import pytest
 
 from node import limits
-from node.features import inventory
 from node.model.inventory_rules import inventory_of, keep
 from node.model.notifications import NOTIFICATION
 from node.model.objects import Aspect, NewObject
+from node.object_jobs import inventory
 from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, simulate_with
 from tests.unit.test_objects_events import RULE, Hooked

@@ -9,8 +9,8 @@ import pytest
 
 from node.errors import OutcomeUnknown
 from node.model.objects import Conditions, NewObject
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
 from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, simulate
 
@@ -123,15 +123,15 @@ def test_listings_agree_with_what_is_there(seed: int) -> None:
             key, reached = rng.choice(NAMES), rng.choice([1, 4, 7, 8, 9, 12])
             chosen = rng.sample(disks, reached)
             for disk in disks:
-                disk.refuse = lambda verb, refuses=disk not in chosen: (
-                    DriveFault.IO if isinstance(verb, verbs.Commit) and refuses else None
+                disk.refuse = lambda op, refuses=disk not in chosen: (
+                    DriveFault.IO if isinstance(op, drive_ops.Commit) and refuses else None
                 )
             world.lose = lambda sender, target, what: what == "COMMIT answer"
             with pytest.raises(OutcomeUnknown):
                 await put_judged(world, key, key in keys)
             world.lose = lambda sender, target, what: False
             for disk in disks:
-                disk.refuse = lambda verb: None
+                disk.refuse = lambda op: None
             # Fewer than eight shards: it can only be taken back; with eight or more it goes forward.
             if reached >= 8:
                 keys.add(key)

@@ -9,15 +9,15 @@ import random
 import pytest
 
 from node.errors import NoSuchKey, PlacementChanged, PreconditionFailed, Unavailable, Undecided
-from node.features import rebalance
 from node.limits import MIB, MOVE_GRACE_S
 from node.model.buckets import BucketUsage
 from node.model.listings import CompletedPart
 from node.model.objects import Conditions, NewObject
+from node.object_jobs import rebalance
 from node.protocol import record as records
 from node.protocol.record import Kind
-from node.runtime.drive.catalog import rows
 from node.shards.bodies import BytesBody
+from node.storage_engine.catalog import rows
 from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
 from tests.sim.history import Kind as Did
 from tests.sim.history import Operation, Outcome, linearizable

@@ -296,7 +296,7 @@ def test_half_of_the_drives_closed_the_bucket_before_the_write_came() -> None:
     """The write has k shards but can never have W: it is settled as dead, and its key answers again."""
 
     async def story(world: ClusterWorld) -> None:
-        from node.protocol import verbs
+        from node.protocol import drive_ops as verbs
 
         await world.bucket()
         await world.put("k", b"old")
@@ -322,7 +322,7 @@ def test_a_write_that_half_of_the_drives_closed_out_is_settled_as_dead() -> None
     """It has k shards and will never have W: not even by sending it on."""
 
     async def story(world: ClusterWorld) -> None:
-        from node.protocol import verbs
+        from node.protocol import drive_ops as verbs
 
         await world.bucket()
         await world.put("k", b"old")

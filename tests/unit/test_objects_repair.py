@@ -11,7 +11,7 @@ import pytest
 from node import limits
 from node.errors import HoldfastError
 from node.limits import MIB
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.repair.census import Census
 from node.repair.heal import Healed
 from tests.fakes.cluster_world import ClusterWorld, simulate
@@ -34,7 +34,7 @@ async def background_census(world: ClusterWorld, number: int = 1) -> Census:
 
 def lose_row(world: ClusterWorld, slot: int, key: bytes) -> None:
     """A drive that forgot a key altogether, as after a lying sync."""
-    from node.runtime.drive.catalog import rows
+    from node.storage_engine.catalog import rows
 
     disk = world.disk(slot)
     disk.engine.write({rows.REGISTER + key: None}, {})
@@ -251,7 +251,7 @@ async def enqueue(world: ClusterWorld, key: str, missed: tuple[int, ...]) -> Non
     engine, name = world.node(1).engine, b"bucket\0" + key.encode()
     view, deadline = engine.cluster.views[0], world.clock.monotonic() + 9
     found = await at(world, 1, engine.healer.look(view, name, deadline=deadline))
-    entry = verbs.Enqueue(name, found.record.epoch, missed)
+    entry = drive_ops.Enqueue(name, found.record.epoch, missed)
     engine.cluster.tell_slots(view, range(8), entry, deadline=deadline)
 
 

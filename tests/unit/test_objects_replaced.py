@@ -6,13 +6,13 @@ import asyncio
 
 import pytest
 
+from node.drives.gate import DriveGate
 from node.errors import DataCorrupt
 from node.limits import MIB
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
-from node.store.drive_gate import DriveGate
+from node.protocol.drive_ops import DriveFault
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.fakes.memory_drive import Disk
 from tests.unit.test_objects_everyday import content
@@ -40,7 +40,7 @@ def filling(world: ClusterWorld) -> bool:
 
 
 def registers(disk: Disk) -> dict[bytes, bytes]:
-    from node.runtime.drive.catalog import rows
+    from node.storage_engine.catalog import rows
 
     found = disk.engine.scan(rows.REGISTER, rows.after(rows.REGISTER))
     return {row[1:]: rows.decode_register(row, value).highest for row, value in found}
@@ -117,10 +117,10 @@ def test_a_write_that_the_lost_drive_had_taken_is_not_completed_behind_the_new_o
 async def refused(gate: DriveGate, drive_id: bytes, key: bytes, record: bytes) -> str:
     """What a drive says to a commit that was sent before the replacement."""
     deadline = asyncio.get_running_loop().time() + 9
-    reply = verbs.decode_reply(
-        await gate.call(drive_id, verbs.Commit(key, record, b"s", 0), deadline=deadline)
+    reply = drive_ops.decode_reply(
+        await gate.call(drive_id, drive_ops.Commit(key, record, b"s", 0), deadline=deadline)
     )
-    assert isinstance(reply, verbs.Failed), reply
+    assert isinstance(reply, drive_ops.Failed), reply
     return reply.fault
 
 
@@ -130,7 +130,7 @@ def test_promises_for_keys_that_nobody_holds_are_rebuilt() -> None:
         node = world.node(1)
         view = node.engine.cluster.views[0]
         highest = ep.make(7, bytes(16))
-        fence = verbs.Fence(b"bucket\0never", highest)
+        fence = drive_ops.Fence(b"bucket\0never", highest)
         await world.spawn(
             node.life,
             node.engine.healer.ask(
@@ -141,7 +141,7 @@ def test_promises_for_keys_that_nobody_holds_are_rebuilt() -> None:
             node.life,
             node.engine.healer.ask(
                 view,
-                dict.fromkeys(range(view.n), verbs.BucketFence("dropped", 3)),
+                dict.fromkeys(range(view.n), drive_ops.BucketFence("dropped", 3)),
                 world.clock.monotonic() + 9,
             ),
         )
@@ -192,8 +192,8 @@ def test_one_key_that_cannot_be_brought_holds_up_no_other_and_is_tried_again() -
         await world.repair()
         fresh = await replace(world)
         bad = b"bucket\0k2"
-        fresh.refuse = lambda verb: (
-            DriveFault.IO if isinstance(verb, verbs.Repair) and verb.key == bad else None
+        fresh.refuse = lambda op: (
+            DriveFault.IO if isinstance(op, drive_ops.Repair) and op.key == bad else None
         )
         await fill(world, 2)
         (walk,) = world.node(NODE).engine.rebuilder.walks.values()
@@ -201,7 +201,7 @@ def test_one_key_that_cannot_be_brought_holds_up_no_other_and_is_tried_again() -
         assert "bucket/k2" in walk.problem
         assert len(registers(fresh)) >= 5, "all others are there"
         counted = walk.keys
-        fresh.refuse = lambda verb: None
+        fresh.refuse = lambda op: None
         await fill(world)
         assert not filling(world) and walk.keys == counted, "no second walk"
         assert await world.get("k2", at=NODE) == content(SMALL, 2)

@@ -463,7 +463,7 @@ def test_what_a_full_outbox_refused_is_found(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_a_version_that_is_refused_for_days_has_failed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.features.delivery.EVENTS_KEEP_S", 30.0)
+    monkeypatch.setattr("node.object_jobs.delivery.EVENTS_KEEP_S", 30.0)
 
     async def story(world: Mirrored) -> None:
         await bucket(world, "here", to="there")
@@ -528,7 +528,7 @@ def test_every_failing_target_is_reported_with_its_own_error() -> None:
 
 
 def test_a_resync_reaches_buckets_beyond_the_first_page(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.features.resync.RESYNC_PAGE", 1)
+    monkeypatch.setattr("node.object_jobs.resync.RESYNC_PAGE", 1)
 
     async def story(world: Mirrored) -> None:
         await bucket(world, "there")

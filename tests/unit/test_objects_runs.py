@@ -8,11 +8,11 @@ from collections import Counter
 import pytest
 
 from erasure.stripe import StripeLayout
+from node.drives.gate import operation_of
 from node.errors import TargetFailed
 from node.limits import MIB
 from node.quorum.messages import ShardWriteHeader
 from node.shards.receiver import ShardReceiver
-from node.store.drive_gate import operation_of
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.fakes.memory_drive import MemoryDrive
 from tests.unit.test_objects_everyday import content

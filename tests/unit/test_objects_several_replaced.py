@@ -8,9 +8,9 @@ import pytest
 
 from node.errors import Unavailable, Undecided
 from node.limits import MIB
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
-from node.protocol import verbs
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.fakes.memory_drive import Disk
 from tests.unit.test_objects_everyday import content
@@ -99,11 +99,11 @@ async def half_written(world: ClusterWorld, name: str, holders: int) -> None:
         found.record, epoch=ep.make(ep.number(base) + 1, bytes(15) + b"\7"), base=base
     )
     shards = node.engine.healer.inline_shards(found, range(view.n))
-    asked: dict[int, verbs.Verb] = {
-        slot: verbs.Commit(key, records.encode(late), shards[slot], view.number)
+    asked: dict[int, drive_ops.DriveOp] = {
+        slot: drive_ops.Commit(key, records.encode(late), shards[slot], view.number)
         for slot in range(holders)
     }
-    fence = verbs.Fence(key, ep.make(ep.number(base) + 2, bytes(16)))
+    fence = drive_ops.Fence(key, ep.make(ep.number(base) + 2, bytes(16)))
     asked |= dict.fromkeys(range(holders, view.n), fence)
     await world.spawn(node.life, node.engine.healer.ask(view, asked, deadline))
 

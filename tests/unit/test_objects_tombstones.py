@@ -8,8 +8,8 @@ import pytest
 
 from node.errors import NoSuchKey
 from node.limits import MIB
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.unit.test_objects_everyday import content
 
@@ -22,12 +22,12 @@ async def collect(world: ClusterWorld, key: str, slots: range = range(16)) -> No
     states = await world.spawn(
         node.life,
         node.engine.healer.ask(
-            view, {slot: verbs.Read(name) for slot in range(16)}, world.clock.monotonic() + 5
+            view, {slot: drive_ops.Read(name) for slot in range(16)}, world.clock.monotonic() + 5
         ),
     )
     (epoch,) = {state.entries[-1].epoch for state in states.values()}
     assert all(len(state.entries) == 1 and state.entries[0].decided for state in states.values())
-    ask = {slot: verbs.Collect(name, epoch) for slot in slots}
+    ask = {slot: drive_ops.Collect(name, epoch) for slot in slots}
     await world.spawn(node.life, node.engine.healer.ask(view, ask, world.clock.monotonic() + 5))
 
 
@@ -43,10 +43,10 @@ async def raise_floors(world: ClusterWorld, by: int) -> None:
 async def raise_floor_above_missed_write(world: ClusterWorld, data: bytes) -> None:
     """Two drives miss the write of "k". Repair is paused until somebody lets it go on."""
     for disk in world.disks[world.names[3]][:2]:
-        disk.refuse = lambda verb: DriveFault.IO if isinstance(verb, verbs.Commit) else None
+        disk.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
     await world.put("k", data)
     for disk in world.disks[world.names[3]]:
-        disk.refuse = lambda verb: None
+        disk.refuse = lambda op: None
     for node in world.up():
         node.engine.pause.heard(True)
     for number in range(5):

@@ -8,8 +8,8 @@ import pytest
 
 from node.errors import OutcomeUnknown, Unavailable
 from node.limits import MIB
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.unit.test_objects_everyday import content
 
@@ -32,15 +32,15 @@ def test_a_commit_that_reached_some_drives_is_settled_by_whoever_reads(
         disks = [disk for disks in world.disks.values() for disk in disks]
         chosen = sorted(disks, key=lambda disk: disk.drive_id)[:reached]
         for disk in disks:
-            disk.refuse = lambda verb, refuses=disk not in chosen: (
-                DriveFault.IO if isinstance(verb, verbs.Commit) and refuses else None
+            disk.refuse = lambda op, refuses=disk not in chosen: (
+                DriveFault.IO if isinstance(op, drive_ops.Commit) and refuses else None
             )
         world.lose = lambda sender, target, what: what == "COMMIT answer"
         with pytest.raises(OutcomeUnknown):
             await world.put("k", NEW, at=COORDINATOR)
         world.lose = lambda sender, target, what: False
         for disk in disks:
-            disk.refuse = lambda verb: None
+            disk.refuse = lambda op: None
         wanted = (NEW,) if reached >= 8 else (OLD,)
         if dark:
             world.power_off(COORDINATOR)
@@ -82,7 +82,7 @@ def test_the_repair_job_settles_what_nobody_reads(reached: int) -> None:
         await asyncio.sleep(5)
         disks = [disk for disks in world.disks.values() for disk in disks]
         for disk in disks[reached:]:
-            disk.refuse = lambda verb: DriveFault.IO if isinstance(verb, verbs.Commit) else None
+            disk.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
         world.lose = lambda sender, target, what: what == "COMMIT answer"
         for work in (
             world.put("small", content(SMALL)),
@@ -93,7 +93,7 @@ def test_the_repair_job_settles_what_nobody_reads(reached: int) -> None:
                 await work
         world.lose = lambda sender, target, what: False
         for disk in disks:
-            disk.refuse = lambda verb: None
+            disk.refuse = lambda op: None
         await world.repair()
         if reached >= 8:
             assert await world.get("small", at=3) == content(SMALL)

@@ -14,14 +14,14 @@ from node.model.buckets import BucketUsage, Quota
 from node.model.listings import CompletedPart
 from node.model.objects import NewObject
 from node.model.versions import ENABLED, VERSIONING
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault
-from node.runtime.drive.catalog import rows
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
 from node.shards.bodies import BytesBody
+from node.storage_engine.catalog import rows
 from tests.fakes.cluster_world import ClusterWorld, simulate
 
 SETTLED_S = 2.0  # until every drive has heard what was decided
-_ALL = verbs.Recount(1000)
+_ALL = drive_ops.Recount(1000)
 
 
 async def usage(world: ClusterWorld, bucket: str = "bucket", at: int = 1) -> BucketUsage:
@@ -139,7 +139,7 @@ def test_drives_that_do_not_know_are_left_out_and_count_anew() -> None:
             await usage(world)
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)  # the nodes hear of it
         failing = drives[0].disk
-        failing.refuse = lambda verb: DriveFault.IO if isinstance(verb, verbs.Recount) else None
+        failing.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Recount) else None
         for node in world.up():
             await world.spawn(node.life, node.engine.recounter.turn())
         assert await usage(world) == BucketUsage(objects=1, size_bytes=5)
@@ -166,7 +166,9 @@ def test_a_drive_that_counted_wrongly_mends_itself_and_says_so() -> None:
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
         await world.spawn(node.life, node.engine.recounter.turn())
         assert sorted(mended) == [0, 0, 0, 1]
-        assert tallies.tell(verbs.Tallies(("bucket",)))[0] == verbs.Tallied((verbs.Tally(1, 5),))
+        assert tallies.tell(drive_ops.Tallies(("bucket",)))[0] == drive_ops.Tallied(
+            (drive_ops.Tally(1, 5),)
+        )
 
     simulate(story)
 

@@ -12,9 +12,9 @@ import pytest
 
 from node.config.options import BY_NAME, OpenIdLogin
 from node.console.app import create_console
+from node.iam_api.inside import Inside
 from node.identity.code_flow import CodeFlow
 from node.identity.openid import Issuers
-from node.query.inside import Inside
 from node.runtime.http import Requests, fetch
 from tests.fakes.console_world import Console, FakeSettings
 from tests.fakes.issuer import Issuer

@@ -14,7 +14,7 @@ from iam import aliases
 from iam.actions import KNOWN, doubts_of, new_doubts
 from iam.model import Directory
 from iam.policies import put_policy
-from node.query.actions import ACTIONS
+from node.iam_api.actions import ACTIONS
 from node.s3.operations.table import OPERATIONS
 from tests.fakes.s3_world import ROOT as ACCESS
 from tests.fakes.s3_world import ROOT_SECRET as SECRET

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
+from node.drives.boot import check_against
+from node.drives.format import FormatError, State
 from node.errors import ClientError, Unavailable
 from node.status import pools as pool_facts
-from node.store.boot import check_against
-from node.store.format import FormatError, State
 from tests.fakes.virtual_time import LoopClock
 from tests.unit.forming_world import PowerOff
 from tests.unit.pool_world import FIRST, GROWN, PoolWorld

@@ -11,12 +11,17 @@ from pathlib import Path
 import pytest
 
 NODE = Path(__file__).resolve().parents[2] / "node"
-PORTS = {"node.runtime.ports", "node.store.drive_gate", "node.runtime"}
+PORTS = {"node.runtime.ports", "node.drives.gate", "node.runtime"}
 # The port, and the modules that use it. node.app.machine, compose and process only hand the real ones in.
 USERS = {
     "Wire": {"node.rpc.client", "node.rpc.link", "node.app.machine"},
     "WireConnection": {"node.rpc.link"},
-    "WireStream": {"node.rpc.link", "node.rpc.transfer", "node.peer.inbound", "node.app.machine"},
+    "WireStream": {
+        "node.rpc.link",
+        "node.rpc.transfer",
+        "node.peer_api.inbound",
+        "node.app.machine",
+    },
     "Drive": set(),
     "DriveService": {"node.app.machine", "node.app.compose", "node.app.process"},
 }

@@ -8,8 +8,8 @@ import pytest
 
 from node.config.options import BY_NAME
 from node.errors import CodedError, QuorumLost, TargetFailed
-from node.features.remote import RemoteBucket
-from node.features.target_file import TargetFile
+from node.remote_s3.client import RemoteBucket
+from node.remote_s3.target_file import TargetFile
 from node.runtime.http import Answer
 from node.runtime.system import SystemClock
 
@@ -46,7 +46,7 @@ def test_a_wrong_parameter_is_refused_without_being_quoted(query):
 
 
 def test_only_a_valid_file_with_the_same_address_renews_credentials(tmp_path, monkeypatch):
-    monkeypatch.setattr("node.features.target_file.REMOTE_CREDENTIALS_S", 0.0)
+    monkeypatch.setattr("node.remote_s3.target_file.REMOTE_CREDENTIALS_S", 0.0)
     path, warnings = tmp_path / "targets", []
 
     class Log:

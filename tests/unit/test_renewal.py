@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 from node.limits import RENEWAL_PATIENCE_S
-from node.protocol.verbs import DriveFault
+from node.protocol.drive_ops import DriveFault
 from node.repair.renewal import Renewer
 from tests.fakes.virtual_time import LoopClock, run_virtual
 

@@ -10,8 +10,8 @@ from structlog.testing import capture_logs
 
 from node.app.compose import Node
 from node.cluster.membership import Status
+from node.drives.gate import DriveState, LocalDrive
 from node.observe.log import get_logger
-from node.store.drive_gate import DriveState, LocalDrive
 
 
 def drive(state: DriveState) -> LocalDrive:

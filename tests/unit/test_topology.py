@@ -9,10 +9,10 @@ import pytest
 
 from node.cluster.drive_access import AskWrite, Handshake, NodeDrives
 from node.cluster.topology import build_topology, compare, fingerprint, topology_hash
+from node.drives.format import Format, State, decode_format, encode_format
 from node.errors import ClientError, DriveFailed, HoldfastError, TargetFailed
-from node.protocol import verbs
+from node.protocol import drive_ops
 from node.rpc.methods import Method
-from node.store.format import Format, State, decode_format, encode_format
 from tests.unit.forming_world import World
 
 
@@ -101,12 +101,12 @@ class OneGate:
         self.world, self.node = world, node
 
     async def ask_at(
-        self, index: int, verb: verbs.FormatRead | verbs.FormatWrite, *, deadline: float
-    ) -> verbs.Reply:
-        if isinstance(verb, verbs.FormatWrite):
+        self, index: int, verb: drive_ops.FormatRead | drive_ops.FormatWrite, *, deadline: float
+    ) -> drive_ops.Reply:
+        if isinstance(verb, drive_ops.FormatWrite):
             await self.world.write(self.node, index, verb.data, deadline=deadline)
-            return verbs.Done()
-        return verbs.Blob(await self.world.read(self.node, index, deadline=deadline))
+            return drive_ops.Done()
+        return drive_ops.Blob(await self.world.read(self.node, index, deadline=deadline))
 
 
 class Mesh:
@@ -207,8 +207,8 @@ async def test_nonsense_is_refused() -> None:
     with pytest.raises(ClientError):
         await desk.handle("node1:9002", b"\xff", deadline=1e9)
     payload = msgspec.msgpack.encode(AskWrite(0, b"{}"))
-    reply = verbs.decode_reply(await desk.handle("node1:9002", payload, deadline=1e9))
-    assert isinstance(reply, verbs.Failed)
+    reply = drive_ops.decode_reply(await desk.handle("node1:9002", payload, deadline=1e9))
+    assert isinstance(reply, drive_ops.Failed)
     access = NodeDrives("node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002"))
     with pytest.raises(DriveFailed, match="fewer drives"):
         await access.read("node2:9002", 9, deadline=1e9)

@@ -12,6 +12,7 @@ import msgspec
 
 from node.cluster.membership import Status
 from node.cluster.vouching import Tell, Vouching
+from node.drives.gate import DriveState
 from node.errors import ClientError, DriveFailed, TargetDown
 from node.limits import (
     DEAD_AFTER_S,
@@ -19,15 +20,14 @@ from node.limits import (
     WATERMARK_PATIENCE_S,
     WATERMARK_TURN_S,
 )
-from node.protocol import verbs
-from node.protocol.verbs import DriveFault, Watermark
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault, Watermark
 from node.protocol.watermarks import Watermarks
-from node.store.drive_gate import DriveState
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
 
 class Drive:
-    """One drive: what node.runtime.drive.catalog.watermarks answers, in a few lines."""
+    """One drive: what node.storage_engine.catalog.watermarks answers, in a few lines."""
 
     def __init__(self, name: str) -> None:
         self.drive_id = name.encode().ljust(16)
@@ -47,7 +47,7 @@ class Drive:
         self.kept = Watermarks()
         self.vouched = False
 
-    def remember(self, verb: verbs.Remember) -> verbs.Reply:
+    def remember(self, verb: drive_ops.Remember) -> drive_ops.Reply:
         for mark in verb.watermarks:
             if mark.drive != self.drive_id:
                 self.kept.learn(mark)
@@ -57,7 +57,7 @@ class Drive:
             raise DriveFailed(DriveFault.CORRUPT, "it has forgotten")
         self.vouched |= verb.vouch
         mine = Watermark(self.drive_id, self.opening, self.number)
-        return verbs.Remembered(self.vouched, mine, tuple(self.kept) if verb.tell else ())
+        return drive_ops.Remembered(self.vouched, mine, tuple(self.kept) if verb.tell else ())
 
 
 @dataclass
@@ -81,7 +81,9 @@ class World:
         node.starts += 1
         drive = node.drive
 
-        async def ask(_drive_id: bytes, verb: verbs.Remember, *, deadline: float) -> verbs.Reply:
+        async def ask(
+            _drive_id: bytes, verb: drive_ops.Remember, *, deadline: float
+        ) -> drive_ops.Reply:
             return drive.remember(verb)
 
         def local_drives() -> tuple[Any, ...]:

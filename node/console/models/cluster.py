@@ -16,7 +16,7 @@ NodeState = Literal["up", "suspect", "dead", "unknown"]
 
 
 class Drive(Facts):
-    """`state`: a node.store.drive_gate.DriveState in lower case, or "unknown" for a dark node's drive.
+    """`state`: a node.drives.gate.DriveState in lower case, or "unknown" for a dark node's drive.
 
     `scrub_age_s`: since the last full pass over it, or since it was taken in; None: not known. `full`: it refused
     new data lately, which would have left less than its reserve free. `problem`: why it does not serve, and what helps.

@@ -105,7 +105,7 @@ class VaultKeys:
         else:
             await self._others.verify(key_id, wrapped)
 
-    # ---- for node.features.rewrap and the console --------------------------------------------------------
+    # ---- for node.object_jobs.rewrap and the console --------------------------------------------------------
     async def key_ids(self) -> tuple[str, ...]:
         return tuple(VAULT_PREFIX + name for name in await self._client.key_names())
 

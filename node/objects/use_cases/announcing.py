@@ -20,7 +20,7 @@ from node.quorum.lookup import Found
 
 
 class Announcements:
-    """Events and versions are queued here and go out by node.features.delivery."""
+    """Events and versions are queued here and go out by node.object_jobs.delivery."""
 
     def __init__(self, parts: Parts, queue: ReplicationQueue, revisions: Revisions) -> None:
         self._parts = parts

@@ -85,7 +85,7 @@ class ColdCases:
         record = await self.reword(
             bucket, key, version, lambda now: cold.wanted(now, until_s), deadline=deadline
         )
-        if cold.is_away(record):  # what ends this node is made good by node.features.cold
+        if cold.is_away(record):  # what ends this node is made good by node.object_jobs.cold
             self._cluster.spawn(self._bring_back_now(bucket, key, version))
         return not cold.is_away(record)
 

@@ -24,7 +24,7 @@ from node.objects.versions import Versions
 from node.quorum.coordinator import Writer
 from node.quorum.lookup import Lookup
 from node.quorum.sets import Cluster
-from node.repair.migrate import Migrator
+from node.repair.relocate import Relocator
 from node.runtime.ports import Rng
 from node.shards.writer import Intake
 
@@ -43,7 +43,7 @@ class Parts:
     uploads: UploadRecords
     same_data: SameData
     removals: Removals
-    migrator: Migrator
+    relocator: Relocator
     encrypter: Encrypter
     versions: Versions
     commits: Commits

@@ -89,7 +89,7 @@ class Revisions:
             found = await find()
             name = records.split_catalog_key(found.key)
             if found.view.index != view.index:  # its data has to come along
-                await self._parts.migrator.migrate(
+                await self._parts.relocator.migrate(
                     name, view, found.view, (bucket, key), deadline=deadline
                 )
                 continue

@@ -35,7 +35,7 @@ def _digest(document: str) -> str:
 
 
 class ReplicationRole:
-    """Decides for `node.features.replicator.Replicator` what may be copied."""
+    """Decides for `node.object_jobs.replicator.Replicator` what may be copied."""
 
     def __init__(self, store: ObjectStore, identity: Identity, clock: Clock) -> None:
         self._store = store
@@ -46,7 +46,7 @@ class ReplicationRole:
     async def may_copy(
         self, bucket: str, key: str, record: Record, destination: str, *, deadline: float
     ) -> bool:
-        """node.features.replicator.MayCopy."""
+        """node.object_jobs.replicator.MayCopy."""
         info = await self._store.known_bucket(bucket, deadline=deadline)
         identifier = role_of(info.settings)
         if not identifier:

@@ -11,8 +11,8 @@ from node.protocol.record import Record
 from node.s3.authorization import acl
 from node.s3.authorization.access import OWNERSHIP
 from node.s3.bucket_rules import ENFORCED, PREFERRED, BucketRules
-from node.s3.handlers.common.records import described, revised
 from node.s3.handlers.configuration import OWNERSHIPS, forget, lists_are_off, ownership_text
+from node.s3.handlers.steps.records import described, revised
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.replies import owner_element
 from node.s3.shapes import Reply, Request, xml_reply

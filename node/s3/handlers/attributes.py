@@ -7,7 +7,7 @@ from node.buckets.encryption import check_customer_key
 from node.errors import CodedError
 from node.model.cold import storage_class
 from node.protocol.record import Record
-from node.s3.handlers.common.records import described
+from node.s3.handlers.steps.records import described
 from node.s3.messages import codec, encryption
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.replies import checksum_elements, checksum_type, last_modified, version_header

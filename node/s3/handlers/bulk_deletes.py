@@ -11,7 +11,7 @@ from node.model.versions import shown_id
 from node.protocol.record import Kind, Record
 from node.s3 import errors
 from node.s3.handlers import object_lock
-from node.s3.handlers.common.announcing import announce_all
+from node.s3.handlers.steps.announcing import announce_all
 from node.s3.messages import documents
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.replies import version_asked

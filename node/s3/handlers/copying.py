@@ -10,10 +10,10 @@ from node.model import names
 from node.model.objects import NewObject
 from node.model.versions import shown_id
 from node.protocol.record import Record
-from node.s3.handlers.common.announcing import announce
-from node.s3.handlers.common.records import reveal_missing
 from node.s3.handlers.keeping import keeping_headers
 from node.s3.handlers.objects import new_object
+from node.s3.handlers.steps.announcing import announce
+from node.s3.handlers.steps.records import reveal_missing
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, Headers, escape

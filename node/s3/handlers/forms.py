@@ -22,9 +22,9 @@ from node.model.listings import CompletedPart
 from node.model.objects import Body, NewObject
 from node.protocol.record import Record
 from node.s3.authorization.context import condition_context
-from node.s3.handlers.common.announcing import announce
 from node.s3.handlers.configuration import TAGGING_GRAMMAR, tags_of
 from node.s3.handlers.objects import new_object
+from node.s3.handlers.steps.announcing import announce
 from node.s3.messages import encryption, grammar, members
 from node.s3.messages import headers as wire
 from node.s3.messages.body import RequestBody, check_claims, open_body

@@ -8,10 +8,10 @@ from urllib.parse import quote
 from node import limits
 from node.errors import CodedError
 from node.model.listings import UploadListing
-from node.s3.handlers.common.announcing import announce
 from node.s3.handlers.keeping import keeping_headers
 from node.s3.handlers.listing import common_prefixes, list_query, truncated
 from node.s3.handlers.objects import new_object
+from node.s3.handlers.steps.announcing import announce
 from node.s3.messages import codec, documents, encryption
 from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body

@@ -19,7 +19,7 @@ from node.model.protection import (
     written_with,
 )
 from node.model.versions import ENABLED, VERSIONING
-from node.s3.handlers.common.records import described
+from node.s3.handlers.steps.records import described
 from node.s3.messages import codec, grammar
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION
 from node.s3.messages.documents import malformed

@@ -13,9 +13,9 @@ from node.model.replication import REPLICA_HEADER
 from node.model.versions import shown_id
 from node.protocol.record import Kind, Record
 from node.s3.handlers import acl, object_lock
-from node.s3.handlers.common.announcing import announce, announce_removal
-from node.s3.handlers.common.replicas import of_replica
 from node.s3.handlers.keeping import keeping_headers
+from node.s3.handlers.steps.announcing import announce, announce_removal
+from node.s3.handlers.steps.replicas import of_replica
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body

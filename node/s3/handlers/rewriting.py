@@ -21,8 +21,8 @@ from node.model.objects import NO_CONDITIONS, Conditions, MetadataEdit, NewObjec
 from node.model.protection import OBJECT_LOCK
 from node.protocol.record import CLASS_HEADER, Record
 from node.s3.handlers import object_lock
-from node.s3.handlers.common.announcing import announce
 from node.s3.handlers.objects import new_object
+from node.s3.handlers.steps.announcing import announce
 from node.s3.messages import codec
 from node.s3.shapes import Request
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from node import limits
 from node.protocol import record as records
 from node.s3.authorization.context import tag_context
-from node.s3.handlers.common.records import described, revised
 from node.s3.handlers.configuration import TAGGING_GRAMMAR, tagging_text, tags_of
+from node.s3.handlers.steps.records import described, revised
 from node.s3.messages import grammar
 from node.s3.messages.codec import XML_DECLARATION
 from node.s3.replies import version_header

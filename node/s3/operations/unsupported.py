@@ -48,7 +48,7 @@ UpdateObjectEncryption PUT encryption
 """
 
 # Subresources of other servers. A request for one is refused, because an object or a listing would be the wrong
-# response. Nodes recognize another Holdfast behind a proxy by its refusal of `holdfast` (node.features.remote).
+# response. Nodes recognize another Holdfast behind a proxy by its refusal of `holdfast` (node.remote_s3.client).
 FOREIGN_SUBRESOURCES = frozenset(
     {
         "holdfast",

@@ -1,0 +1,166 @@
+"""Messages between a node's own process and one of its workers: questions, answers, and what wants no answer.
+
+    message := length (u32, of the payload) id (u32) kind (u8) subject (u8) payload
+
+What is said within one turn of the event loop leaves together. The end of the connection is the end of the process
+on the other side: everything outstanding fails with TargetFailed. A question has no bound of its own; both sides
+watch each other, and end who keeps silent (node.app.workers.supervisor, node.app.worker).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import enum
+import socket
+import struct
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Protocol
+
+from node.errors import TargetFailed
+from node.limits import CREW_MESSAGES_BYTES
+from node.rpc.errors import decode_error, encode_error
+
+Answer = bytes | Awaitable[bytes]
+Handler = Callable[[bytes], Answer]
+
+_HEAD = struct.Struct("<IIBB")
+
+
+class Line(Protocol):
+    """One end of what two processes of a node say to each other. `lost`: the other one has ended."""
+
+    lost: asyncio.Future[None]
+
+    def ask(self, subject: int, payload: bytes = b"") -> asyncio.Future[bytes]: ...
+
+    def tell(self, subject: int, payload: bytes = b"") -> None: ...
+
+    def close(self) -> None: ...
+
+
+class _Kind(enum.IntEnum):
+    ASK = 0
+    TELL = 1
+    ANSWER = 2
+    FAILED = 3
+
+
+class Channel(asyncio.Protocol):
+    """Line, over a socket. `handlers`: who answers or hears what the other side says, by subject."""
+
+    def __init__(self, handlers: Mapping[int, Handler]) -> None:
+        self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._loop = asyncio.get_running_loop()
+        self._handlers = handlers
+        self._transport: asyncio.Transport | None = None
+        self._waiting: dict[int, asyncio.Future[bytes]] = {}
+        self._next_id = 0
+        self._out: list[bytes] = []
+        self._in = bytearray()
+        self._tasks: set[asyncio.Future[bytes]] = set()
+
+    @classmethod
+    async def over(cls, connection: socket.socket, handlers: Mapping[int, Handler]) -> Channel:
+        """The end that has this socket."""
+        loop = asyncio.get_running_loop()
+        _, channel = await loop.create_unix_connection(lambda: cls(handlers), sock=connection)
+        return channel
+
+    def ask(self, subject: int, payload: bytes = b"") -> asyncio.Future[bytes]:
+        future: asyncio.Future[bytes] = self._loop.create_future()
+        if self.lost.done():
+            future.set_exception(TargetFailed("the other process of this node has ended"))
+            return future
+        self._next_id = (self._next_id + 1) & 0xFFFFFFFF
+        self._waiting[self._next_id] = future
+        self._put(self._next_id, _Kind.ASK, subject, payload)
+        return future
+
+    def tell(self, subject: int, payload: bytes = b"") -> None:
+        self._put(0, _Kind.TELL, subject, payload)
+
+    def close(self) -> None:
+        if self._transport is not None:
+            self._transport.close()
+
+    # ---- out -----------------------------------------------------------------------------------------
+    def _put(self, message_id: int, kind: _Kind, subject: int, payload: bytes) -> None:
+        if self.lost.done():
+            return
+        if not self._out:
+            self._loop.call_soon(self._flush)
+        self._out += (_HEAD.pack(len(payload), message_id, kind, subject), payload)
+
+    def _flush(self) -> None:
+        out, self._out = self._out, []
+        transport = self._transport
+        if transport is None or transport.is_closing():
+            return
+        transport.write(b"".join(out))
+        if transport.get_write_buffer_size() > CREW_MESSAGES_BYTES:
+            transport.abort()  # whoever takes nothing any more is as good as gone
+
+    # ---- in ------------------------------------------------------------------------------------------
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = transport  # type: ignore[assignment]
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if not self.lost.done():
+            self.lost.set_result(None)
+        waiting, self._waiting = self._waiting, {}
+        for future in waiting.values():
+            if not future.done():
+                future.set_exception(TargetFailed("the other process of this node has ended"))
+        for task in self._tasks:
+            task.cancel()
+
+    def data_received(self, data: bytes) -> None:
+        self._in += data
+        at, end, found = 0, len(self._in), []
+        while end - at >= _HEAD.size:
+            length, message_id, kind, subject = _HEAD.unpack_from(self._in, at)
+            begin = at + _HEAD.size
+            if end - begin < length:
+                break
+            at = begin + length
+            found.append((message_id, kind, subject, bytes(self._in[begin:at])))
+        del self._in[:at]
+        for message in found:
+            self._take(*message)
+
+    def _take(self, message_id: int, kind: int, subject: int, payload: bytes) -> None:
+        if kind == _Kind.ASK:
+            self._answer(message_id, subject, payload)
+        elif kind == _Kind.TELL:
+            self._handlers[subject](payload)
+        elif (future := self._waiting.pop(message_id, None)) is not None and not future.done():
+            if kind == _Kind.ANSWER:
+                future.set_result(payload)
+            else:
+                name, _, detail = payload.decode().partition("\n")
+                future.set_exception(decode_error("this node", name, detail))
+
+    def _answer(self, message_id: int, subject: int, payload: bytes) -> None:
+        try:
+            answer = self._handlers[subject](payload)
+        except Exception as error:  # the chokepoint: whatever a handler raises becomes an answer
+            self._fail(message_id, error)
+            return
+        if isinstance(answer, bytes):
+            self._put(message_id, _Kind.ANSWER, 0, answer)
+            return
+        pending = asyncio.ensure_future(answer)
+        self._tasks.add(pending)
+        pending.add_done_callback(lambda done: self._answered(message_id, done))
+
+    def _answered(self, message_id: int, done: asyncio.Future[bytes]) -> None:
+        self._tasks.discard(done)
+        if done.cancelled():
+            self._fail(message_id, TargetFailed("the question was given up"))
+        elif (error := done.exception()) is not None:
+            self._fail(message_id, error)
+        else:
+            self._put(message_id, _Kind.ANSWER, 0, done.result())
+
+    def _fail(self, message_id: int, error: BaseException) -> None:
+        self._put(message_id, _Kind.FAILED, 0, "\n".join(encode_error(error)).encode())

@@ -1,0 +1,141 @@
+"""Requests that a node's own process answers, whichever worker their client has met: health, metrics, identities.
+
+They are few and small, so each goes over and comes back in one piece.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+from node.app.workers.letters import (
+    Answered,
+    Relayed,
+    Subject,
+    decode_answered,
+    decode_relayed,
+    encode,
+)
+from node.errors import HoldfastError, Shed
+from node.guard.bulkhead import Bulkhead
+from node.http.asgi import STALLED, TLS, Message, Receive, Scope, Send, bounded
+from node.limits import FORMS_AT_ONCE, FORMS_WAITING, RELAY_S
+
+_UNAVAILABLE = b"the node is busy, or stopping"
+_REFUSED = Answered(
+    503,
+    ((b"Content-Type", b"text/plain"), (b"Content-Length", b"%d" % len(_UNAVAILABLE))),
+    _UNAVAILABLE,
+)
+
+
+class Relay:
+    """At a worker: an ASGI application for the requests that `takes` says are not its own."""
+
+    def __init__(
+        self,
+        ask: Callable[[int, bytes], asyncio.Future[bytes]],
+        takes: Callable[[Scope], bool] = lambda _scope: True,
+        most_bytes: int = 0,
+    ) -> None:
+        """`most_bytes`: of a body that anybody would look at."""
+        self.takes = takes
+        self._ask = ask
+        self._most_bytes = most_bytes
+        self._places = Bulkhead("requests to the node itself", FORMS_AT_ONCE, FORMS_WAITING)
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if not self._most_bytes:
+            await self._pass_on(scope, b"", "", send)
+            return
+        try:
+            await self._places.enter()
+        except Shed:
+            await _say(_REFUSED, send)
+            return
+        try:
+            body, ending = await _whole(bounded(receive), self._most_bytes)
+            await self._pass_on(scope, body, ending, send)
+        finally:
+            self._places.leave()
+
+    async def _pass_on(self, scope: Scope, body: bytes, ending: str, send: Send) -> None:
+        relayed = Relayed(
+            method=scope["method"],
+            path=scope["path"],
+            raw_path=scope["raw_path"],
+            query=scope["query_string"],
+            headers=tuple(scope["headers"]),
+            client=scope.get("client"),
+            server=scope.get("server"),
+            scheme=scope["scheme"],
+            tls=scope.get("extensions", {}).get(TLS, ""),
+            body=body,
+            ending=ending,
+        )
+        try:
+            async with asyncio.timeout(RELAY_S):
+                answered = decode_answered(await self._ask(Subject.RELAY, encode(relayed)))
+        except (HoldfastError, TimeoutError):
+            answered = _REFUSED
+        await _say(answered, send)
+
+
+async def _say(answered: Answered, send: Send) -> None:
+    headers = list(answered.headers)
+    await send({"type": "http.response.start", "status": answered.status, "headers": headers})
+    await send({"type": "http.response.body", "body": answered.body, "more_body": False})
+
+
+async def _whole(receive: Receive, most_bytes: int) -> tuple[bytes, str]:
+    """The body, as far as anybody may want it; and "", or the type of the message that ended it early."""
+    body = bytearray()
+    while True:
+        message = await receive()
+        if message["type"] != "http.request":
+            return bytes(body), message["type"]
+        body += message.get("body", b"")
+        if not message.get("more_body", False):
+            return bytes(body), ""
+        if len(body) > most_bytes:
+            return bytes(body), STALLED  # it is refused for its length before anybody gets so far
+
+
+async def answer(app: Callable[[Scope, Receive, Send], Awaitable[None]], payload: bytes) -> bytes:
+    """At the node's own process: has `app` answer what a worker relayed."""
+    relayed = decode_relayed(payload)
+    scope: Scope = {
+        "type": "http",
+        "asgi": {"version": "3.0", "spec_version": "2.3"},
+        "http_version": "1.1",
+        "method": relayed.method,
+        "path": relayed.path,
+        "raw_path": relayed.raw_path,
+        "query_string": relayed.query,
+        "headers": list(relayed.headers),
+        "client": relayed.client,
+        "server": relayed.server,
+        "scheme": relayed.scheme,
+        "root_path": "",
+        "extensions": {TLS: relayed.tls} if relayed.tls else {},
+    }
+    given: list[Message] = [
+        {"type": "http.request", "body": relayed.body, "more_body": bool(relayed.ending)}
+    ]
+
+    async def receive() -> Message:
+        return given.pop() if given else {"type": relayed.ending or "http.disconnect"}
+
+    status, body = 500, bytearray()
+    headers: tuple[tuple[bytes, bytes], ...] = ()
+
+    async def send(message: Message) -> None:
+        nonlocal status, headers
+        if message["type"] == "http.response.start":
+            status = message["status"]
+            headers = tuple((bytes(name), bytes(value)) for name, value in message["headers"])
+        else:
+            body.extend(message.get("body", b""))
+
+    await app(scope, receive, send)
+    return encode(Answered(status, headers, bytes(body)))

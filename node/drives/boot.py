@@ -1,0 +1,280 @@
+"""What this node's drives are at start-up: ours, empty, foreign, or silent. Pure; asks nothing itself.
+
+A drive that is foreign or in the wrong slot is never written to. One bad drive never keeps the node
+from starting; a contradiction between the drives and the configuration does (FormatError).
+"""
+
+from __future__ import annotations
+
+import enum
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from erasure.geometry import MAX_SET_DRIVES
+from node.config.settings import ListedPool, Settings
+from node.drives.format import Format, FormatError, Pool, State, decode_format, needed_version
+from node.errors import DriveFailed, HoldfastError
+from node.protocol.drive_ops import DriveFault
+
+Answer = bytes | HoldfastError
+"""format.json of a drive, b"" when it is empty, or why there is none."""
+
+
+class Kind(enum.StrEnum):
+    OURS = "ours"
+    EMPTY = "empty"
+    FOREIGN = "foreign"  # another cluster's, another slot's, or not Holdfast's at all
+    SILENT = "silent"  # failed or did not answer in time
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Finding:
+    """One drive. `reason` says why it is not ours and what to do."""
+
+    node: str
+    drive: int
+    path: str
+    kind: Kind
+    reason: str = ""
+    format: Format | None = None
+
+    @property
+    def is_another(self) -> bool:
+        """Known not to be the drive that the cluster has in this place.
+
+        A silent one keeps its id, by which it is found again or replaced; a drive refuses what is meant for another.
+        """
+        return self.kind in (Kind.EMPTY, Kind.FOREIGN)
+
+    def __str__(self) -> str:
+        return f"{self.node}{self.path}: {self.reason or self.kind}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class View:
+    """Some drives judged together. `cluster`: what ours among them say, merged; None: none is ours."""
+
+    findings: tuple[Finding, ...]
+    cluster: Format | None
+
+    def of_kind(self, kind: Kind) -> tuple[Finding, ...]:
+        return tuple(finding for finding in self.findings if finding.kind is kind)
+
+    @property
+    def formed(self) -> bool:
+        return self.cluster is not None and self.cluster.state is State.FORMED
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Place:
+    """Where a drive is listed: its slot and its path."""
+
+    node: str
+    drive: int
+    path: str
+
+
+def places(settings: Settings) -> tuple[Place, ...]:
+    """Every listed drive, node by node."""
+    return tuple(
+        Place(node=node, drive=drive, path=path)
+        for node in settings.node_names
+        for drive, path in enumerate(v.path for v in settings.volumes if v.node == node)
+    )
+
+
+def judge(
+    settings: Settings,
+    listed: Sequence[Place],
+    answers: Sequence[Answer],
+    known: Format | None = None,
+) -> View:
+    """Judges drives by what they answered. `known`: what the cluster is, where that is known already.
+
+    FormatError when drives that belong to this cluster contradict the configuration.
+    """
+    first = [_first_look(place, answer) for place, answer in zip(listed, answers, strict=True)]
+    cluster_id = known.cluster_id if known else _majority(first)
+    cluster = known
+    for finding in first:
+        if finding.format is None or finding.format.cluster_id != cluster_id:
+            continue
+        if cluster is None:
+            cluster = finding.format
+        elif cluster.fits(finding.format):
+            cluster = cluster.merged(finding.format)
+    if known is None and cluster is not None:
+        check_against(settings, cluster)
+    findings = tuple(_second_look(finding, cluster, cluster_id) for finding in first)
+    return View(findings=findings, cluster=cluster)
+
+
+def check_against(settings: Settings, cluster: Format) -> None:
+    """FormatError that names every difference between the configuration and the stored cluster.
+
+    Pools that are listed and not part of the cluster yet are none, nor is a node that stands in the place
+    of another one (`replacements`): both await a command.
+    """
+    awaited = dict(replacements(settings, cluster))
+    problems = [
+        problem
+        for pool in cluster.pools
+        if not pool.removed and awaited.keys().isdisjoint(pool.nodes)
+        for problem in _pool_problems(settings, pool)
+    ]
+    if settings.parity is not None and settings.parity != cluster.pool.parity:
+        problems.append(
+            f"HOLDFAST_PARITY={settings.parity} and the cluster was formed with parity {cluster.pool.parity}: "
+            f"unset it or set it to {cluster.pool.parity}"
+        )
+    if settings.durability is not None and settings.durability != cluster.durability:
+        problems.append(
+            f"HOLDFAST_DURABILITY={settings.durability} and the cluster was formed with "
+            f"{cluster.durability}: unset it or set it to {cluster.durability}"
+        )
+    needed = needed_version(cluster)  # of format.json, which grows with the feature level
+    if needed > settings.feature_level:
+        problems.append(
+            f"HOLDFAST_FEATURE_LEVEL={settings.feature_level} and the cluster has pools that need level {needed}: "
+            "unset it; there is no way back to the program of that level any more"
+        )
+    if problems:
+        raise FormatError("; ".join(problems))
+
+
+def replacements(settings: Settings, cluster: Format) -> tuple[tuple[str, str], ...]:
+    """(old, new): nodes that the list has in the place of one of the cluster's, one a pool at the most."""
+    found = []
+    for pool in cluster.pools:
+        for listed in settings.pools:
+            if pool.removed or not _is_alike(listed, pool):
+                continue
+            gone = [node for node in pool.nodes if node not in listed.nodes]
+            new = [node for node in listed.nodes if node not in pool.nodes]
+            if len(gone) != 1 or len(new) != 1 or len(pool.nodes) == 1 or new[0] in cluster.nodes:
+                continue
+            before = tuple(gone[0] if node == new[0] else node for node in listed.nodes)
+            if _same_nodes(before, pool.nodes):
+                found.append((gone[0], new[0]))
+    return tuple(found)
+
+
+def _same_nodes(listed: tuple[str, ...], stored: tuple[str, ...]) -> bool:
+    """In the same order, too, but for pools whose nodes were dealt to their sets by site (erasure.sites)."""
+    if len(stored) > MAX_SET_DRIVES:
+        return sorted(listed) == sorted(stored)
+    return listed == stored
+
+
+def _is_alike(listed: ListedPool, pool: Pool) -> bool:
+    return (len(listed.nodes), listed.drives_per_node) == (len(pool.nodes), pool.drives_per_node)
+
+
+def _pool_problems(settings: Settings, pool: Pool) -> list[str]:
+    nearest = max(settings.pools, key=lambda listed: len(set(listed.nodes) & set(pool.nodes)))
+    if not _same_nodes(nearest.nodes, pool.nodes):
+        return [_nodes_differ(pool.nodes, nearest.nodes)]
+    if nearest.drives_per_node != pool.drives_per_node:
+        return [
+            f"HOLDFAST_VOLUMES gives a node {nearest.drives_per_node} drives and the cluster was formed "
+            f"with {pool.drives_per_node}: list the drives it was formed with"
+        ]
+    return []
+
+
+def _nodes_differ(stored: tuple[str, ...], listed: tuple[str, ...]) -> str:
+    added = [node for node in listed if node not in stored]
+    missing = [node for node in stored if node not in listed]
+    if len(missing) == len(stored):
+        return (
+            f"HOLDFAST_VOLUMES lacks a pool of the cluster, the one of {', '.join(stored)}: "
+            "give this node the list that the others have"
+        )
+    parts = []
+    if missing:
+        parts.append(f"it lacks {', '.join(missing)}")
+    if added:
+        parts.append(f"it adds {', '.join(added)}")
+    if not parts:
+        parts.append(f"the order was {', '.join(stored)}")
+    return (
+        f"HOLDFAST_VOLUMES does not list the nodes the cluster was formed with: {'; '.join(parts)}. "
+        "Restore the list, with the same names in the same order (new nodes go behind a +, as a pool)"
+    )
+
+
+def _first_look(place: Place, answer: Answer) -> Finding:
+    def found(kind: Kind, reason: str = "", value: Format | None = None) -> Finding:
+        return Finding(
+            node=place.node,
+            drive=place.drive,
+            path=place.path,
+            kind=kind,
+            reason=reason,
+            format=value,
+        )
+
+    if isinstance(answer, DriveFailed) and answer.fault == DriveFault.FOREIGN:
+        return found(
+            Kind.FOREIGN,
+            f"holds something that is not Holdfast's ({answer.detail}): use an empty directory",
+        )
+    if isinstance(answer, DriveFailed) and answer.fault == DriveFault.NOT_FOUND:
+        return found(
+            Kind.SILENT, "there is no such directory: mount the drive there, or make the directory"
+        )
+    if isinstance(answer, HoldfastError):
+        return found(Kind.SILENT, f"does not answer ({answer or type(answer).__name__})")
+    if not answer:
+        return found(Kind.EMPTY, "is empty")
+    try:
+        return found(Kind.OURS, "", decode_format(answer))
+    except FormatError as error:
+        return found(Kind.FOREIGN, str(error))
+
+
+def _majority(findings: Sequence[Finding]) -> str | None:
+    """The cluster most drives belong to. Equally many of two: nobody can say which one is meant."""
+    counts = Counter(f.format.cluster_id for f in findings if f.format is not None).most_common(2)
+    if len(counts) == 2 and counts[0][1] == counts[1][1]:
+        raise FormatError(
+            f"as many drives belong to cluster {counts[0][0]} as to cluster {counts[1][0]}: "
+            "take the drives of the wrong one out of HOLDFAST_VOLUMES' directories"
+        )
+    return counts[0][0] if counts else None
+
+
+def _second_look(finding: Finding, cluster: Format | None, cluster_id: str | None) -> Finding:
+    value = finding.format
+    if value is None or cluster is None:
+        return finding
+    if value.cluster_id != cluster_id:
+        return _foreign(
+            finding,
+            f"belongs to cluster {value.cluster_id}, not to {cluster_id}: put the right drive here",
+        )
+    if not cluster.fits(value):
+        return _foreign(finding, "was formatted for other nodes: put the right drive here")
+    if (value.node, value.drive) != (finding.node, finding.drive):
+        return _foreign(
+            finding,
+            f"is drive {value.drive + 1} of {value.node} and stands in the place of drive "
+            f"{finding.drive + 1} of {finding.node}: mount it in its own place",
+        )
+    if not cluster.has(value.node, value.drive):
+        if value.state is State.FORMING:
+            return finding  # of a pool that is to join the cluster
+        return _foreign(finding, "belongs to a pool, or a node, that was taken out of the cluster")
+    if cluster.drive_at(value.node, value.drive) != value.drive_id:
+        return _foreign(
+            finding,
+            "was replaced by another drive before: move its content away to use it as a new drive",
+        )
+    return finding
+
+
+def _foreign(finding: Finding, reason: str) -> Finding:
+    return Finding(
+        node=finding.node, drive=finding.drive, path=finding.path, kind=Kind.FOREIGN, reason=reason
+    )

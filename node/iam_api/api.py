@@ -1,0 +1,239 @@
+"""The IAM and STS query APIs: `POST /` with a form, on the port of S3.
+
+Read the form (bounded) - find the action - authenticate - authorise - act - answer in XML. Changes of identities
+are rare and small, so a request is one value from the start to the end; nothing of it streams.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import uuid
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+from iam.errors import AuthError
+from iam.model import Directory
+from iam.sigv4 import AuthKind, PayloadKind, RequestParts, content_sha256_mismatch
+from node import limits
+from node.errors import Shed
+from node.guard.guard import Guard
+from node.guard.policy import ADMIN
+from node.http.asgi import STALLED, Receive, Send, bounded
+from node.http.asgi import Scope as Connection
+from node.iam_api import answers, errors, judging, parameters
+from node.iam_api.actions import ACTIONS, VERSIONS
+from node.iam_api.errors import Refused
+from node.iam_api.shapes import Action, Call
+from node.identity.callers import NOBODY, Caller, Scope
+from node.identity.openid import Issuers
+from node.identity.service import Identity
+from node.observe import audit
+from node.observe.log import get_logger
+from node.observe.log import request_id as request_ids
+from node.runtime.ports import Clock, Rng
+from node.s3.errors import retry_headers
+
+# IAM is one service for all regions: its clients sign for this one, wherever they are.
+_REGIONS = frozenset({"us-east-1"})
+_FORM = b"application/x-www-form-urlencoded"
+
+
+_HEADERS = (
+    (b"Content-Type", b"text/xml"),
+    (b"Server", b"Holdfast"),
+    (b"Cache-Control", b"no-store"),  # secrets are in some of these answers
+)
+
+
+@dataclass(slots=True)
+class _Asked:
+    """What a request turned out to ask for, for its answer and the books."""
+
+    name: str = "Unknown"
+    service: str = "iam"
+
+
+class Metrics(Protocol):
+    def request(
+        self, operation: str, status: int, seconds: float, first_byte_s: float | None = None
+    ) -> None: ...
+    def shed(self, what: str) -> None: ...
+
+
+class QueryApi:
+    """An ASGI application for the requests that `takes` says are its own."""
+
+    def __init__(
+        self,
+        identity: Identity,
+        issuers: Issuers,
+        guard: Guard,
+        metrics: Metrics,
+        clock: Clock,
+        rng: Rng,
+        *,
+        trusted_proxies: tuple[str, ...] = (),
+        log: Any = None,
+    ) -> None:
+        self._identity = identity
+        self._issuers = issuers
+        self._guard = guard
+        self._metrics = metrics
+        self._clock = clock
+        self._rng = rng
+        self._trusted_proxies = trusted_proxies
+        self._log = log if log is not None else get_logger("query")
+
+    @staticmethod
+    def takes(scope: Connection) -> bool:
+        """A form or a named action, posted to the root. S3 has no such request."""
+        if scope["method"] != "POST" or scope["raw_path"] != b"/":
+            return False
+        kind = next((value for name, value in scope["headers"] if name == b"content-type"), b"")
+        return bool(kind[: len(_FORM)].lower() == _FORM or b"Action=" in scope["query_string"])
+
+    async def __call__(self, scope: Connection, receive: Receive, send: Send) -> None:
+        began = self._clock.monotonic()
+        request_id = str(uuid.UUID(bytes=self._rng.bytes(16), version=4))
+        request_ids.set(request_id)
+        asked, code = _Asked(), ""
+        headers = [(b"x-amzn-RequestId", request_id.encode()), *_HEADERS]
+        try:
+            result = await self._guard.run(
+                "query",
+                "request",
+                ADMIN["query"],
+                None,
+                lambda until: self._serve(scope, receive, asked, until),
+                deadline=began + ADMIN["query"].total_s,
+            )
+            status, text = 200, answers.document(asked.name, asked.service, result, request_id)
+        except Exception as error:  # a chokepoint: nothing leaves here but an error document
+            fault = errors.translate(error)
+            self._note(asked.name, request_id, error, fault)
+            headers += retry_headers(fault.retry_after_s)
+            status, code = fault.status, fault.code
+            text = errors.error_document(fault, service=asked.service, request_id=request_id)
+        headers.append((b"Content-Length", str(len(text)).encode()))
+        await send({"type": "http.response.start", "status": status, "headers": headers})
+        await send({"type": "http.response.body", "body": text})
+        audit.ended(request_id, status, error=code, sent_bytes=len(text))
+        self._metrics.request(asked.name, status, self._clock.monotonic() - began)
+
+    def _note(self, name: str, request_id: str, error: Exception, fault: errors.Fault) -> None:
+        if isinstance(error, Shed):
+            self._metrics.shed("query")
+        if fault.internal:
+            self._log.error("unexpected", action=name, request_id=request_id, exc_info=error)
+        else:
+            self._log.info("refused", action=name, code=fault.code, request_id=request_id)
+
+    # ---- in -------------------------------------------------------------------------------------------
+    async def _form(self, scope: Connection, receive: Receive) -> tuple[dict[str, Any], bytes]:
+        """What is asked, of the body and of the query string; and the body, for its digest."""
+        receive = bounded(receive)
+        body = bytearray()
+        more = True
+        while more:
+            message = await receive()
+            if message["type"] == STALLED or message["type"] == "http.disconnect":
+                raise Refused("IncompleteSignature", "The request's body did not come.")
+            body += message.get("body", b"")
+            more = message.get("more_body", False)
+            if len(body) > limits.QUERY_BODY_BYTES:
+                raise Refused(
+                    "ValidationError", f"A request has {limits.QUERY_BODY_BYTES} bytes at the most."
+                )
+        query = b"&".join(
+            part
+            for part in scope["query_string"].split(b"&")
+            if part and not part.startswith(b"X-Amz-")
+        )
+        both = b"&".join(part for part in (bytes(body), query) if part)
+        return parameters.tree(both), bytes(body)
+
+    async def _serve(
+        self, scope: Connection, receive: Receive, asked: _Asked, until: float
+    ) -> answers.Element | None:
+        """The result. The body is read in here, so that requests which wait for their turn hold none."""
+        form, body = await self._form(scope, receive)
+        row = _row(form)
+        asked.name, asked.service = row.name, row.service
+        caller = NOBODY
+        if row.signed:
+            caller = await self._authenticate(scope, row, body, until)
+        directory = await self._identity.directory(deadline=until)
+        given = parameters.read(form, row.parameters, row.undone)
+        audit.does(f"{row.service}:{row.name}", given)
+        call = Call(
+            caller=caller,
+            given=_as_stored(given, directory.identities.get(caller.principal.account)),
+            identity=self._identity,
+            issuers=self._issuers,
+            directory=directory,
+            deadline=until,
+            now_s=self._clock.now(),
+            context=judging.context_of(scope, self._trusted_proxies, self._clock.now()),
+        )
+        if not row.free:
+            self._authorize(call, row)
+        return await row.handler(call)
+
+    async def _authenticate(
+        self, scope: Connection, row: Action, body: bytes, until: float
+    ) -> Caller:
+        digest = hashlib.sha256(body).hexdigest()
+        parts = RequestParts("POST", scope["raw_path"], scope["query_string"], scope["headers"])
+        found = await self._identity.authenticate(
+            parts,
+            deadline=until,
+            scope=Scope(services=(row.service,), regions=_REGIONS),
+            payload_sha256=digest,
+        )
+        if found.auth.kind is not AuthKind.HEADER:
+            raise Refused("MissingAuthenticationToken", "Request is missing Authentication Token")
+        if found.auth.payload is PayloadKind.SIGNED:
+            if not hmac.compare_digest(found.auth.payload_sha256, digest):
+                raise content_sha256_mismatch(found.auth.payload_sha256, digest)
+        elif found.auth.payload is not PayloadKind.UNSTATED:
+            raise AuthError("SignatureDoesNotMatch", "The body has to be under the signature.")
+        audit.by(found.caller.principal.arn, found.caller.access_key)
+        return found.caller
+
+    def _authorize(self, call: Call, row: Action) -> None:
+        if deed := judging.refused(call, row):
+            raise Refused(
+                "AccessDenied",
+                f"User: {call.caller.principal.arn} is not authorized to perform: "
+                f"{judging.told(row, deed)}",
+            )
+
+
+def _row(form: dict[str, Any]) -> Action:
+    """The row of the action; takes its name and version out of the form."""
+    name, version = form.pop("Action", ""), form.pop("Version", "")
+    if not isinstance(name, str) or not name:
+        raise Refused("MissingAction", "The request must contain the parameter Action.")
+    row = ACTIONS.get(name)
+    if row is None or version not in ("", VERSIONS[row.service]):
+        raise Refused(
+            "InvalidAction",
+            f"Could not find operation {name[:128]} for version {str(version)[:32]}",
+        )
+    return row
+
+
+def _as_stored(given: Mapping[str, Any], directory: Directory | None) -> Mapping[str, Any]:
+    """Names in the letters that the directory has: IAM does not tell them apart by their case."""
+    if directory is None:
+        return given
+    found = dict(given)
+    indexes = (directory.user_index, directory.group_index, directory.role_index)
+    for parameter, index in zip(("UserName", "GroupName", "RoleName"), indexes, strict=True):
+        name = found.get(parameter)
+        if name and name not in index:
+            same = (other for other in index if other.lower() == name.lower())
+            found[parameter] = next(same, name)
+    return found

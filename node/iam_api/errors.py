@@ -1,0 +1,142 @@
+"""What went wrong, as the IAM and STS query APIs say it.
+
+Source: "Common errors" in the IAM and STS API references, and the errors of each action there.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from iam import errors as iam_errors
+from node import errors as node_errors
+from node.iam_api.answers import NAMESPACES, escape
+
+_STATUS = {
+    "AccessDenied": 403,
+    "DeleteConflict": 409,
+    "EntityAlreadyExists": 409,
+    "ExpiredToken": 403,
+    "InternalFailure": 500,
+    "InvalidAuthenticationCode": 403,
+    "InvalidClientTokenId": 403,
+    "LimitExceeded": 409,
+    "MethodNotAllowed": 405,
+    "MissingAuthenticationToken": 403,
+    "NoSuchEntity": 404,
+    "NotImplemented": 501,
+    "ServiceUnavailable": 503,
+    "SignatureDoesNotMatch": 403,
+    "Throttling": 429,
+}
+_DIRECTORY: tuple[tuple[tuple[type[iam_errors.DirectoryError], ...], str], ...] = (
+    (
+        (
+            iam_errors.NoSuchUser,
+            iam_errors.NoSuchGroup,
+            iam_errors.NoSuchRole,
+            iam_errors.NoSuchPolicy,
+            iam_errors.NoSuchInlinePolicy,
+            iam_errors.NoSuchProvider,
+            iam_errors.NoSuchAccessKey,
+            iam_errors.NoSuchAccount,
+            iam_errors.NoSuchMfaDevice,
+            iam_errors.NotAttached,
+            iam_errors.NotAMember,
+        ),
+        "NoSuchEntity",
+    ),
+    (
+        (
+            iam_errors.UserExists,
+            iam_errors.GroupExists,
+            iam_errors.RoleExists,
+            iam_errors.PolicyExists,
+            iam_errors.ProviderExists,
+            iam_errors.AccessKeyExists,
+            iam_errors.MfaDeviceExists,
+        ),
+        "EntityAlreadyExists",
+    ),
+    (
+        (
+            iam_errors.GroupInUse,
+            iam_errors.PolicyInUse,
+            iam_errors.LastAccessKey,
+            iam_errors.MfaDeviceInUse,
+        ),
+        "DeleteConflict",
+    ),
+    ((iam_errors.WrongCode,), "InvalidAuthenticationCode"),
+    ((iam_errors.LimitExceeded,), "LimitExceeded"),
+    ((iam_errors.PolicyIsBuiltIn,), "AccessDenied"),
+    ((iam_errors.InvalidName,), "ValidationError"),
+)
+# Codes of the S3 layer for what a signature lacks, and those of these services.
+_AUTHENTICATION = {
+    "AccessDenied": "AccessDenied",
+    "ExpiredToken": "ExpiredToken",
+    "ExpiredTokenException": "ExpiredTokenException",
+    "IDPCommunicationError": "IDPCommunicationError",
+    "InvalidIdentityToken": "InvalidIdentityToken",
+    "InvalidAccessKeyId": "InvalidClientTokenId",
+    "InvalidToken": "InvalidClientTokenId",
+    "RequestTimeTooSkewed": "SignatureDoesNotMatch",
+    "SignatureDoesNotMatch": "SignatureDoesNotMatch",
+    "XAmzContentSHA256Mismatch": "SignatureDoesNotMatch",
+}
+
+
+class Refused(node_errors.CodedError):
+    """A request that these services refuse; `code` is one of theirs."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Fault:
+    """An error as the client sees it. `internal`: nobody foresaw it."""
+
+    code: str
+    message: str
+    retry_after_s: int = 0
+    internal: bool = False
+
+    @property
+    def status(self) -> int:
+        return _STATUS.get(self.code, 400)
+
+
+def translate(error: BaseException) -> Fault:
+    if isinstance(error, node_errors.ClientError):
+        if error.code == "InvalidArgument":  # of a marker, which lists of S3 have as well
+            return Fault(code="ValidationError", message=str(error))
+        return Fault(code=error.code, message=str(error))
+    if isinstance(error, iam_errors.AuthError):
+        # Never the details: they have the string to sign, and here nothing of use.
+        code = _AUTHENTICATION.get(error.code, "IncompleteSignature")
+        return Fault(code=code, message=error.message)
+    if isinstance(error, iam_errors.MalformedPolicy):
+        return Fault(code="MalformedPolicyDocument", message=str(error))
+    for kinds, code in _DIRECTORY:
+        if isinstance(error, kinds):
+            return Fault(code=code, message=str(error))
+    if isinstance(error, iam_errors.DirectoryError):
+        return Fault(code="InvalidInput", message=str(error))
+    if isinstance(error, node_errors.Unavailable):
+        what = "The service cannot answer this request now. Please retry."
+        if isinstance(error, node_errors.OutcomeUnknown):
+            what = "The change was sent, but its outcome could not be learned in time. Look, then retry."
+        return Fault(
+            code="ServiceUnavailable", message=what, retry_after_s=max(1, error.retry_after_s)
+        )
+    return Fault(
+        code="InternalFailure",
+        message="The request processing has failed because of an unknown error.",
+        internal=True,
+    )
+
+
+def error_document(fault: Fault, *, service: str, request_id: str) -> bytes:
+    kind = "Receiver" if fault.status >= 500 else "Sender"
+    return (
+        f'<ErrorResponse xmlns="{NAMESPACES[service]}"><Error><Type>{kind}</Type><Code>{fault.code}</Code>'
+        f"<Message>{escape(fault.message)}</Message></Error><RequestId>{request_id}</RequestId></ErrorResponse>"
+    ).encode("utf-8", "replace")

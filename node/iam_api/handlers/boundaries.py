@@ -1,0 +1,35 @@
+"""Permissions boundaries of users and roles: a policy that has to allow as well what others allow."""
+
+from __future__ import annotations
+
+from iam import policies
+from iam.model import Directory, Group, Role, User
+from node.iam_api.handlers.inline import holder
+from node.iam_api.handlers.policies import by_arn
+from node.iam_api.shapes import Call
+
+
+def asked(call: Call, directory: Directory) -> str:
+    """The name of the policy that the request gives as a boundary, "" when it gives none."""
+    arn = call.get("PermissionsBoundary")
+    return by_arn(directory, arn).name if arn else ""
+
+
+async def put(call: Call) -> None:
+    await call.change(
+        lambda directory: policies.set_boundary(
+            directory, _bounded(call, directory), asked(call, directory)
+        )
+    )
+
+
+async def delete(call: Call) -> None:
+    await call.change(
+        lambda directory: policies.set_boundary(directory, _bounded(call, directory), "")
+    )
+
+
+def _bounded(call: Call, directory: Directory) -> User | Role:
+    found = holder(call, directory)
+    assert not isinstance(found, Group)
+    return found

@@ -1,0 +1,90 @@
+"""Groups and who is in them."""
+
+from __future__ import annotations
+
+from iam import directory as ops
+from iam.model import Directory, Group
+from node.iam_api import answers
+from node.iam_api.answers import Element
+from node.iam_api.errors import Refused
+from node.iam_api.shapes import Call
+
+
+async def create(call: Call) -> Element:
+    name = call["GroupName"]
+    made = await call.change(
+        lambda directory: ops.add_group(
+            directory, name, now_s=call.now_s, path=call.get("Path", "/")
+        )
+    )
+    return {"Group": answers.group(made, made.group_index[name])}
+
+
+async def get(call: Call) -> Element:
+    directory = call.identities
+    group = ops.holder_of(directory, group=call["GroupName"])
+    assert isinstance(group, Group)
+    found, rest = answers.page(group.members, str, call.get("Marker"), call.get("MaxItems", 100))
+    users = [answers.user(directory, directory.user_index[name]) for name in found]
+    return {"Group": answers.group(directory, group), "Users": users, **rest}
+
+
+async def every(call: Call) -> Element:
+    prefix = call.get("PathPrefix")
+    return _listed(
+        call, [group for group in call.identities.groups if group.path.startswith(prefix)]
+    )
+
+
+async def of_user(call: Call) -> Element:
+    ops.holder_of(call.identities, user=call["UserName"])
+    return _listed(call, call.identities.groups_of.get(call["UserName"], ()))
+
+
+def _listed(call: Call, groups: list[Group] | tuple[Group, ...]) -> Element:
+    found, rest = answers.page(
+        groups, lambda group: group.name, call.get("Marker"), call.get("MaxItems", 100)
+    )
+    return {"Groups": [answers.group(call.identities, group) for group in found], **rest}
+
+
+async def add_user(call: Call) -> None:
+    await call.change(
+        lambda directory: ops.add_member(directory, call["GroupName"], call["UserName"])
+    )
+
+
+async def remove_user(call: Call) -> None:
+    await call.change(
+        lambda directory: ops.remove_member(directory, call["GroupName"], call["UserName"])
+    )
+
+
+async def update(call: Call) -> None:
+    """Another name, or another path."""
+    name = call["GroupName"]
+
+    def change(directory: Directory) -> Directory:
+        path = ops.holder_of(directory, group=name).path
+        return ops.change_group(
+            directory,
+            name,
+            new=call.get("NewGroupName") or name,
+            path=call.get("NewPath") or path,
+        )
+
+    await call.change(change)
+
+
+async def delete(call: Call) -> None:
+    name = call["GroupName"]
+
+    def remove(directory: Directory) -> Directory:
+        group = directory.group_index.get(name)
+        if group is not None and (group.policies or group.inline):
+            raise Refused(
+                "DeleteConflict", f"Cannot delete entity, must remove its policies first: {name}"
+            )
+        return ops.remove_group(directory, name)
+
+    await call.change(remove)

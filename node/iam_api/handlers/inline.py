@@ -1,0 +1,59 @@
+"""Policies inside a user, a group or a role. The parameter that is there says which."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from iam import directory as ops
+from iam import policies
+from iam.errors import NoSuchInlinePolicy
+from iam.model import Directory, Holder
+from node.iam_api import answers
+from node.iam_api.answers import Element
+from node.iam_api.shapes import Call
+
+
+def holder_name(call: Call) -> dict[str, Any]:
+    """The arguments by which iam.directory finds a holder."""
+    kinds = (("UserName", "user"), ("GroupName", "group"), ("RoleName", "role"))
+    return {kind: call[name] for name, kind in kinds if name in call.given}
+
+
+def holder(call: Call, directory: Directory) -> Holder:
+    return ops.holder_of(directory, **holder_name(call))
+
+
+async def put(call: Call) -> None:
+    await call.change(
+        lambda directory: policies.put_inline(
+            directory, holder(call, directory), call["PolicyName"], call["PolicyDocument"]
+        )
+    )
+
+
+async def get(call: Call) -> Element:
+    found, name = holder(call, call.identities), call["PolicyName"]
+    for policy in found.inline:
+        if policy.name == name:
+            given = {key: value for key, value in call.given.items() if key != "PolicyName"}
+            document = answers.policy_text(policy.document)
+            return {**given, "PolicyName": name, "PolicyDocument": document}
+    raise NoSuchInlinePolicy(name, found.name)
+
+
+async def delete(call: Call) -> None:
+    await call.change(
+        lambda directory: policies.remove_inline(
+            directory, holder(call, directory), call["PolicyName"]
+        )
+    )
+
+
+async def names(call: Call) -> Element:
+    found, rest = answers.page(
+        (policy.name for policy in holder(call, call.identities).inline),
+        str,
+        call.get("Marker"),
+        call.get("MaxItems", 100),
+    )
+    return {"PolicyNames": found, **rest}

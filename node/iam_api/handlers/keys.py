@@ -1,0 +1,119 @@
+"""Access keys of users; of the account itself where its owner asks and names no user."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from iam import directory as ops
+from iam.errors import NoSuchAccessKey
+from iam.model import AccessKey, Directory, KeyStatus, PrincipalKind, User
+from node.iam_api import answers
+from node.iam_api.answers import Element
+from node.iam_api.shapes import Call
+
+
+def _is_owners(call: Call) -> bool:
+    return "UserName" not in call.given and call.caller.principal.kind is PrincipalKind.OWNER
+
+
+async def create(call: Call) -> Element:
+    """The secret is in this answer and in no other."""
+    key = call.identity.changes.new_key()
+    if _is_owners(call):
+        name = call.caller.name
+        await call.identity.changes.change_account_keys(
+            call.account, lambda keys: (*keys, key), deadline=call.deadline
+        )
+    else:
+        name = call.user_name
+        await call.change(lambda directory: ops.add_access_key(directory, name, key))
+    return {"AccessKey": {**_element(name, key), "SecretAccessKey": key.secret}}
+
+
+async def every(call: Call) -> Element:
+    if _is_owners(call):
+        name = call.caller.name
+        keys = call.directory.account_index[name].access_keys
+    else:
+        name = call.user_name
+        user = ops.holder_of(call.identities, user=name)
+        assert isinstance(user, User)
+        keys = user.access_keys
+    found, rest = answers.page(
+        keys, lambda key: key.id, call.get("Marker"), call.get("MaxItems", 100)
+    )
+    return {"AccessKeyMetadata": [_element(name, key) for key in found], **rest}
+
+
+async def last_used(call: Call) -> Element:
+    """Of any key in the caller's account, the owner's own ones among them."""
+    wanted = call["AccessKeyId"]
+    names = {key: user.name for key, (user, _) in call.identities.key_index.items()}
+    for account in call.directory.accounts:
+        if account.id == call.account:
+            names |= {key.id: account.name for key in account.access_keys}
+    if wanted not in names:
+        raise NoSuchAccessKey(wanted)
+    use = (await call.identity.uses.known(deadline=call.deadline)).get(wanted)
+    told: Element = (
+        {"ServiceName": "N/A", "Region": "N/A"}
+        if use is None
+        else {
+            "LastUsedDate": answers.time(use.at_s),
+            "ServiceName": use.service,
+            "Region": use.region,
+        }
+    )
+    return {"UserName": names[wanted], "AccessKeyLastUsed": told}
+
+
+async def update(call: Call) -> None:
+    status = KeyStatus(call["Status"])
+    await _change(
+        call,
+        lambda directory, key: ops.set_access_key_status(directory, key, status),
+        lambda key: (msgspec.structs.replace(key, status=status),),
+    )
+
+
+async def delete(call: Call) -> None:
+    await _change(call, ops.remove_access_key, lambda key: ())
+
+
+async def _change(
+    call: Call,
+    of_user: Callable[[Directory, str], Directory],
+    of_owner: Callable[[AccessKey], tuple[AccessKey, ...]],
+) -> None:
+    wanted = call["AccessKeyId"]
+    if not _is_owners(call):
+        name = call.user_name
+        await call.change(lambda directory: of_user(directory, _owned(directory, name, wanted)))
+        return
+
+    def change(keys: tuple[AccessKey, ...]) -> tuple[AccessKey, ...]:
+        if all(key.id != wanted for key in keys):
+            raise NoSuchAccessKey(wanted)
+        return tuple(new for key in keys for new in (of_owner(key) if key.id == wanted else (key,)))
+
+    await call.identity.changes.change_account_keys(call.account, change, deadline=call.deadline)
+
+
+def _element(user: str, key: AccessKey) -> Element:
+    return {
+        "UserName": user,
+        "AccessKeyId": key.id,
+        "Status": key.status.value,
+        "CreateDate": answers.time(key.created_s),
+    }
+
+
+def _owned(directory: Directory, user: str, key: str) -> str:
+    """The key's id, when it belongs to this user."""
+    ops.holder_of(directory, user=user)
+    found = directory.key_index.get(key)
+    if found is None or found[0].name != user:
+        raise NoSuchAccessKey(key)
+    return key

@@ -1,0 +1,144 @@
+"""Virtual MFA devices: authenticator apps, whose codes prove more than an access key does."""
+
+from __future__ import annotations
+
+import base64
+
+from iam import mfa
+from iam.errors import NoSuchMfaDevice, WrongCode
+from iam.model import Directory, MfaDevice, PrincipalKind, iam_arn
+from node.iam_api import answers
+from node.iam_api.answers import Element
+from node.iam_api.errors import Refused
+from node.iam_api.shapes import Call
+
+
+def device_name(call: Call) -> str:
+    """The name of the device whose ARN is the serial number."""
+    serial: str = call["SerialNumber"]
+    name = serial.rpartition("/")[2]
+    for device in call.identities.mfa_devices:
+        if device.name == name and serial_number(call.identities, device) == serial:
+            return name
+    raise Refused("NoSuchEntity", f"There is no MFA device with the serial number {serial}.")
+
+
+def serial_number(directory: Directory, device: MfaDevice) -> str:
+    return iam_arn(directory.account, "mfa", device.name, device.path)
+
+
+async def create(call: Call) -> Element:
+    """The secret is in this answer and in no other."""
+    device = MfaDevice(
+        name=call["VirtualMFADeviceName"],
+        path=call.get("Path", "/"),
+        secret=call.identity.changes.new_mfa_secret(),
+        created_s=call.now_s,
+        tags=call.tags,
+    )
+    made = await call.change(lambda directory: mfa.add_device(directory, device))
+    seed = base64.b64encode(base64.b32encode(device.secret)).decode()
+    return {"VirtualMFADevice": {**_element(made, device), "Base32StringSeed": seed}}
+
+
+async def delete(call: Call) -> None:
+    name = device_name(call)
+    await call.change(lambda directory: mfa.remove_device(directory, name))
+
+
+def _codes(call: Call) -> tuple[str, str]:
+    return call["AuthenticationCode1"], call["AuthenticationCode2"]
+
+
+async def enable(call: Call) -> None:
+    name = device_name(call)
+    await call.change(
+        lambda directory: mfa.enable(
+            directory, name, call["UserName"], _codes(call), now_s=call.now_s
+        )
+    )
+
+
+async def resync(call: Call) -> None:
+    name = device_name(call)
+    await call.change(
+        lambda directory: mfa.resync(
+            directory, name, call["UserName"], _codes(call), now_s=call.now_s
+        )
+    )
+
+
+async def deactivate(call: Call) -> None:
+    name = device_name(call)
+    await call.change(lambda directory: mfa.disable(directory, name, call.user_name))
+
+
+async def of_user(call: Call) -> Element:
+    """Of the caller where no user is named; the root and owners of accounts have none."""
+    above = call.caller.principal.kind in (PrincipalKind.ROOT, PrincipalKind.OWNER)
+    name = None if above and "UserName" not in call.given else call.user_name
+    found, rest = answers.page(
+        (device for device in call.identities.mfa_devices if device.user and device.user == name),
+        lambda device: device.name,
+        call.get("Marker"),
+        call.get("MaxItems", 100),
+    )
+    return {"MFADevices": [_used(call.identities, device) for device in found], **rest}
+
+
+def _used(directory: Directory, device: MfaDevice) -> Element:
+    return {
+        "UserName": device.user,
+        "SerialNumber": serial_number(directory, device),
+        "EnableDate": answers.time(device.enabled_s),
+    }
+
+
+async def every(call: Call) -> Element:
+    status = call.get("AssignmentStatus", "Any")
+    found, rest = answers.page(
+        (
+            device
+            for device in call.identities.mfa_devices
+            if status in ("Any", "Assigned" if device.user else "Unassigned")
+        ),
+        lambda device: device.name,
+        call.get("Marker"),
+        call.get("MaxItems", 100),
+    )
+    return {"VirtualMFADevices": [_element(call.identities, device) for device in found], **rest}
+
+
+def _element(directory: Directory, device: MfaDevice) -> Element:
+    user = directory.user_index.get(device.user)
+    return {
+        "SerialNumber": serial_number(directory, device),
+        "User": None if user is None else answers.user(directory, user),
+        "EnableDate": answers.time(device.enabled_s) if user is not None else None,
+        "Tags": answers.tags(device.tags) or None,
+    }
+
+
+async def proved(call: Call) -> float:
+    """When the caller gave the code of its device with this request; 0.0: it gave none."""
+    if "SerialNumber" not in call.given and "TokenCode" not in call.given:
+        return 0.0
+    principal = call.caller.principal
+    if principal.kind is not PrincipalKind.USER:
+        raise Refused("AccessDenied", "Only users have MFA devices.")
+    if not call.get("SerialNumber") or not call.get("TokenCode"):
+        raise Refused("ValidationError", "SerialNumber and TokenCode belong together.")
+    try:
+        return await call.identity.second_factors.prove(
+            call.account,
+            principal.name,
+            device_name(call),
+            call["TokenCode"],
+            deadline=call.deadline,
+        )
+    except (Refused, WrongCode, NoSuchMfaDevice):
+        raise Refused(
+            "AccessDenied",
+            "MultiFactorAuthentication failed: no device of the caller shows this code now, or it was used before. "
+            "Wait for the next one.",
+        ) from None

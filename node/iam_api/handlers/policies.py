@@ -1,0 +1,247 @@
+"""Managed policies, their versions, and who has them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+import msgspec
+
+from iam import policies
+from iam.errors import NoSuchPolicy
+from iam.model import Directory, Group, Holder, Policy, PolicyVersion
+from node.iam_api import answers
+from node.iam_api.answers import Element
+from node.iam_api.errors import Refused
+from node.iam_api.handlers.inline import holder, holder_name
+from node.iam_api.shapes import Call
+
+
+def by_arn(directory: Directory, arn: str) -> Policy:
+    """The policy of exactly this ARN, or NoSuchPolicy."""
+    policy = directory.policy_index.get(arn.rpartition("/")[2])
+    if policy is None or answers.policy_arn(directory, policy) != arn:
+        raise NoSuchPolicy(arn)
+    return policy
+
+
+async def create(call: Call) -> Element:
+    policy = Policy(
+        name=call["PolicyName"],
+        document=call["PolicyDocument"],
+        created_s=call.now_s,
+        path=call.get("Path", "/"),
+        description=call.get("Description"),
+        tags=call.tags,
+    )
+    made = await call.change(lambda directory: policies.add_policy(directory, policy))
+    return {"Policy": answers.policy(made, policy)}
+
+
+async def get(call: Call) -> Element:
+    found = by_arn(call.identities, call["PolicyArn"])
+    return {"Policy": answers.policy(call.identities, found)}
+
+
+async def every(call: Call) -> Element:
+    directory, scope = call.identities, call.get("Scope", "All")
+    prefix = call.get("PathPrefix")
+    listed = [
+        policy
+        for policy in directory.policy_index.values()
+        if scope in ("All", "AWS" if policy.built_in else "Local")
+        and policy.path.startswith(prefix)
+    ]
+    usage = call.get("PolicyUsageFilter")
+    if usage or call.get("OnlyAttached", False):
+        used = {name for each in directory.holders for name in _used(each, usage)}
+        listed = [policy for policy in listed if policy.name in used]
+    found, rest = answers.page(
+        listed, lambda policy: policy.name, call.get("Marker"), call.get("MaxItems", 100)
+    )
+    return {"Policies": [answers.policy(directory, policy) for policy in found], **rest}
+
+
+async def delete(call: Call) -> None:
+    def remove(directory: Directory) -> Directory:
+        policy = by_arn(directory, call["PolicyArn"])
+        if policy.others:
+            raise Refused(
+                "DeleteConflict", "This policy has more than one version: delete the others first."
+            )
+        return policies.remove_policy(directory, policy.name)
+
+    await call.change(remove)
+
+
+# ---- versions ---------------------------------------------------------------------------------------
+
+
+def _versions(policy: Policy) -> dict[int, PolicyVersion]:
+    now = PolicyVersion(
+        number=policy.number,
+        document=policy.document,
+        created_s=policy.changed_s or policy.created_s,
+    )
+    return {version.number: version for version in (now, *policy.others)}
+
+
+def _version(policy: Policy, text: str) -> PolicyVersion:
+    found = _versions(policy).get(int(text[1:]))
+    if found is None:
+        raise Refused("NoSuchEntity", f"Policy {policy.name} version {text} does not exist.")
+    return found
+
+
+def _element(policy: Policy, version: PolicyVersion, *, with_document: bool) -> Element:
+    return {
+        "Document": answers.policy_text(version.document) if with_document else None,
+        "VersionId": f"v{version.number}",
+        "IsDefaultVersion": version.number == policy.number,
+        "CreateDate": answers.time(version.created_s),
+    }
+
+
+async def _change(call: Call, change: Callable[[Policy], Policy]) -> Policy:
+    made = await call.change(
+        lambda directory: policies.with_policy(
+            directory, change(by_arn(directory, call["PolicyArn"]))
+        )
+    )
+    return by_arn(made, call["PolicyArn"])
+
+
+async def create_version(call: Call) -> Element:
+    def add(policy: Policy) -> Policy:
+        if len(policy.others) + 1 >= policies.MAX_VERSIONS:
+            raise Refused(
+                "LimitExceeded",
+                f"A policy can have at most {policies.MAX_VERSIONS} versions: delete one first.",
+            )
+        new = PolicyVersion(
+            number=policy.newest + 1, document=call["PolicyDocument"], created_s=call.now_s
+        )
+        policy = msgspec.structs.replace(policy, newest=new.number, others=(*policy.others, new))
+        return _in_force(policy, new) if call.get("SetAsDefault", False) else policy
+
+    policy = await _change(call, add)
+    newest = _versions(policy)[policy.newest]
+    return {"PolicyVersion": _element(policy, newest, with_document=False)}
+
+
+def _in_force(policy: Policy, version: PolicyVersion) -> Policy:
+    others = {**_versions(policy)}
+    del others[version.number]
+    return msgspec.structs.replace(
+        policy,
+        number=version.number,
+        document=version.document,
+        changed_s=version.created_s,
+        others=tuple(others.values()),
+    )
+
+
+async def set_default(call: Call) -> None:
+    await _change(call, lambda policy: _in_force(policy, _version(policy, call["VersionId"])))
+
+
+async def delete_version(call: Call) -> None:
+    def drop(policy: Policy) -> Policy:
+        version = _version(policy, call["VersionId"])
+        if version.number == policy.number:
+            raise Refused("DeleteConflict", "Cannot delete the default version of a policy.")
+        others = tuple(each for each in policy.others if each.number != version.number)
+        return msgspec.structs.replace(policy, others=others)
+
+    await _change(call, drop)
+
+
+async def get_version(call: Call) -> Element:
+    policy = by_arn(call.identities, call["PolicyArn"])
+    version = _version(policy, call["VersionId"])
+    return {"PolicyVersion": _element(policy, version, with_document=True)}
+
+
+async def versions(call: Call) -> Element:
+    policy = by_arn(call.identities, call["PolicyArn"])
+    found, rest = answers.page(
+        _versions(policy).values(),
+        lambda version: f"{version.number:09}",
+        call.get("Marker"),
+        call.get("MaxItems", 100),
+    )
+    return {"Versions": [_element(policy, each, with_document=False) for each in found], **rest}
+
+
+# ---- who has them -----------------------------------------------------------------------------------
+
+
+async def attach(call: Call) -> None:
+    await call.change(
+        lambda directory: policies.attach(
+            directory, by_arn(directory, call["PolicyArn"]).name, **holder_name(call)
+        )
+    )
+
+
+async def detach(call: Call) -> None:
+    await call.change(
+        lambda directory: policies.detach(
+            directory, by_arn(directory, call["PolicyArn"]).name, **holder_name(call)
+        )
+    )
+
+
+async def attached(call: Call) -> Element:
+    directory, prefix = call.identities, call.get("PathPrefix")
+    held = [directory.policy_index[name] for name in holder(call, directory).policies]
+    found, rest = answers.page(
+        (policy for policy in held if policy.path.startswith(prefix)),
+        lambda policy: policy.name,
+        call.get("Marker"),
+        call.get("MaxItems", 100),
+    )
+    listed = [
+        {"PolicyName": policy.name, "PolicyArn": answers.policy_arn(directory, policy)}
+        for policy in found
+    ]
+    return {"AttachedPolicies": listed, **rest}
+
+
+def _used(by: Holder, usage: str) -> tuple[str, ...]:
+    """The names of managed policies that somebody has, for its permissions, as its boundary, or ("") both."""
+    boundary = (by.boundary,) if not isinstance(by, Group) and by.boundary else ()
+    if usage == "PermissionsBoundary":
+        return boundary
+    return by.policies if usage == "PermissionsPolicy" else (*by.policies, *boundary)
+
+
+async def entities(call: Call) -> Element:
+    """Users, groups and roles in one listing, whose pages go through them in this order."""
+    directory = call.identities
+    policy, prefix = by_arn(directory, call["PolicyArn"]), call.get("PathPrefix")
+    wanted = call.get("EntityFilter")
+    kinds: Sequence[tuple[str, Sequence[Holder]]] = (
+        ("User", directory.users),
+        ("Group", directory.groups),
+        ("Role", directory.roles),
+    )
+    listed = [
+        (f"{order}{each.name}", kind, each)
+        for order, (kind, holders) in enumerate(kinds)
+        for each in holders
+        if policy.name in _used(each, call.get("PolicyUsageFilter"))
+        and wanted in ("", kind)
+        and each.path.startswith(prefix)
+    ]
+    found, rest = answers.page(
+        listed, lambda row: row[0], call.get("Marker"), call.get("MaxItems", 100)
+    )
+    listed_by_kind = {
+        f"Policy{kind}s": [
+            {f"{kind}Name": each.name, f"{kind}Id": answers.id_of(directory, each)}
+            for _, of_kind, each in found
+            if of_kind == kind
+        ]
+        for kind, _ in kinds
+    }
+    return {**listed_by_kind, **rest}

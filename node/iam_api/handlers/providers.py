@@ -1,0 +1,90 @@
+"""Identity providers: OpenID Connect issuers whose tokens may take on roles."""
+
+from __future__ import annotations
+
+import msgspec
+
+from iam import accounts
+from iam.errors import NoSuchProvider
+from iam.model import Directory, Provider, iam_arn
+from node.iam_api import answers
+from node.iam_api.answers import Element
+from node.iam_api.shapes import Call
+
+
+def provider_arn(account: str, provider: Provider) -> str:
+    return iam_arn(account, "oidc-provider", provider.name)
+
+
+def by_arn(directory: Directory, arn: str) -> Provider:
+    name = arn.partition("/")[2]
+    provider = directory.provider_index.get(name)
+    if provider is None or provider_arn(directory.account, provider) != arn:
+        raise NoSuchProvider(arn)
+    return provider
+
+
+async def create(call: Call) -> Element:
+    provider = Provider(
+        url=call["Url"].rstrip("/"),
+        clients=tuple(dict.fromkeys(call.get("ClientIDList", ()))),
+        thumbprints=call.get("ThumbprintList", ()),
+        created_s=call.now_s,
+    )
+    await call.change(lambda directory: accounts.add_provider(directory, provider))
+    return {"OpenIDConnectProviderArn": provider_arn(call.account, provider)}
+
+
+async def get(call: Call) -> Element:
+    provider = by_arn(call.identities, call["OpenIDConnectProviderArn"])
+    return {
+        "Url": provider.name,
+        "ClientIDList": provider.clients,
+        "ThumbprintList": provider.thumbprints,
+        "CreateDate": answers.time(provider.created_s),
+    }
+
+
+async def every(call: Call) -> Element:
+    arns = [{"Arn": provider_arn(call.account, each)} for each in call.identities.providers]
+    return {"OpenIDConnectProviderList": arns}
+
+
+async def add_client(call: Call) -> None:
+    await _change_clients(call, add=(call["ClientID"],))
+
+
+async def remove_client(call: Call) -> None:
+    await _change_clients(call, add=())
+
+
+async def set_thumbprints(call: Call) -> None:
+    def change(directory: Directory) -> Directory:
+        provider = by_arn(directory, call["OpenIDConnectProviderArn"])
+        new = msgspec.structs.replace(provider, thumbprints=call["ThumbprintList"])
+        return accounts.change_provider(directory, new)
+
+    await call.change(change)
+
+
+async def _change_clients(call: Call, *, add: tuple[str, ...]) -> None:
+    def change(directory: Directory) -> Directory:
+        provider = by_arn(directory, call["OpenIDConnectProviderArn"])
+        others = tuple(client for client in provider.clients if client != call["ClientID"])
+        new = msgspec.structs.replace(provider, clients=(*others, *add))
+        return accounts.change_provider(directory, new)
+
+    await call.change(change)
+
+
+async def delete(call: Call) -> None:
+    """What is gone already is fine, as at AWS."""
+    arn = call["OpenIDConnectProviderArn"]
+
+    def remove(directory: Directory) -> Directory:
+        try:
+            return accounts.remove_provider(directory, by_arn(directory, arn).name)
+        except NoSuchProvider:
+            return directory
+
+    await call.change(remove)

@@ -1,0 +1,101 @@
+"""Roles: who may take them on, and for how long."""
+
+from __future__ import annotations
+
+import msgspec
+
+from iam import directory as ops
+from iam.model import Directory, Role
+from node.iam_api import answers
+from node.iam_api.answers import Element
+from node.iam_api.errors import Refused
+from node.iam_api.handlers.boundaries import asked
+from node.iam_api.shapes import Call
+
+
+def role_of(directory: Directory, name: str) -> Role:
+    found = ops.holder_of(directory, role=name)
+    assert isinstance(found, Role)
+    return found
+
+
+async def create(call: Call) -> Element:
+    role = Role(
+        name=call["RoleName"],
+        trust=call["AssumeRolePolicyDocument"],
+        created_s=call.now_s,
+        path=call.get("Path", "/"),
+        description=call.get("Description"),
+        max_session_s=call.get("MaxSessionDuration", 3600),
+        tags=call.tags,
+    )
+    made = await call.change(
+        lambda directory: ops.add_role(
+            directory, msgspec.structs.replace(role, boundary=asked(call, directory))
+        )
+    )
+    return _element(call, made, role.name)
+
+
+def _element(call: Call, directory: Directory, name: str) -> Element:
+    return {"Role": answers.role(directory, role_of(directory, name), call.directory)}
+
+
+async def get(call: Call) -> Element:
+    return _element(call, call.identities, call["RoleName"])
+
+
+async def every(call: Call) -> Element:
+    prefix = call.get("PathPrefix")
+    found, rest = answers.page(
+        (role for role in call.identities.roles if role.path.startswith(prefix)),
+        lambda role: role.name,
+        call.get("Marker"),
+        call.get("MaxItems", 100),
+    )
+    roles = [answers.role(call.identities, role, call.directory) for role in found]
+    return {"Roles": roles, **rest}
+
+
+async def update(call: Call) -> Element:
+    """The longest session goes back to its default where none is given, as at AWS; the description stays."""
+    given = {"description": call["Description"]} if "Description" in call.given else {}
+    await _change(call, max_session_s=call.get("MaxSessionDuration", 3600), **given)
+    return {}
+
+
+async def describe(call: Call) -> Element:
+    made = await _change(call, description=call["Description"])
+    return _element(call, made, call["RoleName"])
+
+
+async def update_trust(call: Call) -> None:
+    """Whoever has the names in it now is meant from now on, also where the text stays the same."""
+    await _change(call, trust=call["PolicyDocument"], principals=None)
+
+
+async def _change(call: Call, **fields: object) -> Directory:
+    def change(directory: Directory) -> Directory:
+        role = role_of(directory, call["RoleName"])
+        return ops.change_role(directory, msgspec.structs.replace(role, **fields))
+
+    return await call.change(change)
+
+
+async def delete(call: Call) -> None:
+    name = call["RoleName"]
+
+    def remove(directory: Directory) -> Directory:
+        role = role_of(directory, name)
+        if role.policies or role.inline:
+            raise Refused(
+                "DeleteConflict", f"Cannot delete entity, must remove its policies first: {name}"
+            )
+        return ops.remove_role(directory, name)
+
+    await call.change(remove)
+
+
+async def instance_profiles(call: Call) -> Element:
+    role_of(call.identities, call["RoleName"])
+    return {"InstanceProfiles": [], "IsTruncated": False}

@@ -1,0 +1,222 @@
+"""STS: who asks, and temporary credentials."""
+
+from __future__ import annotations
+
+import msgspec
+
+from iam import decide
+from iam.document import PolicyKind
+from iam.effects import parse_new
+from iam.evaluate import Decision, Request, evaluate, load
+from iam.model import Directory, PrincipalKind, Role, iam_arn
+from iam.session import MAX_TOKEN_BYTES, Session
+from node.iam_api import answers
+from node.iam_api.answers import Element
+from node.iam_api.errors import Refused
+from node.iam_api.handlers import mfa
+from node.iam_api.handlers.policies import by_arn
+from node.iam_api.handlers.providers import provider_arn
+from node.iam_api.shapes import Call, request_tags, resource_tags
+from node.identity.openid import Claims
+from node.identity.sessions import assumed_arn
+
+_HOUR_S = 3600  # the longest session of a root, and of a role taken on by a session
+_TAG = "aws:PrincipalTag/"
+_DEFAULT_TOKEN_S = 12 * _HOUR_S
+
+
+async def caller_identity(call: Call) -> Element:
+    principal = call.caller.principal
+    identities, user_id = call.identities, principal.account
+    if principal.kind is PrincipalKind.USER:
+        user = identities.user_index[principal.name]
+        user_id = answers.id_of(identities, user)
+    elif principal.kind is PrincipalKind.ROLE and principal.session is not None:
+        role = identities.role_index[principal.session.role]
+        user_id = _role_id(identities, role, principal.session.name)
+    return {"UserId": user_id, "Account": principal.account, "Arn": principal.arn}
+
+
+async def session_token(call: Call) -> Element:
+    principal = call.caller.principal
+    if principal.session is not None:
+        raise Refused("AccessDenied", "Cannot call GetSessionToken with session credentials")
+    duration_s = call.get("DurationSeconds", _DEFAULT_TOKEN_S)
+    if principal.kind is not PrincipalKind.USER:
+        duration_s = min(duration_s, _HOUR_S)
+    session, token = await call.identity.sessions.of_caller(
+        call.caller, duration_s, mfa_s=await mfa.proved(call), deadline=call.deadline
+    )
+    return {"Credentials": _credentials(session, token)}
+
+
+async def assume_role(call: Call) -> Element:
+    account, role = _role(call)
+    context = {**call.context, "sts:RoleSessionName": call["RoleSessionName"]}
+    if call.get("ExternalId"):
+        context["sts:ExternalId"] = call["ExternalId"]
+    tags, transitive = _session_tags(call)
+    context |= request_tags(tags)
+    context |= resource_tags(() if role is None else role.tags)
+    if transitive:
+        context["sts:TransitiveTagKeys"] = transitive
+    principal, mfa_s = call.caller.principal, await mfa.proved(call)
+    if mfa_s:
+        principal = msgspec.structs.replace(principal, mfa_s=mfa_s)
+    if role is None or not all(
+        decide.may_assume(call.directory, principal, account, role, context, action)
+        for action in _needed("sts:AssumeRole", tags)
+    ):
+        # The same answer whether there is such a role or not: names of another account are its own.
+        raise Refused(
+            "AccessDenied",
+            f"User: {principal.arn} is not authorized to perform: sts:AssumeRole on resource: "
+            f"{call['RoleArn']}",
+        )
+    longest_s = _HOUR_S if principal.session else role.max_session_s
+    return _assumed(call, account, role, longest_s, _principal_tags(tags), mfa_s, transitive)
+
+
+async def assume_role_with_web_identity(call: Call) -> Element:
+    account, role = _role(call)
+    identities = call.directory.identities.get(account)
+    token = await call.issuers.prove(
+        call["WebIdentityToken"],
+        identities.provider_index if identities is not None else {},
+        deadline=call.deadline,
+    )
+    provider = provider_arn(account, token.provider)
+    claims = {**token.conditions, "aws:FederatedProvider": provider}
+    context = {**call.context, **claims, "sts:RoleSessionName": _session_name(call)}
+    context |= request_tags(token.tags)
+    context |= resource_tags(() if role is None else role.tags)
+    if token.transitive:
+        context["sts:TransitiveTagKeys"] = token.transitive
+    if role is None or not all(
+        evaluate(
+            [load(role.trust, PolicyKind.TRUST)],
+            Request(action, call["RoleArn"], context, provider, "Federated"),
+        )
+        is Decision.ALLOW
+        for action in _needed("sts:AssumeRoleWithWebIdentity", token.tags)
+    ):
+        raise Refused("AccessDenied", "Not authorized to perform sts:AssumeRoleWithWebIdentity")
+    return {
+        **_assumed(
+            call,
+            account,
+            role,
+            role.max_session_s,
+            claims | _principal_tags(token.tags),
+            transitive=token.transitive,
+        ),
+        "SubjectFromWebIdentityToken": token.subject,
+        "Audience": token.audience,
+        "Provider": token.provider.name,
+    }
+
+
+# ---- parts ------------------------------------------------------------------------------------------
+
+
+def _role(call: Call) -> tuple[str, Role | None]:
+    """The account and the role that the ARN names."""
+    arn: str = call["RoleArn"]
+    account = arn.split(":")[4] if arn.count(":") >= 5 else ""
+    identities = call.directory.identities.get(account)
+    role = identities.role_index.get(arn.rpartition("/")[2]) if identities is not None else None
+    if role is not None and iam_arn(account, "role", role.name, role.path) != arn:
+        role = None
+    return account, role
+
+
+def _needed(action: str, tags: Claims) -> tuple[str, ...]:
+    return (action, "sts:TagSession") if tags else (action,)
+
+
+def _session_tags(call: Call) -> tuple[Claims, tuple[str, ...]]:
+    """The tags that the session is to have, and which of them go on to the roles that it takes on.
+
+    Those that the caller's own session hands on are among them, as they are.
+    """
+    session = call.caller.principal.session
+    handed_on = () if session is None else session.transitive
+    inherited = {} if session is None else {n: session.claims[_TAG + n] for n in handed_on}
+    given: Claims = dict(call.tags)
+    if taken := sorted({name.lower() for name in given} & {name.lower() for name in handed_on}):
+        raise Refused(
+            "InvalidParameterValue", f"Transitive tags keep their value: {', '.join(taken)}"
+        )
+    wanted: tuple[str, ...] = call.get("TransitiveTagKeys") or ()
+    if missing := sorted({*wanted} - {*given, *handed_on}):
+        raise Refused("ValidationError", f"There are no such tags: {', '.join(missing)}")
+    return {**given, **inherited}, tuple(dict.fromkeys((*handed_on, *wanted)))
+
+
+def _principal_tags(tags: Claims) -> Claims:
+    """They come before the role's own tags of the same name."""
+    return {_TAG + name: value for name, value in tags.items()}
+
+
+def _session_name(call: Call) -> str:
+    return str(call.get("RoleSessionName", "web-identity"))
+
+
+def _role_id(identities: Directory, role: Role, session_name: str) -> str:
+    return f"{answers.id_of(identities, role)}:{session_name}"
+
+
+def _assumed(
+    call: Call,
+    account: str,
+    role: Role,
+    longest_s: int,
+    claims: Claims,
+    mfa_s: float = 0.0,
+    transitive: tuple[str, ...] = (),
+) -> Element:
+    duration_s, name = call.get("DurationSeconds", _HOUR_S), _session_name(call)
+    if duration_s > longest_s:
+        raise Refused(
+            "ValidationError",
+            "The requested DurationSeconds exceeds the MaxSessionDuration set for this role.",
+        )
+    identities, policy = call.directory.identities[account], call.get("Policy")
+    if policy:
+        parse_new(policy)
+    named = tuple(
+        by_arn(identities, each.get("arn", "")).name for each in call.get("PolicyArns") or ()
+    )
+    session, token = call.identity.sessions.of_role(
+        account,
+        role,
+        name,
+        duration_s,
+        policy=policy,
+        policies=named,
+        claims=claims,
+        mfa_s=mfa_s,
+        transitive=transitive,
+    )
+    if len(token) > MAX_TOKEN_BYTES:
+        raise Refused(
+            "PackedPolicyTooLarge",
+            f"The session's policies, tags and claims (such as groups) need a session token of "
+            f"{len(token)} bytes, and the limit is {MAX_TOKEN_BYTES}.",
+        )
+    return {
+        "Credentials": _credentials(session, token),
+        "AssumedRoleUser": {
+            "AssumedRoleId": _role_id(identities, role, name),
+            "Arn": assumed_arn(account, role.name, name),
+        },
+    }
+
+
+def _credentials(session: Session, token: str) -> Element:
+    return {
+        "AccessKeyId": session.access_key_id,
+        "SecretAccessKey": session.secret,
+        "SessionToken": token,
+        "Expiration": answers.time(session.expires_s),
+    }

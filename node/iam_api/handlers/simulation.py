@@ -1,0 +1,103 @@
+"""What policies would decide, without doing it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from iam.document import PolicyKind
+from iam.evaluate import CompiledPolicy, Decision, Request, evaluate, load
+from iam.model import Directory, Group, Holder, iam_arn, principal_id
+from node import limits
+from node.iam_api import answers
+from node.iam_api.answers import Element
+from node.iam_api.errors import Refused
+from node.iam_api.shapes import Call
+
+
+async def custom(call: Call) -> Element:
+    return _simulated(call, [], {}, "")
+
+
+async def principal(call: Call) -> Element:
+    """Of a user (with its groups), a group or a role of the caller's account."""
+    arn, directory = call["PolicySourceArn"], call.identities
+    holder = _by_arn(directory, arn)
+    if isinstance(holder, Group):
+        policies = [load(directory.policy_index[name].document) for name in holder.policies]
+        policies += [load(policy.document) for policy in holder.inline]
+        return _simulated(call, policies, {}, "")
+    own = {"aws:PrincipalArn": arn, "aws:PrincipalAccount": directory.account}
+    if holder.name in directory.user_index and ":user/" in arn:
+        own |= {
+            "aws:username": holder.name,
+            "aws:userid": principal_id(directory.account, holder),
+        }
+    boundary = [load(directory.policy_index[holder.boundary].document)] if holder.boundary else []
+    return _simulated(call, directory.compiled_policies(holder), own, arn, boundary)
+
+
+def _by_arn(directory: Directory, arn: str) -> Holder:
+    name = arn.rpartition("/")[2]
+    kinds: tuple[tuple[str, Mapping[str, Holder]], ...] = (
+        ("user", directory.user_index),
+        ("group", directory.group_index),
+        ("role", directory.role_index),
+    )
+    for kind, index in kinds:
+        holder = index.get(name)
+        if holder is not None and iam_arn(directory.account, kind, name, holder.path) == arn:
+            return holder
+    raise Refused("NoSuchEntity", f"{arn} does not exist in this account.")
+
+
+def _simulated(
+    call: Call,
+    policies: Sequence[CompiledPolicy],
+    own: Mapping[str, str],
+    arn: str,
+    boundary: Sequence[CompiledPolicy] = (),
+) -> Element:
+    actions: Sequence[str] = call["ActionNames"]
+    resources: Sequence[str] = call.get("ResourceArns") or ("*",)
+    if len(actions) * len(resources) > limits.SIMULATED_REQUESTS:
+        raise Refused("InvalidInput", f"ask for {limits.SIMULATED_REQUESTS} decisions at the most")
+    every = [*policies, *(load(text) for text in call.get("PolicyInputList") or ())]
+    if call.get("ResourcePolicy"):
+        every.append(load(call["ResourcePolicy"], PolicyKind.RESOURCE))
+    if call.get("PermissionsBoundaryPolicyInputList"):  # in the place of the one that is there
+        boundary = [load(text) for text in call["PermissionsBoundaryPolicyInputList"]]
+    context = {
+        entry.get("ContextKeyName", ""): entry.get("ContextKeyValues", ())
+        for entry in call.get("ContextEntries") or ()
+    } | dict(own)
+    results: list[Element] = [
+        {
+            "EvalActionName": action,
+            "EvalResourceName": resource,
+            **_decided(every, boundary, Request(action, resource, context, arn)),
+            "MatchedStatements": [],
+            "MissingContextValues": [],
+        }
+        for action in actions
+        for resource in resources
+    ]
+    numbered = [(f"{number:06}", result) for number, result in enumerate(results)]
+    found, rest = answers.page(
+        numbered, lambda row: row[0], call.get("Marker"), call.get("MaxItems", 100)
+    )
+    return {"EvaluationResults": [result for _, result in found], **rest}
+
+
+def _decided(
+    policies: Sequence[CompiledPolicy], boundary: Sequence[CompiledPolicy], request: Request
+) -> Element:
+    found = evaluate(policies, request)
+    if not boundary:
+        return {"EvalDecision": found.value}
+    within = evaluate(boundary, request)
+    if Decision.EXPLICIT_DENY in (found, within):
+        found = Decision.EXPLICIT_DENY
+    elif within is Decision.IMPLICIT_DENY:
+        found = within
+    allowed = {"AllowedByPermissionsBoundary": within is Decision.ALLOW}
+    return {"EvalDecision": found.value, "PermissionsBoundaryDecisionDetail": allowed}

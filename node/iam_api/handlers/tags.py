@@ -1,0 +1,48 @@
+"""Tags of users, roles and policies. Policies may ask for those of users and roles (aws:PrincipalTag)."""
+
+from __future__ import annotations
+
+from iam import directory as ops
+from iam import policies
+from iam.model import Directory, Group, Policy, Role, User
+from node.iam_api import answers
+from node.iam_api.answers import Element
+from node.iam_api.handlers.inline import holder
+from node.iam_api.handlers.policies import by_arn
+from node.iam_api.shapes import Call
+
+
+def _tagged(call: Call, directory: Directory) -> User | Role | Policy:
+    if "PolicyArn" in call.given:
+        policy = by_arn(directory, call["PolicyArn"])
+        return policies.stored_policy(directory, policy.name)
+    found = holder(call, directory)
+    assert not isinstance(found, Group)
+    return found
+
+
+async def tag(call: Call) -> None:
+    def change(directory: Directory) -> Directory:
+        there = _tagged(call, directory)
+        return ops.set_tags(directory, there, tuple((dict(there.tags) | dict(call.tags)).items()))
+
+    await call.change(change)
+
+
+async def untag(call: Call) -> None:
+    def change(directory: Directory) -> Directory:
+        there = _tagged(call, directory)
+        left = tuple(pair for pair in there.tags if pair[0] not in call["TagKeys"])
+        return ops.set_tags(directory, there, left)
+
+    await call.change(change)
+
+
+async def every(call: Call) -> Element:
+    found, rest = answers.page(
+        _tagged(call, call.identities).tags,
+        lambda pair: pair[0],
+        call.get("Marker"),
+        call.get("MaxItems", 100),
+    )
+    return {"Tags": answers.tags(tuple(found)), **rest}

@@ -1,0 +1,150 @@
+"""Users, and what concerns the account as a whole."""
+
+from __future__ import annotations
+
+from iam import directory as ops
+from iam import policies
+from iam.model import Directory, PrincipalKind, User
+from node.iam_api import answers
+from node.iam_api.answers import Element, Entries
+from node.iam_api.errors import Refused
+from node.iam_api.handlers.boundaries import asked
+from node.iam_api.shapes import Call, Handler
+
+
+async def create(call: Call) -> Element:
+    name = call["UserName"]
+
+    def add(directory: Directory) -> Directory:
+        return ops.add_user(
+            directory,
+            name,
+            now_s=call.now_s,
+            path=call.get("Path", "/"),
+            tags=call.tags,
+            boundary=asked(call, directory),
+        )
+
+    made = await call.change(add)
+    return {"User": answers.user(made, made.user_index[name])}
+
+
+async def get(call: Call) -> Element:
+    principal = call.caller.principal
+    if "UserName" not in call.given and principal.kind in (PrincipalKind.ROOT, PrincipalKind.OWNER):
+        return {
+            "User": {
+                "Path": "/",
+                "UserName": principal.name,
+                "UserId": principal.account,
+                "Arn": principal.arn,
+                "CreateDate": answers.time(0),
+            }
+        }
+    found = ops.holder_of(call.identities, user=call.user_name)
+    assert isinstance(found, User)
+    return {"User": answers.user(call.identities, found)}
+
+
+async def every(call: Call) -> Element:
+    found, rest = answers.page(
+        (user for user in call.identities.users if user.path.startswith(call.get("PathPrefix"))),
+        lambda user: user.name,
+        call.get("Marker"),
+        call.get("MaxItems", 100),
+    )
+    return {"Users": [answers.user(call.identities, user) for user in found], **rest}
+
+
+async def update(call: Call) -> None:
+    """Another name, or another path. Policies that name the user by its ARN are not changed."""
+    name = call["UserName"]
+
+    def change(directory: Directory) -> Directory:
+        path = ops.holder_of(directory, user=name).path
+        directory = ops.move_user(directory, name, call.get("NewPath") or path)
+        return ops.rename_user(directory, name, call.get("NewUserName") or name)
+
+    await call.change(change)
+
+
+async def delete(call: Call) -> None:
+    name = call["UserName"]
+
+    def remove(directory: Directory) -> Directory:
+        user = directory.user_index.get(name)
+        if user is not None:
+            for what, there in (
+                ("access keys", user.access_keys),
+                ("policies", user.policies or user.inline),
+                ("groups", directory.groups_of.get(name)),
+                ("MFA devices", any(device.user == name for device in directory.mfa_devices)),
+            ):
+                if there:
+                    raise Refused(
+                        "DeleteConflict",
+                        f"Cannot delete entity, must remove its {what} first: {name}",
+                    )
+        return ops.remove_user(directory, name)
+
+    await call.change(remove)
+
+
+async def summary(call: Call) -> Element:
+    found = call.identities
+    return {
+        "SummaryMap": Entries(
+            Users=len(found.users),
+            UsersQuota=ops.MAX_USERS,
+            Groups=len(found.groups),
+            GroupsQuota=ops.MAX_GROUPS,
+            Roles=len(found.roles),
+            RolesQuota=ops.MAX_ROLES,
+            Policies=len(found.policies),
+            PoliciesQuota=policies.MAX_POLICIES,
+            PolicyVersionsInUse=sum(1 + len(policy.others) for policy in found.policies),
+            VersionsPerPolicyQuota=policies.MAX_VERSIONS,
+            AccessKeysPerUserQuota=ops.MAX_ACCESS_KEYS,
+            AttachedPoliciesPerUserQuota=policies.MAX_ATTACHED,
+            AttachedPoliciesPerGroupQuota=policies.MAX_ATTACHED,
+            AttachedPoliciesPerRoleQuota=policies.MAX_ATTACHED,
+            Providers=len(found.providers),
+            MFADevices=len(found.mfa_devices),
+            MFADevicesInUse=sum(bool(device.user) for device in found.mfa_devices),
+            AccountMFAEnabled=0,
+        )
+    }
+
+
+async def create_alias(call: Call) -> None:
+    """An account has one alias; a new one takes the place of the former."""
+    await call.identity.changes.set_account_alias(
+        call.account, call["AccountAlias"], deadline=call.deadline
+    )
+
+
+async def delete_alias(call: Call) -> None:
+    if call.identities.alias != call["AccountAlias"]:
+        raise Refused("NoSuchEntity", f"The account has no alias {call['AccountAlias']}.")
+    await call.identity.changes.set_account_alias(call.account, "", deadline=call.deadline)
+
+
+def without(element: str) -> Handler:
+    """Users have none of these here; whoever deletes a user asks for them first."""
+
+    async def none(call: Call) -> Element:
+        ops.holder_of(call.identities, user=call.user_name)
+        return {element: [], "IsTruncated": False}
+
+    return none
+
+
+async def login_profile(call: Call) -> None:
+    """Nobody has a password: the console takes access keys."""
+    raise Refused("NoSuchEntity", f"Login Profile for User {call.user_name} cannot be found.")
+
+
+async def aliases(call: Call) -> Element:
+    """The alias of an account, else its name; the first one has no name."""
+    name = call.identities.alias or call.identities.owner
+    return {"AccountAliases": [name] if name else [], "IsTruncated": False}

@@ -1,0 +1,172 @@
+"""MinIO's administration protocol, for `mc admin` and what else speaks it: `/minio/admin/v3/...` on the port of S3.
+
+Find the row - authenticate - read the body (bounded), and decrypt it where it came encrypted - have the handler ask the
+judge of every other door, and act - answer in JSON.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import uuid
+from typing import Any, Protocol
+from urllib.parse import parse_qs, unquote
+
+import msgspec
+
+from iam.minio.requests import OPERATION
+from iam.sigv4 import AuthKind, PayloadKind, RequestParts, content_sha256_mismatch
+from node.errors import Shed
+from node.guard.guard import Guard
+from node.guard.policy import ADMIN
+from node.http.asgi import STALLED, Receive, Send, bounded
+from node.http.asgi import Scope as Connection
+from node.identity.callers import Scope
+from node.identity.service import Identity
+from node.minio_admin import errors
+from node.minio_admin.door import PREFIX
+from node.minio_admin.sealing import Sealer, Unopened
+from node.minio_admin.shapes import Call, Refused, Route, Services, wrong
+from node.minio_admin.table import ROUTES
+from node.observe import audit
+from node.observe.log import get_logger
+from node.observe.log import request_id as request_ids
+from node.runtime.ports import Clock, Rng
+from node.s3.errors import retry_headers
+
+_POLICY = ADMIN["query"]
+_SCOPE = Scope(services=("s3",), regions=frozenset({""}))
+_UNKNOWN = "Unknown"
+
+
+class Metrics(Protocol):
+    def request(
+        self, operation: str, status: int, seconds: float, first_byte_s: float | None = None
+    ) -> None: ...
+    def shed(self, what: str) -> None: ...
+
+
+class MadminApi:
+    """An ASGI application for the requests that node.minio_admin.door takes."""
+
+    def __init__(
+        self,
+        services: Services,
+        identity: Identity,
+        sealer: Sealer,
+        guard: Guard,
+        metrics: Metrics,
+        clock: Clock,
+        rng: Rng,
+        *,
+        log: Any = None,
+    ) -> None:
+        self._services = services
+        self._identity = identity
+        self._sealer = sealer
+        self._guard = guard
+        self._metrics = metrics
+        self._clock = clock
+        self._rng = rng
+        self._log = log if log is not None else get_logger("madmin")
+
+    async def __call__(self, scope: Connection, receive: Receive, send: Send) -> None:
+        began = self._clock.monotonic()
+        request_id = str(uuid.UUID(bytes=self._rng.bytes(16), version=4))
+        request_ids.set(request_id)
+        path = scope["raw_path"][len(PREFIX) :].decode("latin-1")
+        route = ROUTES.get((scope["method"], path))
+        name, code = _UNKNOWN if route is None else path, ""
+        headers = [(b"Server", b"Holdfast"), (b"Cache-Control", b"no-store")]
+
+        async def attempt(until: float) -> tuple[int, bytes]:
+            return await self._serve(scope, receive, path, route, until)
+
+        try:
+            status, body = await self._guard.run(
+                "madmin", "request", _POLICY, None, attempt, deadline=began + _POLICY.total_s
+            )
+        except Exception as error:  # a chokepoint: nothing leaves here but an error document
+            fault = errors.translate(error)
+            self._note(name, error, fault)
+            headers += retry_headers(fault.retry_after_s)
+            status, code = fault.status, fault.code
+            body = errors.document(fault, resource=unquote(scope["path"]), request_id=request_id)
+        if status != 204:
+            headers.append((b"Content-Length", str(len(body)).encode()))
+        kind = b"application/json" if body[:1] in (b"{", b"[") else b"application/octet-stream"
+        headers.append((b"Content-Type", kind))
+        await send({"type": "http.response.start", "status": status, "headers": headers})
+        await send({"type": "http.response.body", "body": body})
+        audit.ended(request_id, status, error=code, sent_bytes=len(body))
+        self._metrics.request(name, status, self._clock.monotonic() - began)
+
+    def _note(self, name: str, error: Exception, fault: errors.Fault) -> None:
+        if isinstance(error, Shed):
+            self._metrics.shed("madmin")
+        if fault.internal:
+            self._log.error("unexpected", action=name, exc_info=error)
+        else:
+            self._log.info("refused", action=name, code=fault.code)
+
+    async def _serve(
+        self, scope: Connection, receive: Receive, path: str, route: Route | None, until: float
+    ) -> tuple[int, bytes]:
+        parts = RequestParts(
+            scope["method"], scope["raw_path"], scope["query_string"], scope["headers"]
+        )
+        found = await self._identity.authenticate(parts, deadline=until, scope=_SCOPE)
+        audit.by(found.caller.principal.arn, found.caller.access_key)
+        audit.does(f"minio:{path}")
+        if route is None:
+            raise Refused(
+                "NotImplemented",
+                f"Holdfast does not serve {scope['method']} {path} of this protocol",
+            )
+        body = await _body(receive, route.max_bytes)
+        digest = hashlib.sha256(body).hexdigest()
+        if found.auth.kind is not AuthKind.HEADER or found.auth.payload is not PayloadKind.SIGNED:
+            raise wrong("sign the SHA-256 of the body: x-amz-content-sha256")
+        if not hmac.compare_digest(found.auth.payload_sha256, digest):
+            raise content_sha256_mismatch(found.auth.payload_sha256, digest)
+        secret = ""
+        if route.sealed or route.seals:
+            secret = await self._identity.secret_of(found.auth, deadline=until)
+        if route.sealed:
+            try:
+                body = await self._sealer.open(secret, body)
+            except Unopened:
+                raise wrong("the body is not encrypted with the secret key of who asks") from None
+        call = Call(
+            query={
+                name: tuple(values)
+                for name, values in parse_qs(scope["query_string"].decode("latin-1")).items()
+            },
+            body=body,
+            caller=found.caller,
+            scope={**scope, OPERATION: path},
+            services=self._services,
+            deadline=until,
+        )
+        answer = await route.handler(call)
+        if scope["method"] != "GET":
+            self._log.info("admin change", action=path, user=found.caller.name)
+        if answer is None:
+            return route.status, b""
+        data = answer if isinstance(answer, bytes) else msgspec.json.encode(answer)
+        return route.status, await self._sealer.seal(secret, data) if route.seals else data
+
+
+async def _body(receive: Receive, max_bytes: int) -> bytes:
+    receive = bounded(receive)
+    body = bytearray()
+    more = True
+    while more:
+        message = await receive()
+        if message["type"] in (STALLED, "http.disconnect"):
+            raise wrong("the request's body did not come")
+        body += message.get("body", b"")
+        more = message.get("more_body", False)
+        if len(body) > max_bytes:
+            raise wrong(f"this request has {max_bytes} bytes at the most")
+    return bytes(body)

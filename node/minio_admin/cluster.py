@@ -1,0 +1,241 @@
+"""`mc admin info`, `heal`, `service` and `quota`: the cluster in the words of these clients."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+from node.buckets.quota import quota_of, set_quota
+from node.console import models
+from node.errors import Unavailable
+from node.minio_admin.shapes import Call, Refused, time
+from node.model.buckets import BucketInfo, BucketUsage, Quota
+
+_ONLINE = "online"
+
+
+class _Quota(msgspec.Struct):
+    """`quota` is what `size` was called before."""
+
+    quota: int = 0
+    size: int = 0
+    rate: int = 0
+    requests: int = 0
+
+
+# ---- nodes and drives -------------------------------------------------------------------------------
+def _drives(facts: models.Cluster, node: models.Node) -> list[dict[str, Any]]:
+    return [_drive(facts, node, drive) for drive in node.drives]
+
+
+def _drive(facts: models.Cluster, node: models.Node, drive: models.Drive) -> dict[str, Any]:
+    total, free = drive.total_bytes or 0, drive.free_bytes or 0
+    filled = any((fill.node, fill.path) == (node.name, drive.path) for fill in facts.repair.fills)
+    return {
+        "endpoint": f"{node.name}{drive.path}",
+        "path": drive.path,
+        "state": "ok" if drive.state == _ONLINE and node.state in ("up", "suspect") else "offline",
+        "uuid": drive.drive_id,
+        "totalspace": total,
+        "usedspace": total - free,
+        "availspace": free,
+        "utilization": 100 * (total - free) / total if total else 0.0,
+        "healing": filled,
+        "scanning": drive.scrubbing,
+        "local": node.this,
+        "pool_index": 0,
+        "set_index": -1 if drive.set is None else drive.set,
+        "disk_index": drive.index,
+    }
+
+
+def _backend(facts: models.Cluster) -> dict[str, Any]:
+    drives = [drive for node in facts.nodes for drive in _drives(facts, node)]
+    online = sum(drive["state"] == "ok" for drive in drives)
+    return {
+        "backendType": "Erasure",
+        "onlineDisks": online,
+        "offlineDisks": len(drives) - online,
+        "standardSCParity": facts.parity,
+        "rrSCParity": facts.parity,
+        "totalSets": [len(facts.sets)],
+        "totalDrivesPerSet": [facts.sets[0].n if facts.sets else 0],
+    }
+
+
+def _uptime_s(node: models.Node, now_s: float) -> int:
+    """A node's incarnation is the time of its start in milliseconds."""
+    is_running = node.state in ("up", "suspect") and node.incarnation > 0
+    return max(0, int(now_s - node.incarnation / 1000)) if is_running else 0
+
+
+async def _totals(call: Call, buckets: list[str]) -> dict[str, Any]:
+    """The state of the nodes matters most when these cannot be counted, so that is no error of the call."""
+    try:
+        found = await call.services.store.usage(buckets, deadline=call.deadline) if buckets else {}
+    except Unavailable as error:
+        return {member: {"error": str(error)} for member in ("objects", "versions", "usage")}
+    objects = sum(each.objects for each in found.values())
+    return {
+        "objects": {"count": objects},
+        "versions": {"count": objects + sum(each.older_versions for each in found.values())},
+        "usage": {"size": sum(each.size_bytes + each.older_bytes for each in found.values())},
+    }
+
+
+async def info(call: Call) -> Any:
+    call.check("admin:GetCluster")
+    facts = call.services.view.cluster()
+    buckets = await call.services.store.list_buckets(deadline=call.deadline)
+    states = {node.name: _ONLINE if node.state == "up" else "offline" for node in facts.nodes}
+    return {
+        "mode": _ONLINE if facts.ready else "initializing",
+        "region": call.services.region,
+        "deploymentID": facts.cluster_id,
+        "buckets": {"count": len(buckets)},
+        **await _totals(call, [bucket.name for bucket in buckets]),
+        "backend": _backend(facts),
+        "servers": [
+            {
+                "state": states[node.name],
+                "endpoint": node.name,
+                "uptime": _uptime_s(node, call.services.clock.now()),
+                "version": facts.version,
+                "network": states,
+                "drives": _drives(facts, node),
+                "poolNumber": 1,
+                "poolNumbers": [1],
+            }
+            for node in facts.nodes
+        ],
+    }
+
+
+async def storage(call: Call) -> Any:
+    call.check("admin:GetCluster")
+    facts = call.services.view.cluster()
+    drives = {node.name: _drives(facts, node) for node in facts.nodes}
+
+    def count(state: str) -> dict[str, int]:
+        return {name: sum(d["state"] == state for d in there) for name, there in drives.items()}
+
+    return {
+        "Disks": [drive for there in drives.values() for drive in there],
+        "Backend": {
+            "Type": 2,
+            "OnlineDisks": count("ok"),
+            "OfflineDisks": count("offline"),
+            "StandardSCParity": facts.parity,
+            "RRSCParity": facts.parity,
+            "TotalSets": [len(facts.sets)],
+            "DrivesPerSet": [facts.sets[0].n if facts.sets else 0],
+        },
+    }
+
+
+async def usage(call: Call) -> Any:
+    call.check("admin:ListBuckets")
+    store, facts = call.services.store, call.services.view.cluster()
+    names = [bucket.name for bucket in await store.list_buckets(deadline=call.deadline)]
+    found = await store.usage(names, deadline=call.deadline) if names else {}
+    drives = [drive for node in facts.nodes for drive in node.drives]
+    total, free = (
+        sum(getattr(d, f"{what}_bytes") or 0 for d in drives) for what in ("total", "free")
+    )
+
+    def every(count: Callable[[BucketUsage], int]) -> int:
+        return sum(map(count, found.values()))
+
+    return {
+        "lastUpdate": time(call.services.clock.now()),
+        "objectsCount": every(lambda each: each.objects),
+        "objectsTotalSize": every(lambda each: each.size_bytes),
+        "bucketsCount": len(names),
+        "bucketsUsageInfo": {
+            name: {
+                "size": each.size_bytes + each.older_bytes,
+                "objectsCount": each.objects,
+                "versionsCount": each.objects + each.older_versions,
+            }
+            for name, each in found.items()
+        },
+        "bucketsSizes": {name: each.size_bytes for name, each in found.items()},
+        "capacity": total,
+        "freeCapacity": free,
+        "usedCapacity": total - free,
+    }
+
+
+async def healing(call: Call) -> Any:
+    """Repair goes on by itself: its drives and what it has done."""
+    call.check("admin:GetRepair")
+    facts = call.services.view.cluster()
+    drives = [drive for node in facts.nodes for drive in _drives(facts, node)]
+    census = facts.repair.census
+    objects = {each.index: each.objects for each in census.sets} if census else {}
+    return {
+        "offline_nodes": [node.name for node in facts.nodes if node.state == "dead"],
+        "ScannedItemsCount": sum(objects.values()),
+        "HealDisks": [drive["endpoint"] for drive in drives if drive["healing"]],
+        "sets": [
+            {
+                "id": f"{each.index}",
+                "pool_index": 0,
+                "set_index": each.index,
+                "heal_status": "Healing" if facts.repair.queue else "",
+                "total_objects": objects.get(each.index, 0),
+                "disks": [drive for drive in drives if drive["set_index"] == each.index],
+            }
+            for each in facts.sets
+        ],
+        "mrf": {facts.node: {"bytes_healed": 0, "items_healed": facts.repair.repaired}},
+        "sc_parity": {"STANDARD": facts.parity},
+    }
+
+
+async def service(call: Call) -> Any:
+    """Restarts every node, one after another; this one, which knows of the others, comes last."""
+    action = call.get("action")
+    if action != "restart":
+        raise Refused(
+            "NotImplemented", f"{action[:32]!r} is not served: `holdfast node stop` ends a node"
+        )
+    call.check("admin:RestartNode")
+    facts = call.services.view.cluster()
+    names = sorted((node.name for node in facts.nodes), key=facts.node.__eq__)
+    is_rehearsal = call.get("dry-run") == "true"
+    if not is_rehearsal:
+        await call.services.restarts.begin(tuple(names), deadline=call.deadline)
+    results = [{"host": name} for name in names]
+    return {"action": action, "dryRun": is_rehearsal, "results": results}
+
+
+# ---- quotas -----------------------------------------------------------------------------------------
+def _told(info: BucketInfo) -> dict[str, Any]:
+    size = quota_of(info.settings).size_bytes
+    kind = "hard" if size else ""
+    return {"quota": size, "size": size, "rate": 0, "requests": 0, "quotatype": kind}
+
+
+async def quota(call: Call) -> Any:
+    call.check("admin:ListBuckets")
+    bucket, buckets = call["bucket"], await call.services.store.list_buckets(deadline=call.deadline)
+    found = next((each for each in buckets if each.name == bucket), None)
+    if found is None:
+        raise Refused("NoSuchBucket", "The specified bucket does not exist")
+    return _told(found)
+
+
+async def put_quota(call: Call) -> None:
+    call.check("admin:SetBucketQuota")
+    wanted = call.read(_Quota)
+    if wanted.rate or wanted.requests:
+        raise Refused("NotImplemented", "a quota limits bytes here, not rates and requests")
+    size = wanted.size or wanted.quota
+
+    def change(settings: dict[str, str]) -> None:
+        set_quota(settings, Quota(size_bytes=size, objects=quota_of(settings).objects))
+
+    await call.services.store.configure_bucket(call["bucket"], change, deadline=call.deadline)

@@ -1,0 +1,213 @@
+"""`mc admin accesskey` and `mc admin user svcacct`: access keys beside the one that has its user's name."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+from typing import Any
+
+import msgspec
+
+from iam import directory as ops
+from iam.errors import NoSuchAccessKey, NoSuchUser
+from iam.foreign_policies import inherits, is_empty, shown
+from iam.model import AccessKey, Directory, Holder, KeyStatus, PrincipalKind, User
+from node.minio_admin.policies import taken, text_of
+from node.minio_admin.shapes import Allowed, Call, Refused, time, wrong
+
+_STATUS = {"on": KeyStatus.ACTIVE, "off": KeyStatus.INACTIVE}
+
+
+class _New(msgspec.Struct, rename="camel"):
+    policy: msgspec.Raw = msgspec.Raw(b"")
+    target_user: str = ""
+    access_key: str = ""
+    secret_key: str = ""
+    name: str = ""
+    description: str = ""
+    comment: str = ""  # what a description was called before
+    expiration: datetime | None = None
+
+
+class _Change(msgspec.Struct, rename="camel"):
+    new_policy: msgspec.Raw = msgspec.Raw(b"")
+    new_secret_key: str = ""
+    new_status: str = ""
+    new_name: str = ""
+    new_description: str = ""
+    new_expiration: datetime | None = None
+
+
+def _policy(raw: msgspec.Raw) -> str:
+    """Returns "" for a key without a policy: Terraform's provider sends one without statements then."""
+    source = bytes(raw)
+    return "" if not source or inherits(msgspec.json.decode(source)) else taken(source)
+
+
+def _seconds(when: datetime | None) -> float:
+    """Both the year 1 and 1970 mean never."""
+    return 0.0 if when is None else max(0.0, when.replace(tzinfo=when.tzinfo or UTC).timestamp())
+
+
+def _oneself(call: Call) -> str:
+    if call.caller.principal.kind is not PrincipalKind.USER:
+        raise Refused(
+            "NotImplemented",
+            "the root and accounts get no access keys by this protocol: name a user to whom the key is to belong",
+        )
+    return call.caller.name
+
+
+# ---- changes ----------------------------------------------------------------------------------------
+async def add(call: Call) -> Any:
+    wanted = call.read(_New)
+    owner = wanted.target_user or _oneself(call)
+    allowed = await call.identities("iam:CreateAccessKey", UserName=owner)
+    key = msgspec.structs.replace(
+        allowed.new_key(wanted.access_key, wanted.secret_key),
+        policy=_policy(wanted.policy),
+        expires_s=_seconds(wanted.expiration),
+        title=wanted.name,
+        description=wanted.description or wanted.comment,
+    )
+    await allowed.change(lambda directory: ops.add_access_key(directory, owner, key))
+    return {
+        "credentials": {
+            "accessKey": key.id,
+            "secretKey": key.secret,
+            "expiration": time(key.expires_s),
+        }
+    }
+
+
+async def update(call: Call) -> None:
+    wanted = call.read(_Change)
+    if wanted.new_status and wanted.new_status not in _STATUS:
+        raise wrong("a status is on or off")
+    allowed, owner, _ = await _found(call, "iam:UpdateAccessKey")
+    if wanted.new_secret_key or wanted.new_policy:
+        for action in ("iam:CreateAccessKey", "iam:DeleteAccessKey"):  # it is another one then
+            allowed.need(action, UserName=owner.name)
+    change: dict[str, Any] = {
+        "secret": wanted.new_secret_key,
+        "status": _STATUS.get(wanted.new_status),
+        "title": wanted.new_name,
+        "description": wanted.new_description,
+    }
+    change = {name: value for name, value in change.items() if value}
+    if wanted.new_expiration is not None:
+        change["expires_s"] = _seconds(wanted.new_expiration)
+    if bytes(wanted.new_policy):
+        document = msgspec.json.decode(wanted.new_policy)
+        # As at MinIO, a policy with a version and no statement leaves the key's policy as it is.
+        if inherits(document) or not is_empty(document):
+            change["policy"] = _policy(wanted.new_policy)
+
+    def modify(directory: Directory) -> Directory:
+        _, key = _key_of(directory, call["accessKey"])
+        return ops.change_access_key(directory, msgspec.structs.replace(key, **change))
+
+    await allowed.change(modify)
+
+
+async def remove(call: Call) -> None:
+    allowed, _, key = await _found(call, "iam:DeleteAccessKey")
+    await allowed.change(lambda directory: ops.remove_access_key(directory, key.id))
+
+
+# ---- what there is ----------------------------------------------------------------------------------
+def _key_of(directory: Directory, identifier: str) -> tuple[User, AccessKey]:
+    found = directory.key_index.get(identifier)
+    if found is None or found[0].name == identifier:
+        raise NoSuchAccessKey(identifier)
+    return found
+
+
+async def _found(call: Call, action: str) -> tuple[Allowed, User, AccessKey]:
+    """The key that is named, for somebody who may do that to its user. Whose it is, nobody else learns."""
+    identifier, given = call["accessKey"], {"UserName": ""}
+
+    def of_its_user(there: Directory) -> str:
+        if identifier in there.key_index:
+            given["UserName"] = there.key_index[identifier][0].name
+        return action
+
+    judged = await call.identities(of_its_user, given)
+    owner, key = _key_of(judged.directory, identifier)
+    return judged, owner, key
+
+
+def _shown(owner: User, key: AccessKey) -> dict[str, Any]:
+    return {
+        "parentUser": owner.name,
+        "accountStatus": "on" if key.status is KeyStatus.ACTIVE else "off",
+        "impliedPolicy": not key.policy,
+        "accessKey": key.id,
+        "name": key.title,
+        "description": key.description,
+        "expiration": time(key.expires_s),
+    }
+
+
+def _listed(user: User) -> list[dict[str, Any]]:
+    return [_shown(user, key) for key in user.access_keys if key.id != user.name]
+
+
+async def every(call: Call) -> Any:
+    """Of one user."""
+    name = call.get("user") or _oneself(call)
+    allowed = await call.identities("iam:ListAccessKeys", UserName=name)
+    user = allowed.directory.user_index.get(name)
+    if user is None:
+        raise NoSuchUser(name)
+    return {"accounts": _listed(user)}
+
+
+async def of_several(call: Call) -> Any:
+    """Temporary credentials are in no list: no node keeps them."""
+    everybody = call.get("all") == "true"
+    wanted = call.query.get("users", ())
+    if not everybody and not wanted:
+        wanted = (_oneself(call),)
+    action = "iam:ListUsers" if everybody else "iam:ListAccessKeys"
+    allowed = await call.identities(action, {} if everybody else {"UserName": wanted[0]})
+    shows = call.get("listType") in ("", "all", "svcacc-only")
+    found = {}
+    for name in allowed.directory.user_index if everybody else wanted:
+        if not allowed.may("iam:ListAccessKeys", UserName=name):
+            continue
+        user = allowed.directory.user_index.get(name)
+        if user is None:
+            raise NoSuchUser(name)
+        found[name] = {"serviceAccounts": _listed(user) if shows else [], "stsKeys": []}
+    return found
+
+
+async def one(call: Call) -> Any:
+    allowed, owner, key = await _found(call, "iam:ListAccessKeys")
+    policy = key.policy and shown(key.policy)
+    if not policy and allowed.may("iam:ListAttachedUserPolicies", UserName=owner.name):
+        policy = _implied(allowed, owner)
+    return {
+        **_shown(owner, key),
+        # In a list, clients read 1970 as "never". Here they would show it as a date.
+        "expiration": time(key.expires_s) if key.expires_s else None,
+        "AccessKey": key.id,
+        "policy": policy,
+        "userType": "Service Account",
+        "userProvider": "builtin",
+    }
+
+
+def _implied(allowed: Allowed, owner: User) -> str:
+    """All that its user may, in one document."""
+    directory = allowed.directory
+    holders: tuple[Holder, ...] = (owner, *directory.groups_of.get(owner.name, ()))
+    texts = [each.document for holder in holders for each in holder.inline]
+    for name in dict.fromkeys(name for holder in holders for name in holder.policies):
+        texts.append(text_of(directory.policy_index[name]))
+    statements: list[Any] = []
+    for text in texts:
+        listed = json.loads(text)["Statement"]
+        statements += listed if isinstance(listed, list) else [listed]
+    return json.dumps({"Version": "2012-10-17", "Statement": statements})

@@ -1,0 +1,203 @@
+"""`mc admin policy`: documents in the language of these clients, and who has them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from iam import policies as ops
+from iam.directory import holder_of
+from iam.errors import MalformedPolicy, NoSuchPolicy, PolicyExists
+from iam.foreign_policies import built_in_shown, shown, translated_text
+from iam.model import Directory, Holder, Policy
+from node.minio_admin import names
+from node.minio_admin.shapes import Call, Refused, time, wrong
+
+
+class _Association(msgspec.Struct):
+    policies: list[str]
+    user: str = ""
+    group: str = ""
+
+
+def taken(source: bytes) -> str:
+    """Returns the stored form of a policy. Raises MalformedPolicy, also if a part of it would have no effect."""
+    try:
+        text, lost = translated_text(source.decode("utf-8-sig"))
+    except UnicodeDecodeError:
+        raise MalformedPolicy("the document is not UTF-8") from None
+    if lost:
+        raise MalformedPolicy("; ".join(lost))
+    return text
+
+
+def text_of(policy: Policy) -> str:
+    """Returns the policy's document as these clients read it."""
+    return built_in_shown(policy.document) if policy.built_in else shown(policy.document)
+
+
+# ---- documents --------------------------------------------------------------------------------------
+async def every(call: Call) -> Any:
+    allowed = await call.identities("iam:ListPolicies")
+    return {
+        names.theirs(name): msgspec.Raw(text_of(policy).encode())
+        for name, policy in allowed.directory.policy_index.items()
+        if allowed.may("iam:GetPolicyVersion", PolicyName=name)
+    }
+
+
+async def one(call: Call) -> Any:
+    name = call["name"]
+    allowed = await call.identities("iam:GetPolicyVersion", PolicyName=names.ours(name))
+    found = allowed.directory.policy_index.get(names.ours(name))
+    if found is None:
+        raise NoSuchPolicy(name)
+    document = msgspec.Raw(text_of(found).encode())
+    if call.get("v") != "2":
+        return document
+    dates = {"CreateDate": found.created_s, "UpdateDate": found.changed_s or found.created_s}
+    known = {member: time(seconds) for member, seconds in dates.items() if seconds}
+    return {"PolicyName": name, "Policy": document, **known}
+
+
+async def put(call: Call) -> None:
+    name, text = names.ours(call["name"]), taken(call.body)
+
+    def action(there: Directory) -> str:
+        return "iam:CreatePolicyVersion" if name in there.policy_index else "iam:CreatePolicy"
+
+    allowed = await call.identities(action, PolicyName=name)
+    judged = action(allowed.directory)
+
+    def store(there: Directory) -> Directory:
+        if action(there) != judged:  # another one came first
+            raise PolicyExists(name)
+        if name not in there.policy_index:
+            return ops.add_policy(there, Policy(name=name, document=text, created_s=allowed.now_s))
+        old = ops.stored_policy(there, name)
+        new = msgspec.structs.replace(old, document=text, changed_s=allowed.now_s)
+        return ops.with_policy(there, new)
+
+    await allowed.change(store)
+
+
+async def remove(call: Call) -> None:
+    name = names.ours(call["name"])
+    allowed = await call.identities("iam:DeletePolicy", PolicyName=name)
+    await allowed.change(lambda directory: ops.remove_policy(directory, name))
+
+
+# ---- who has them -----------------------------------------------------------------------------------
+async def replace(call: Call) -> None:
+    """The user or the group has these policies from now on, and no others."""
+    kind = "Group" if call.get("isGroup") == "true" else "User"
+    await _associate(call, kind, call["userOrGroup"], names.split(call.get("policyName")), None)
+
+
+async def attach(call: Call) -> Any:
+    return await _change(call, attaches=True)
+
+
+async def detach(call: Call) -> Any:
+    return await _change(call, attaches=False)
+
+
+async def _change(call: Call, *, attaches: bool) -> Any:
+    wanted = call.read(_Association)
+    if bool(wanted.user) == bool(wanted.group):
+        raise wrong("name a user or a group, one of them")
+    kind = "User" if wanted.user else "Group"
+    policies = names.split(",".join(wanted.policies))
+    changed = await _associate(call, kind, wanted.user or wanted.group, policies, attaches)
+    if not changed:
+        raise Refused(
+            "XMinioAdminPolicyChangeAlreadyApplied",
+            "The specified policy change is already in effect.",
+        )
+    member = "policiesAttached" if attaches else "policiesDetached"
+    now_s = call.services.clock.now()
+    return {member: [names.theirs(name) for name in changed], "updatedAt": time(now_s)}
+
+
+async def _associate(
+    call: Call, kind: str, name: str, policies: tuple[str, ...], attaches: bool | None
+) -> tuple[str, ...]:
+    """Attaches the policies, or detaches them; None: attaches them and detaches all others. -> those that changed."""
+    given, holder = {f"{kind}Name": name}, {kind.lower(): name}
+    allowed = await call.identities(f"iam:ListAttached{kind}Policies", given)
+
+    def missing(directory: Directory) -> tuple[str, ...]:
+        has = holder_of(directory, **holder).policies
+        return () if attaches is False else tuple(each for each in policies if each not in has)
+
+    def surplus(directory: Directory) -> tuple[str, ...]:
+        has = holder_of(directory, **holder).policies
+        return () if attaches else tuple(e for e in has if (e in policies) is (attaches is False))
+
+    new, old = missing(allowed.directory), surplus(allowed.directory)
+    for action, several in (("Attach", new), ("Detach", old)):
+        for each in several:
+            allowed.need(f"iam:{action}{kind}Policy", PolicyName=each, **given)
+
+    def modify(directory: Directory) -> Directory:
+        for each in new:
+            directory = ops.attach(directory, each, **holder)
+        for each in old:
+            if each in holder_of(directory, **holder).policies:
+                directory = ops.detach(directory, each, **holder)
+        return directory
+
+    if new or old:
+        await allowed.change(modify)
+    return new + old
+
+
+async def entities(call: Call) -> Any:
+    """Who has which policies: of the users, groups and policies that are named, or of all."""
+    allowed = await call.identities("iam:ListPolicies")
+    directory = allowed.directory
+    users, groups, policies = (
+        frozenset(call.query.get(name, ())) for name in ("user", "group", "policy")
+    )
+    everything = not (users or groups or policies)
+
+    def of(holder: Holder) -> list[str]:
+        return [names.theirs(name) for name in holder.policies]
+
+    sees_users, sees_groups = (
+        [each for each in holders if allowed.may(f"iam:ListAttached{kind}Policies", **{f"{kind}Name": each.name})]
+        for kind, holders in (("User", directory.users), ("Group", directory.groups))
+    )  # fmt: skip
+    groups_of = {
+        user.name: [
+            {"group": group.name, "policies": of(group)}
+            for group in directory.groups_of.get(user.name, ())
+            if group in sees_groups and group.policies
+        ]
+        for user in sees_users
+    }
+    found = {names.theirs(name) for name in directory.policy_index}
+    return {
+        "timestamp": time(call.services.clock.now()),
+        "userMappings": [
+            {"user": each.name, "policies": of(each), "memberOfMappings": groups_of[each.name]}
+            for each in sees_users
+            if each.name in users or (everything and (each.policies or groups_of[each.name]))
+        ],
+        "groupMappings": [
+            {"group": each.name, "policies": of(each)}
+            for each in sees_groups
+            if each.name in groups or (everything and each.policies)
+        ],
+        "policyMappings": [
+            {
+                "policy": name,
+                "users": [each.name for each in sees_users if name in of(each)],
+                "groups": [each.name for each in sees_groups if name in of(each)],
+            }
+            for name in sorted(found)
+            if name in policies
+            or (everything and any(name in of(each) for each in (*sees_users, *sees_groups)))
+        ],
+    }

@@ -1,0 +1,185 @@
+"""`mc admin user` and `mc admin group`. A user is also an access key of his name, as there."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from iam import directory as ops
+from iam import policies
+from iam.errors import NoSuchGroup, NoSuchUser
+from iam.model import Directory, User
+from node.minio_admin import names
+from node.minio_admin.shapes import Allowed, Call, Refused, time, wrong
+
+_ENABLED = {"": True, "enabled": True, "disabled": False}
+
+
+class _NewUser(msgspec.Struct, rename="camel"):
+    secret_key: str = ""
+    policy: str = ""  # names with commas between them
+    status: str = ""
+
+
+class _Members(msgspec.Struct):
+    group: str
+    members: list[str] | None = None
+    is_remove: bool = msgspec.field(default=False, name="isRemove")
+
+
+def _enabled(status: str) -> bool:
+    if status not in _ENABLED:
+        raise wrong("a status is enabled or disabled")
+    return _ENABLED[status]
+
+
+# ---- users ------------------------------------------------------------------------------------------
+def _shown(allowed: Allowed, user: User) -> dict[str, Any]:
+    directory = allowed.directory
+    sees = allowed.may("iam:ListAttachedUserPolicies", UserName=user.name)
+    return {
+        "policyName": names.joined(user.policies) if sees else "",
+        "status": "enabled" if user.enabled else "disabled",
+        "memberOf": [group.name for group in directory.groups_of.get(user.name, ())],
+        "updatedAt": time(user.created_s),
+    }
+
+
+async def every(call: Call) -> Any:
+    allowed = await call.identities("iam:ListUsers")
+    return {user.name: _shown(allowed, user) for user in allowed.directory.users}
+
+
+async def one(call: Call) -> Any:
+    name = call["accessKey"]
+    allowed = await call.identities("iam:GetUser", UserName=name)
+    user = allowed.directory.user_index.get(name)
+    if user is None:
+        raise NoSuchUser(name)
+    return _shown(allowed, user)
+
+
+async def put(call: Call) -> None:
+    """A new user with his secret, or another secret, status or policy for one who is there."""
+    name, wanted = call["accessKey"], call.read(_NewUser)
+    enabled = _enabled(wanted.status)
+    allowed = await call.identities(
+        lambda there: "iam:SetUserEnabled" if name in there.user_index else "iam:CreateUser",
+        UserName=name,
+    )
+    before = allowed.directory.user_index.get(name)
+    if before is None and not wanted.secret_key:
+        raise wrong("a new user needs a secret key")
+    key = allowed.new_key(name, wanted.secret_key)
+    if wanted.secret_key:
+        allowed.need("iam:CreateAccessKey", UserName=name)
+        if before is not None:
+            allowed.need("iam:DeleteAccessKey", UserName=name)
+    attached = names.split(wanted.policy)
+    for policy in attached:
+        allowed.need("iam:AttachUserPolicy", UserName=name, PolicyName=policy)
+
+    def modify(directory: Directory) -> Directory:
+        if before is None:
+            directory = ops.add_user(directory, name, now_s=allowed.now_s)
+        if wanted.secret_key:
+            found = directory.key_index.get(name)
+            if found is None or found[0].name != name:
+                directory = ops.add_access_key(directory, name, key)
+            elif found[1].secret != key.secret:
+                changed = msgspec.structs.replace(found[1], secret=key.secret)
+                directory = ops.change_access_key(directory, changed)
+        for policy in attached:
+            directory = policies.attach(directory, policy, user=name)
+        if directory.user_index[name].enabled != enabled:
+            directory = ops.set_user_enabled(directory, name, enabled)
+        return directory
+
+    await allowed.change(modify)
+
+
+async def remove(call: Call) -> None:
+    """With all his access keys."""
+    name = call["accessKey"]
+    allowed = await call.identities("iam:DeleteUser", UserName=name)
+    await allowed.change(lambda directory: ops.remove_user(directory, name))
+
+
+async def set_status(call: Call) -> None:
+    name, enabled = call["accessKey"], _enabled(call["status"])
+    allowed = await call.identities("iam:SetUserEnabled", UserName=name)
+    await allowed.change(lambda directory: ops.set_user_enabled(directory, name, enabled))
+
+
+# ---- groups -----------------------------------------------------------------------------------------
+async def groups(call: Call) -> Any:
+    allowed = await call.identities("iam:ListGroups")
+    return [group.name for group in allowed.directory.groups]
+
+
+async def group(call: Call) -> Any:
+    name = call["group"]
+    allowed = await call.identities("iam:GetGroup", GroupName=name)
+    found = allowed.directory.group_index.get(name)
+    if found is None:
+        raise NoSuchGroup(name)
+    sees = allowed.may("iam:ListAttachedGroupPolicies", GroupName=name)
+    return {
+        "name": name,
+        "status": "enabled",
+        "members": found.members,
+        "policy": names.joined(found.policies) if sees else "",
+        "updatedAt": time(found.created_s),
+    }
+
+
+async def change_members(call: Call) -> None:
+    """Makes the group where it is not there, and removes it where none are named to be taken out."""
+    wanted = call.read(_Members)
+    name, members = wanted.group, wanted.members or []
+    if wanted.is_remove:
+        await _remove_members(call, name, members)
+        return
+    allowed = await call.identities(
+        lambda there: "iam:AddUserToGroup" if name in there.group_index else "iam:CreateGroup",
+        GroupName=name,
+    )
+    if members:
+        allowed.need("iam:AddUserToGroup", GroupName=name)
+
+    def add(directory: Directory) -> Directory:
+        if name not in directory.group_index:
+            allowed.need("iam:CreateGroup", GroupName=name)
+            directory = ops.add_group(directory, name, now_s=allowed.now_s)
+        for member in members:
+            directory = ops.add_member(directory, name, member)
+        return directory
+
+    await allowed.change(add)
+
+
+async def _remove_members(call: Call, name: str, members: list[str]) -> None:
+    action = "iam:RemoveUserFromGroup" if members else "iam:DeleteGroup"
+    allowed = await call.identities(action, GroupName=name)
+
+    def take_out(directory: Directory) -> Directory:
+        if not members:
+            return ops.remove_group(directory, name)
+        for member in members:
+            directory = ops.remove_member(directory, name, member)
+        return directory
+
+    await allowed.change(take_out)
+
+
+async def set_group_status(call: Call) -> None:
+    """Groups cannot be switched off; to switch one on that is there changes nothing."""
+    name, enabled = call["group"], _enabled(call["status"])
+    allowed = await call.identities("iam:GetGroup", GroupName=name)
+    if name not in allowed.directory.group_index:
+        raise NoSuchGroup(name)
+    if not enabled:
+        raise Refused(
+            "NotImplemented", "groups cannot be switched off here: detach their policies instead"
+        )

@@ -1,0 +1,386 @@
+"""Data that lies at other endpoints: brought there for lifecycle rules, read from there, copied back for a while.
+
+Theory of operation. A document names the object there before its first byte is sent. Only when the upload is verified
+(node.object_jobs.cold_transfer) is the version's record written anew: from then on drives let go
+of its shards, as of any data that nobody refers to. What ends a node before that leaves the version as it was, and an
+object there that no record names. The same is left by who deletes or overwrites the version later. So the node in
+charge goes through the documents once for each day: what no record names any more is deleted there, and then its
+document. Before that it writes the version anew, so that no record of a dark drive can name it later. Whoever cannot be
+sure keeps both. What is younger than COLD_GRACE_S may be under way, by whatever clock: those that differ by more than
+minutes cannot sign for the endpoint. The documents also count what lies there.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Protocol
+
+import msgspec
+
+from node.buckets.documents import Documents
+from node.buckets.listing import Lister
+from node.buckets.pace import Pace
+from node.config.levels import COLD
+from node.errors import (
+    CodedError,
+    DataCorrupt,
+    HoldfastError,
+    NoSuchBucket,
+    NoSuchVersion,
+    PreconditionFailed,
+    TargetDown,
+    TargetFailed,
+)
+from node.limits import (
+    COLD_DEADLINE_S,
+    COLD_GRACE_S,
+    COLD_LOOK_S,
+    COLD_MOST_BYTES,
+    COLD_REFUSALS,
+    COLD_TURN_S,
+    LIFECYCLE_AT_ONCE,
+    LOOK_AFTER_FAILURE_S,
+)
+from node.model import cold
+from node.model.cold import Place
+from node.model.objects import Reading
+from node.object_jobs.cold_transfer import ColdTransfer, Missing, Open, digests_of
+from node.objects.service import Objects
+from node.protocol.record import Kind, Record
+from node.quorum.sets import SYSTEM_BUCKET, Cluster
+from node.remote_s3.client import Endpoints, Refused
+from node.runtime.ports import Rng
+
+_THERE, _SWEEP = "cold/there/", "cold/sweep"
+_PAGE = 500
+_RECOUNT_REST = 10  # an extra sweep waits this many times as long as the last one took
+
+
+class Log(Protocol):
+    def warning(self, event: str, **fields: object) -> object: ...
+
+
+class _There(msgspec.Struct, frozen=True):
+    """An object there, and the version that it was made for."""
+
+    bucket: str
+    key: str
+    version: str
+    target: str
+    size: int
+    begun_s: float
+
+
+class _Sweep(msgspec.Struct, frozen=True):
+    """`after`: where the node in charge is among the documents; "": between two days."""
+
+    day: int = 0
+    after: str = ""
+    objects: int = 0
+    size_bytes: int = 0
+    told_objects: int = 0  # by the last one that came to its end
+    told_bytes: int = 0
+
+
+@dataclass(slots=True)
+class ColdStatus:
+    objects: int = 0
+    size_bytes: int = 0
+    problem: str = ""
+
+
+@dataclass(slots=True)
+class _Failures:
+    """Consecutive failed uploads to one target. No upload is tried before `pause_until` (monotonic)."""
+
+    count: int = 0
+    reason: str = ""
+    pause_until: float = 0.0
+
+
+class ColdStorage:
+    """This node's part of the work. `classes`: TARGET/BUCKET by the name of the storage class."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        objects: Objects,
+        documents: Documents,
+        lister: Lister,
+        endpoints: Endpoints,
+        classes: Mapping[str, str],
+        pace: Pace,
+        rng: Rng,
+        log: Log,
+        day_s: float,
+    ) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._objects = objects
+        self._documents = documents
+        self._lister = lister
+        self._transfer = ColdTransfer(endpoints)
+        self._classes = classes
+        self._pace = pace
+        self._rng = rng
+        self._log = log
+        self._day_s = day_s
+        self._looks_at = 0.0
+        self._failures: dict[str, _Failures] = {}  # by target
+        self._unusable: set[str] = set()  # targets that failed their last check
+        self._sweep_problem = ""  # the last object that the current or last sweep failed on
+        self._sweep_began = 0.0
+        self._has_moved = False  # since the last sweep began, so its counts are out of date
+        self._recounts_at = self._retries_at = 0.0
+        self.status = ColdStatus()
+
+    def _deadline(self) -> float:
+        return self._clock.monotonic() + COLD_DEADLINE_S
+
+    # ---- there ----------------------------------------------------------------------------------
+    async def move(self, bucket: str, key: str, version: str, storage_class: str) -> bool:
+        """Returns whether the data was moved. Small and very large objects, and cold ones, stay as they are.
+
+        Raises Unavailable if the target cannot take it now, PreconditionFailed if the version has changed.
+        """
+        target = self._classes.get(storage_class)
+        if target is None:
+            raise TargetFailed(
+                f"the storage class {storage_class} is not in HOLDFAST_STORAGE_CLASSES of this node"
+            )
+        if not self._cluster.supports(COLD):
+            return False
+        failures = self._failures.setdefault(target, _Failures())
+        if self._clock.monotonic() < failures.pause_until:
+            raise TargetDown(failures.reason)
+        record = await self._objects.version(bucket, key, version, deadline=self._deadline())
+        if record is None or not _may_leave(record):
+            return False
+        name, begun_s = f"holdfast/{self._rng.bytes(16).hex()}", self._clock.now()
+        there = _There(bucket, key, version, target, record.size, begun_s)
+        open_local = self._local(there, record)
+        digests = await digests_of(open_local)
+        parts = tuple(msgspec.structs.replace(part, data_id=b"") for part in record.parts)
+        place = Place(target, name, digests.sums, parts)
+        await self._write(_THERE + name, there)
+        try:
+            await self._transfer.upload(open_local, record, place, digests)
+        except (TargetFailed, CodedError) as error:
+            failures.count, failures.reason = failures.count + 1, f"{target} {error}"
+            # One object that the target refuses must not hold up the others.
+            if failures.count >= COLD_REFUSALS or not isinstance(error, Refused | CodedError):
+                failures.pause_until = self._clock.monotonic() + min(COLD_LOOK_S, self._day_s / 50)
+            raise TargetFailed(failures.reason) from None
+        failures.count = 0
+
+        def leave(now: Record) -> Record:
+            if _data_of(now) != _data_of(record) or self._clock.now() > begun_s + COLD_GRACE_S / 2:
+                raise PreconditionFailed()  # written again meanwhile, or soon taken for left over
+            return cold.moved(now, storage_class, place)
+
+        await self._objects.cold.reword(bucket, key, version, leave, deadline=self._deadline())
+        self._has_moved = True
+        self._looks_at = min(self._looks_at, self._clock.monotonic() + LOOK_AFTER_FAILURE_S)
+        return True
+
+    def _local(self, there: _There, record: Record) -> Open:
+        """Returns a function that opens the local data of `record`, or raises PreconditionFailed if it is gone."""
+
+        async def open_local() -> Reading:
+            reading = await self._objects.cold.stored(
+                there.bucket, there.key, there.version, deadline=self._deadline()
+            )
+            if _data_of(reading.record) != _data_of(record):
+                await reading.close()
+                raise PreconditionFailed()
+            return reading
+
+        return open_local
+
+    # ---- what lies there ------------------------------------------------------------------------
+    async def turn(self) -> None:
+        """The node in charge checks the targets every few minutes, and sweeps them at least once a day."""
+        now = self._clock.monotonic()
+        if now < self._looks_at or not self._cluster.is_in_charge():
+            return
+        self._looks_at = now + min(COLD_LOOK_S, self._day_s / 20)
+        problem = await self._check_targets()
+        try:
+            await self._sweep(self._clock.monotonic() + COLD_TURN_S)
+        except HoldfastError as error:
+            problem = problem or str(error)
+        if problem:
+            self._looks_at = min(self._looks_at, now + LOOK_AFTER_FAILURE_S)
+        problem = problem or self._sweep_problem
+        if problem and problem != self.status.problem:
+            self._log.warning("data at other endpoints waits", reason=problem)
+        self.status.problem = problem
+
+    async def _check_targets(self) -> str:
+        """Returns the errors of unusable targets, whose objects cannot be read even if no transition is due."""
+        problems = []
+        for target in sorted(set(self._classes.values())):
+            try:
+                await self._transfer.bucket(target).check()
+            except HoldfastError as error:
+                problems.append(f"{target} {error}")
+                self._unusable.add(target)
+            else:
+                if target in self._unusable:  # it has recovered, so transitions need not pause
+                    self._unusable.remove(target)
+                    self._failures.pop(target, None)
+        return "; ".join(problems)
+
+    async def _sweep(self, until: float) -> None:
+        document = await self._documents.read(_SWEEP, deadline=self._deadline())
+        sweep = msgspec.json.decode(document.data, type=_Sweep) if document else _Sweep()
+        self.status.objects, self.status.size_bytes = sweep.told_objects, sweep.told_bytes
+        today, now = int(self._clock.now() / self._day_s), self._clock.monotonic()
+        if not sweep.after:
+            recount = self._has_moved and now >= self._recounts_at
+            retry = bool(self._sweep_problem) and now >= self._retries_at
+            if sweep.day == today and not recount and not retry:
+                return
+            self._sweep_began, self._has_moved, self._sweep_problem = now, False, ""
+        while self._clock.monotonic() < until:
+            names = await self._names(sweep.after)
+            if not names:
+                await self._end_sweep(_Sweep(today, "", 0, 0, sweep.objects, sweep.size_bytes))
+                return
+            kept = await self._pace.each(
+                names, self._look_at, at_once=LIFECYCLE_AT_ONCE, until=math.inf
+            )
+            sweep = msgspec.structs.replace(
+                sweep,
+                day=today,
+                after=names[-1],
+                objects=sweep.objects + sum(size > 0 for size in kept),
+                size_bytes=sweep.size_bytes + sum(kept),
+            )
+            await self._write(_SWEEP, sweep)
+
+    async def _end_sweep(self, sweep: _Sweep) -> None:
+        await self._write(_SWEEP, sweep)
+        self.status.objects, self.status.size_bytes = sweep.told_objects, sweep.told_bytes
+        now = self._clock.monotonic()
+        self._recounts_at = now + _RECOUNT_REST * (now - (self._sweep_began or now))
+        self._retries_at = max(self._recounts_at, now + self._day_s / 24)
+
+    async def _look_at(self, name: str) -> int:
+        """Returns the size of the object if a version refers to it, else 0. Deletes what no version needs any more."""
+        document = await self._documents.read(name, deadline=self._deadline())
+        if document is None:
+            return 0
+        there = msgspec.json.decode(document.data, type=_There)
+        remote_name, size = name.removeprefix(_THERE), 0
+        try:
+            record = await self._objects.version(
+                there.bucket, there.key, there.version, deadline=self._deadline()
+            )
+            place = None if record is None else cold.place_of(record)
+            if record is not None and place is not None and place.name == remote_name:
+                size = there.size
+                await self._tend_restored_copy(there, place, record)
+            elif self._clock.now() >= there.begun_s + COLD_GRACE_S:  # else it may be under way
+                await self._write_anew(there, remote_name)
+                await self._delete(there.target, remote_name)
+                await self._documents.delete(
+                    name, expected=document.version, deadline=self._deadline()
+                )
+        except HoldfastError as error:  # one object or endpoint must not hold up the others
+            self._sweep_problem = f"{there.bucket}/{there.key} at {there.target}: {error}"
+        return size
+
+    async def _write_anew(self, there: _There, name: str) -> None:
+        """Drives that are dark may have a record that names it, and would be believed when they return.
+
+        What is written after that one ends it, as it does with any write that nobody knows the outcome of.
+        """
+
+        def same(now: Record) -> Record:
+            place = cold.place_of(now)
+            if place is not None and place.name == name:
+                raise PreconditionFailed()
+            return now
+
+        with suppress(NoSuchVersion, NoSuchBucket):  # to delete it was to write, too
+            await self._objects.cold.reword(
+                there.bucket, there.key, there.version, same, deadline=self._deadline()
+            )
+
+    async def _delete(self, target: str, name: str) -> None:
+        """Again is harmless."""
+        try:
+            await self._transfer.bucket(target).call("DELETE", name)
+        except CodedError as error:
+            if error.code != "NoSuchKey":
+                raise
+
+    async def _tend_restored_copy(self, there: _There, place: Place, record: Record) -> None:
+        """Deletes a restored copy that has expired, and completes a restore that was interrupted."""
+        until_s, name = cold.wanted_until(record), (there.bucket, there.key, there.version)
+        if until_s is None:
+            return
+
+        def expire(now: Record) -> Record:
+            # The version may have been overwritten, or restored again, while the target was read.
+            if cold.place_of(now) != place or cold.wanted_until(now) != until_s:
+                raise PreconditionFailed()
+            if now.parts and _data_of(now) != _data_of(record):
+                raise PreconditionFailed()
+            return cold.let_go(now)
+
+        with suppress(PreconditionFailed, NoSuchVersion, NoSuchBucket):  # it changed since
+            if until_s > self._clock.now():
+                await self._objects.cold.bring_back(*name, deadline=self._deadline())
+                return
+            if any(_data_of(record)):
+                await self._ensure_intact(there, place, record)
+            await self._objects.cold.reword(*name, expire, deadline=self._deadline())
+
+    async def _ensure_intact(self, there: _There, place: Place, record: Record) -> None:
+        """Verifies the object at the target. If it is damaged or missing, uploads the restored copy in its place."""
+        try:
+            await self._transfer.verify(record, place)
+        except (DataCorrupt, Missing) as error:
+            self._log.warning(
+                "cold object damaged at its target",
+                bucket=there.bucket,
+                key=there.key,
+                version_id=there.version,
+                reason=str(error),
+            )
+            open_local = self._local(there, record)
+            digests = await digests_of(open_local)
+            if digests.sums != place.sums:
+                raise
+            await self._transfer.upload(open_local, record, place, digests)
+
+    # ---- documents ------------------------------------------------------------------------------
+    async def _write(self, name: str, value: msgspec.Struct) -> None:
+        data = msgspec.json.encode(value)
+        await self._documents.write(name, data, expected=None, deadline=self._deadline())
+
+    async def _names(self, after: str) -> list[str]:
+        entries, _ = await self._lister.entries(
+            SYSTEM_BUCKET,
+            prefix=_THERE.encode(),
+            after=after.encode(),
+            limit=_PAGE,
+            deadline=self._deadline(),
+        )
+        return [entry.key.decode() for entry in entries]
+
+
+def _may_leave(record: Record) -> bool:
+    """Small objects travel with their records, which costs less than a request."""
+    is_here = cold.place_of(record) is None and not record.inline
+    return record.kind == Kind.OBJECT and is_here and 0 < record.size <= COLD_MOST_BYTES
+
+
+def _data_of(record: Record) -> list[bytes]:
+    """Returns the ids of the local shard files. They are empty if the data is only at its target."""
+    return [part.data_id for part in record.parts]

@@ -1,0 +1,133 @@
+"""Uploads cold data to its target, proves that it arrived intact, and reads it from there.
+
+An upload is signed with the SHA-256 of its body, so the target refuses data that was altered on the way. Not every
+target checks that digest, so its acknowledgement proves nothing. The proof is an ETag that equals the MD5 of the data:
+the MD5 is never sent, so the target can only have computed it. If the ETag is anything else, as under SSE-KMS, the
+whole object is read back and compared with its block checksums.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass
+
+import xxhash
+
+from node.errors import CodedError, DataCorrupt, TargetFailed
+from node.limits import COLD_BLOCK_BYTES, MIB
+from node.model.cold import Place
+from node.model.objects import Reading
+from node.objects.cold import ColdReading
+from node.protocol.record import Record
+from node.remote_s3.client import Endpoints, RemoteBucket, refusal
+
+_PLAIN = {"accept-encoding": "identity"}
+_RESPONSE_BYTES = COLD_BLOCK_BYTES + MIB
+
+Open = Callable[[], Awaitable[Reading]]
+
+
+class Missing(TargetFailed):
+    """The target has no such object. Clients are never told "not found": the object exists in this cluster."""
+
+
+class ColdReads:
+    """node.objects.cold.ColdData."""
+
+    def __init__(self, endpoints: Endpoints) -> None:
+        self._endpoints = endpoints
+
+    async def __call__(self, place: Place, start: int, end: int) -> bytes:
+        target, _, bucket = place.target.partition("/")
+        there = self._endpoints.bucket(target, bucket, row="read_source")
+        headers = {**_PLAIN, "range": f"bytes={start}-{end - 1}"}
+        answer = await there.ask("GET", place.name, (), headers, max_bytes=_RESPONSE_BYTES)
+        if answer.status in (200, 206):
+            return answer.body
+        if answer.status == 416:
+            return b""  # the object has become shorter, which the checksum shows
+        error = refusal(answer)
+        is_missing = isinstance(error, CodedError) and error.code == "NoSuchKey"
+        raise (Missing if is_missing else TargetFailed)(
+            f"{place.target} {error} for the data of an object"
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Digests:
+    """The checksums of one object's stored bytes. `sums` are those of node.model.cold.Place."""
+
+    md5: str
+    sha256: str
+    sums: bytes
+
+
+async def digests_of(open_local: Open) -> Digests:
+    """Reads the local data once: the SHA-256 has to be signed before the first byte is sent."""
+    md5, sha256 = hashlib.md5(usedforsecurity=False), hashlib.sha256()
+    sums, block, room = bytearray(), xxhash.xxh3_64(), COLD_BLOCK_BYTES
+    reading = await open_local()
+    try:
+        async for chunk in reading.chunks():
+            md5.update(chunk)
+            sha256.update(chunk)
+            rest = memoryview(chunk)
+            while len(rest) >= room:
+                block.update(rest[:room])
+                sums += block.digest()
+                rest, block, room = rest[room:], xxhash.xxh3_64(), COLD_BLOCK_BYTES
+            block.update(rest)
+            room -= len(rest)
+    finally:
+        await reading.close()
+    if room < COLD_BLOCK_BYTES:
+        sums += block.digest()
+    return Digests(md5.hexdigest(), sha256.hexdigest(), bytes(sums))
+
+
+class ColdTransfer:
+    """Uploads and verifies objects at the targets of all storage classes."""
+
+    def __init__(self, endpoints: Endpoints) -> None:
+        self._endpoints = endpoints
+        self._read = ColdReads(endpoints)
+
+    def bucket(self, target: str) -> RemoteBucket:
+        name, _, bucket = target.partition("/")
+        return self._endpoints.bucket(name, bucket)
+
+    async def upload(
+        self, open_local: Open, record: Record, place: Place, digests: Digests
+    ) -> None:
+        """Returns only when the target is proven to hold the data. Raises CodedError if it refuses or alters it."""
+        there = self.bucket(place.target)
+        headers = {
+            "content-type": "application/octet-stream",
+            "x-amz-content-sha256": digests.sha256,
+        }
+        reading = await open_local()
+        try:
+            await there.call("PUT", place.name, (), headers, _bytes_of(reading), record.size)
+        finally:
+            await reading.close()
+        # Reading the last byte also proves that the key may read, and that the target serves ranges.
+        last = record.size - 1
+        headers = {**_PLAIN, "range": f"bytes={last}-{last}"}
+        seen = await there.call("GET", place.name, (), headers, max_bytes=_RESPONSE_BYTES)
+        has_size = seen.headers.get("content-range") == f"bytes {last}-{last}/{record.size}"
+        if not has_size or seen.headers.get("etag", "").strip('"') != digests.md5:
+            try:
+                await self.verify(record, place)
+            except DataCorrupt:
+                raise CodedError("BadDigest", "returned other data than was uploaded") from None
+
+    async def verify(self, record: Record, place: Place) -> None:
+        """Reads the whole object from the target. Raises DataCorrupt or Missing."""
+        async for _ in ColdReading(self._read, record, place, 0, record.size).chunks():
+            pass
+
+
+async def _bytes_of(reading: Reading) -> AsyncIterator[bytes]:
+    async for chunk in reading.chunks():
+        yield bytes(chunk)

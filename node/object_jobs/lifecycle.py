@@ -1,0 +1,426 @@
+"""Lifecycle: what buckets say of the age of their objects is carried out.
+
+Theory of operation. One node at a time, the first of those alive, walks every bucket that has rules: once for each
+day (UTC), since objects expire at midnight, and again after its settings changed. Where the walk stands is a document,
+so it goes on after a restart, or at another node. Two nodes that walk at once harm nothing: each deletion is judged
+again on the version that is there at that moment, in the condition of its own delete, and a version that is protected
+stays (node.objects.object_lock). While a drive is away nothing is deleted; the space would not come back anyway.
+
+A version that has not reached its replication target does not expire. A bucket in which something failed is walked
+again every hour, and the failure stays in the status until a walk succeeds.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Protocol
+
+import msgspec
+
+from node.buckets.documents import Documents
+from node.buckets.pace import Pace
+from node.errors import ClientError, DataCorrupt, HoldfastError
+from node.limits import (
+    COLD_AT_ONCE,
+    EXPIRED_BESIDE,
+    EXPIRED_TOGETHER,
+    LIFECYCLE_AT_ONCE,
+    LIFECYCLE_DEADLINE_S,
+    LIFECYCLE_LOOK_S,
+    LIFECYCLE_TURN_S,
+    LOOK_AFTER_FAILURE_S,
+)
+from node.model.buckets import BucketInfo
+from node.model.changes import is_unreplicated
+from node.model.cold import place_of
+from node.model.lifecycle_rules import LIFECYCLE, Rule, class_due, due_ns, expiry, rules_of
+from node.model.listings import ListedVersion, UploadInfo
+from node.model.protection import Protected
+from node.object_jobs.cold import ColdStorage
+from node.objects.service import Objects
+from node.protocol.record import Kind, Record
+from node.quorum.sets import Cluster
+
+_NAME = "lifecycle/progress"
+_PAGE = 1000
+
+
+class Log(Protocol):
+    def warning(self, event: str, **fields: object) -> object: ...
+
+
+class Observer(Protocol):
+    def expired(self, what: str) -> None:
+        """`what`: current, noncurrent, marker or upload."""
+        ...
+
+
+class Place(msgspec.Struct, frozen=True):
+    """How far the walk over a bucket is: behind this version of this key.
+
+    `older`: how many of the key's versions that are not current were met. `written_ns`: when this version was.
+    """
+
+    bucket: str = ""
+    key: str = ""
+    version: str = ""
+    older: int = 0
+    written_ns: int = 0
+
+
+class Progress(msgspec.Struct):
+    """What the nodes keep of the walks. `done`: the day and the generation for which a bucket was walked.
+
+    `failure`: the first one of the walk at `place`. `failed`: the first failure of each bucket's last finished walk.
+    """
+
+    done: dict[str, str] = {}
+    place: Place = Place()
+    finished_s: float = 0.0  # wall clock: when every bucket was last found done
+    failure: str = ""
+    failed: dict[str, str] = {}
+
+
+@dataclass(slots=True)
+class LifecycleStatus:
+    """Of this node since its start. `bucket`: where it is, "" while nothing is to be done."""
+
+    bucket: str = ""
+    expired: int = 0
+    protected: int = 0  # that were due and have to stay
+    finished_s: float = 0.0
+    problem: str = ""
+    cold_objects: int = 0  # whose data lies at other endpoints, as of the last look through them
+    cold_bytes: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Due:
+    """One deletion. `version` "": the current one is deleted as a client would. `place`: in front of it."""
+
+    what: str
+    key: str
+    version: str
+    still: Callable[[Record, bool], bool]
+    place: Place
+
+
+class Lifecycle:
+    """This node's share of the work."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        objects: Objects,
+        cold: ColdStorage,
+        documents: Documents,
+        pace: Pace,
+        observer: Observer,
+        log: Log,
+        day_s: float,
+    ) -> None:
+        """`day_s`: 86400 but in tests."""
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._objects = objects
+        self._cold = cold
+        self._documents = documents
+        self._pace = pace
+        self._observer = observer
+        self._log = log
+        self._day_ns = int(day_s * 1e9)
+        self._look_s = min(LIFECYCLE_LOOK_S, day_s / 20)
+        self._retry_s = day_s / 24
+        self._rests_until = self._retries_at = 0.0
+        self._problem = ""  # why no walk can run
+        self._failure = ""  # see Progress
+        self._failed: dict[str, str] = {}
+        self._cold_problem = ""
+        self.status = LifecycleStatus()
+
+    async def turn(self) -> None:
+        """Works for LIFECYCLE_TURN_S at the most. Where there is nothing to do, it looks every LIFECYCLE_LOOK_S."""
+        status, there = self.status, self._cold.status
+        if not self._cluster.is_in_charge():
+            status.bucket = status.problem = ""
+            status.cold_objects = status.cold_bytes = 0
+            return
+        status.cold_objects, status.cold_bytes = there.objects, there.size_bytes
+        if self._cold_problem and not there.problem:  # a target has recovered
+            self._rests_until = self._retries_at = 0.0
+        self._cold_problem = there.problem
+        now = self._clock.monotonic()
+        if now >= self._rests_until:
+            self._rests_until = now + self._look_s
+            try:
+                await self._work(now + LIFECYCLE_TURN_S)
+            except HoldfastError as error:
+                self._problem = str(error)
+            if self._problem or self._failed:
+                self._rests_until = min(self._rests_until, now + LOOK_AFTER_FAILURE_S)
+        self._report()
+
+    def _fail(self, failure: str) -> None:
+        self._failure = self._failure or failure
+        self._report()
+
+    def _report(self) -> None:
+        failure = self._failure or min(self._failed.values(), default="")
+        of_targets = self._cold.status.problem
+        both = (failure, "" if of_targets in failure else of_targets)
+        problem = self._problem or "; ".join(filter(None, both))
+        if problem and problem != self.status.problem:
+            self._log.warning("the lifecycle of objects waits", reason=problem)
+        self.status.problem = problem
+
+    def _away(self) -> int:
+        return sum(view.n - len(self._cluster.online(view)) for view in self._cluster.views)
+
+    def _deadline(self) -> float:
+        return self._clock.monotonic() + LIFECYCLE_DEADLINE_S
+
+    async def _work(self, until: float) -> None:
+        buckets = await self._objects.list_buckets(deadline=self._deadline())
+        with_rules = {info.name: info for info in buckets if LIFECYCLE in info.settings}
+        progress = await self._progress() if with_rules else Progress()
+        status = self.status
+        status.finished_s = progress.finished_s
+        today = int(self._clock.now() * 1e9) // self._day_ns
+        marks = {name: f"{today}.{info.generation}" for name, info in with_rules.items()}
+        progress.failed = {name: text for name, text in progress.failed.items() if name in marks}
+        self._failed, self._failure = progress.failed, ""
+        if self._clock.monotonic() >= self._retries_at:
+            progress.done = {n: mark for n, mark in progress.done.items() if n not in self._failed}
+        left = [name for name, mark in marks.items() if progress.done.get(name) != mark]
+        away = self._away()
+        self._problem = f"{away} drives are away" if left and away else ""
+        if not left or away:
+            status.bucket = ""
+            return
+        self._rests_until = 0.0
+        progress.done = {name: mark for name, mark in progress.done.items() if name in marks}
+        begun = progress.place.bucket
+        for name in sorted(left, key=lambda name: (name != begun, name)):
+            status.bucket = name
+            place = progress.place if name == begun else Place(bucket=name)
+            self._failure = progress.failure if name == begun else ""
+            progress.place = await self._walk(with_rules[name], place, until)
+            if progress.place.bucket:
+                break
+            progress.done[name] = marks[name]
+            progress.failed.pop(name, None)
+            if self._failure:
+                progress.failed[name], self._failure = self._failure, ""
+                self._retries_at = self._clock.monotonic() + self._retry_s
+        else:
+            status.bucket = ""
+            status.finished_s = progress.finished_s = self._clock.now()
+        progress.failure = self._failure
+        data = msgspec.json.encode(progress)
+        await self._documents.write(_NAME, data, expected=None, deadline=self._deadline())
+
+    async def _progress(self) -> Progress:
+        document = await self._documents.read(_NAME, deadline=self._deadline())
+        return msgspec.json.decode(document.data, type=Progress) if document else Progress()
+
+    # ---- one bucket ------------------------------------------------------------------------------
+    async def _walk(self, info: BucketInfo, place: Place, until: float) -> Place:
+        """-> where it goes on; an empty place: it is done."""
+        rules = rules_of(info.settings[LIFECYCLE])
+        if not place.key and any(rule.upload_days for rule in rules):
+            await self._abort_uploads(info.name, rules, until)
+        while self._clock.monotonic() < until and not self._away():
+            page = await self._objects.list_versions(
+                info.name,
+                after=place.key,
+                after_version=place.version,
+                limit=_PAGE,
+                deadline=self._deadline(),
+            )
+            # The last one of a page waits for the next: whether it is the only version is not known yet.
+            versions = page.versions[:-1] if page.next_key else page.versions
+            due: list[_Due] = []
+            leaving: list[tuple[ListedVersion, str]] = []
+            for version, following in zip(versions, (*page.versions[1:], None), strict=False):
+                lone = version.is_latest and (following is None or following.key != version.key)
+                found = self._due(rules, version, place, lone=lone)
+                if found is not None and is_unreplicated(version.record, info.settings):
+                    self.status.protected += 1
+                elif found is not None:
+                    due.append(_once_replicated(found, info))
+                if found is None and (name := self._class_due(rules, version, place)):
+                    leaving.append((version, name))
+                older = 0 if version.is_latest or version.key != place.key else place.older
+                place = Place(
+                    info.name,
+                    version.key,
+                    version.version_id,
+                    older + (not version.is_latest),
+                    version.mtime_ns,
+                )
+            size = EXPIRED_BESIDE if self._pace.busy() else EXPIRED_TOGETHER
+            groups = [due[at : at + size] for at in range(0, len(due), size)]
+            done = await self._pace.each(
+                groups, lambda group: self._expire(info.name, group), at_once=1, until=until
+            )
+            if len(done) < len(groups):
+                return groups[len(done)][0].place
+            await self._pace.each(
+                leaving, partial(self._move, info.name), at_once=COLD_AT_ONCE, until=math.inf
+            )
+            if not page.next_key:
+                return Place()
+        return place
+
+    def _class_due(self, rules: tuple[Rule, ...], version: ListedVersion, place: Place) -> str:
+        """The storage class that it is to have and does not have yet, "": none."""
+        if version.is_marker or version.record.inline or place_of(version.record) is not None:
+            return ""
+        if not version.is_latest and place.key != version.key:
+            return ""  # since when it is not current is not known
+        since_ns, older = version.mtime_ns, None
+        if not version.is_latest:
+            since_ns, older = place.written_ns, place.older
+        now_ns = int(self._clock.now() * 1e9)
+        return class_due(
+            rules,
+            version.key,
+            version.size,
+            version.tags,
+            since_ns,
+            now_ns,
+            older=older,
+            day_ns=self._day_ns,
+        )
+
+    async def _move(self, bucket: str, leaving: tuple[ListedVersion, str]) -> None:
+        """Again is harmless. Where the endpoint is down, all that is due stays until the next walk."""
+        version, name = leaving
+        try:
+            await self._cold.move(bucket, version.key, version.version_id, name)
+        except HoldfastError as error:
+            if not _has_changed(error):
+                self._fail(f"{bucket}/{version.key}: {error}")
+
+    def _due(
+        self, rules: tuple[Rule, ...], version: ListedVersion, place: Place, *, lone: bool
+    ) -> _Due | None:
+        """`place`: behind the version before this one. `lone`: the key has no other version."""
+        now_ns, day_ns, key = int(self._clock.now() * 1e9), self._day_ns, version.key
+        what, named = "current", ""
+        if version.is_latest and not version.is_marker:
+
+            def ended(about: Record | ListedVersion) -> bool:
+                first = expiry(rules, key, about.size, about.tags, about.mtime_ns, day_ns)
+                return first is not None and first[0] <= now_ns
+
+            is_due = ended(version)
+
+            def still(record: Record, current: bool) -> bool:
+                return current and record.kind == Kind.OBJECT and ended(record)
+
+        elif version.is_latest:
+            what, named = "marker", version.version_id
+            is_due = lone and any(
+                rule.lone_markers
+                or ((end := rule.ends_ns(version.mtime_ns, day_ns)) and end <= now_ns)
+                for rule in rules
+                if rule.by_name_alone and key.startswith(rule.prefix)
+            )
+
+            def still(record: Record, current: bool) -> bool:
+                return current and record.kind == Kind.MARKER
+
+        elif place.key != key:
+            return None  # since when it is not current is not known
+        else:
+            what, named = "noncurrent", version.version_id
+            newer = place.older
+
+            def fits(size: int, tags: Mapping[str, str]) -> bool:
+                return any(
+                    rule.noncurrent_days is not None
+                    and newer >= rule.newest_kept
+                    and due_ns(place.written_ns, rule.noncurrent_days, day_ns) <= now_ns
+                    and rule.fits(key, size, tags)
+                    for rule in rules
+                )
+
+            is_due = fits(version.size, version.tags)
+
+            def still(record: Record, current: bool) -> bool:
+                return not current and fits(record.size, record.tags)
+
+        if not is_due:
+            return None
+        return _Due(what=what, key=key, version=named, still=still, place=place)
+
+    async def _expire(self, bucket: str, due: Sequence[_Due]) -> None:
+        """One key must not hold up the others; the next walk tries it again."""
+        outcomes = await self._objects.expire_all(bucket, due, deadline=self._deadline())
+        for one, outcome in zip(due, outcomes, strict=True):
+            if outcome is None:
+                self._count(one.what)
+            elif isinstance(outcome, Protected):
+                self.status.protected += 1
+            elif not _has_changed(outcome):
+                self._fail(f"{bucket}/{one.key}: {outcome}")
+
+    def _count(self, what: str) -> None:
+        self.status.expired += 1
+        self._observer.expired(what)
+
+    async def _abort_uploads(self, bucket: str, rules: tuple[Rule, ...], until: float) -> None:
+        now_ns = int(self._clock.now() * 1e9)
+
+        def is_due(upload: UploadInfo) -> bool:
+            begun_ns = int(upload.initiated_s * 1e9)
+            return any(
+                rule.upload_days is not None
+                and upload.key.startswith(rule.prefix)
+                and due_ns(begun_ns, rule.upload_days, self._day_ns) <= now_ns
+                for rule in rules
+            )
+
+        async def abort(upload: UploadInfo) -> None:
+            try:
+                await self._objects.abort_upload(
+                    bucket, upload.key, upload.upload_id, deadline=self._deadline()
+                )
+            except ClientError:
+                pass  # completed or aborted since it was listed
+            except HoldfastError as error:  # as with objects
+                self._fail(f"{bucket}/{upload.key}: {error}")
+            else:
+                self._count("upload")
+
+        key: str | None = ""
+        upload_id: str | None = ""
+        while key is not None:
+            page = await self._objects.list_uploads(
+                bucket,
+                after_key=key,
+                after_upload_id=upload_id or "",
+                limit=_PAGE,
+                deadline=self._deadline(),
+            )
+            due = [upload for upload in page.uploads if is_due(upload)]
+            await self._pace.each(due, abort, at_once=LIFECYCLE_AT_ONCE, until=until)
+            key, upload_id = page.next_key, page.next_upload_id
+
+
+def _once_replicated(due: _Due, info: BucketInfo) -> _Due:
+    """A resync may mark the version as pending between the listing and its deletion."""
+
+    def still(record: Record, current: bool) -> bool:
+        return due.still(record, current) and not is_unreplicated(record, info.settings)
+
+    return replace(due, still=still)
+
+
+def _has_changed(error: HoldfastError) -> bool:
+    """Returns whether the error only says that the version changed after it was listed."""
+    return isinstance(error, ClientError) and not isinstance(error, DataCorrupt)

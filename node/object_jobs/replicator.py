@@ -1,0 +1,396 @@
+"""Brings versions to other S3 endpoints, and notes in their records how that went.
+
+Theory of operation. An event names a version; what is sent is read when its turn comes, so a version that is gone by
+then needs nothing, and one that arrived already is not sent again. Whoever is in charge may lose power at any moment
+and another node begins anew: a Holdfast on the other side knows the version by its id and keeps it once. Other servers
+assign ids of their own, which the record keeps for later changes, and may have a version twice after such a moment. A
+late version is not sent to them once a newer one has arrived, since they would take it for the newest.
+
+Data is sent with its MD5 and its checksum, and the digests in the response are compared before it counts as replicated.
+
+What was said of a version after it had arrived goes there by itself (node.model.changes), without the data.
+
+An object that was uploaded in parts is sent in the same parts, so that its ETag stays what it was.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import suppress
+from typing import NamedTuple, Protocol
+from xml.sax.saxutils import escape
+
+from node.errors import CodedError, HoldfastError, TargetDown, TargetFailed
+from node.guard.guard import Guard
+from node.guard.policy import JOBS
+from node.limits import REPLICATION_OPEN_S, REPLICATION_PART_TRIES
+from node.model.changes import changes_of, lacking, told
+from node.model.grants import ACL
+from node.model.notifications import Event
+from node.model.objects import Aspect, Reading
+from node.model.protection import Protection
+from node.model.replication import (
+    LATE,
+    REPLICA_HEADER,
+    Replica,
+    State,
+    marked,
+    remote_ids,
+    states,
+    with_remote_id,
+)
+from node.model.versions import place_of, public_id
+from node.object_jobs.delivery import Failure
+from node.objects.service import Objects
+from node.protocol.record import Kind, Part, Record
+from node.remote_s3.client import Endpoints, Refused, RemoteBucket, UnknownEndpoint
+from node.remote_s3.object_metadata import Canned, Description, digests, headers_of, unexpired
+from node.runtime.http import Answer
+from node.runtime.ports import Clock
+
+# What an endpoint says of a version that it had.
+_GONE = frozenset({"NoSuchKey", "NoSuchVersion", "MethodNotAllowed"})
+_BEGIN = (("uploads", ""),)
+_UPLOAD_ID = re.compile(rb"<UploadId>([^<]+)</UploadId>")
+_ETAG = re.compile(rb'<ETag>(?:&quot;|&#34;|")?([^<&"]+)')
+_MD5 = re.compile(r"[0-9a-f]{32}")
+
+
+class _Sent(NamedTuple):
+    """The ETag and the id of a version at the destination. Either may be empty."""
+
+    etag: str
+    version_id: str
+
+
+class MayCopy(Protocol):
+    """Whether the configuration of the bucket lets this version go to `destination`, the other bucket. Unavailable."""
+
+    async def __call__(
+        self, bucket: str, key: str, record: Record, destination: str, *, deadline: float
+    ) -> bool: ...
+
+
+async def _all(bucket: str, key: str, record: Record, destination: str, *, deadline: float) -> bool:
+    return True
+
+
+class Replicator:
+    """node.object_jobs.delivery.Courier: an event's target is a destination, its `record` a version's id."""
+
+    def __init__(
+        self,
+        objects: Objects,
+        endpoints: Endpoints,
+        guard: Guard,
+        clock: Clock,
+        canned: Canned,
+    ) -> None:
+        self.targets = endpoints.names
+        self.may_copy: MayCopy = _all
+        self._objects = objects
+        self._endpoints = endpoints
+        self._guard = guard
+        self._clock = clock
+        self._canned = canned
+        self._failures: dict[str, str] = {}  # the last one of each destination that is failing
+
+    async def bring(self, event: Event) -> Failure | None:
+        name, _, bucket = event.target.partition("/")
+        try:
+            there = self._endpoints.bucket(name, bucket)
+        except UnknownEndpoint as error:
+            return Failure(str(error), whole=True)
+        policy = JOBS["replicate"]
+        try:
+            await self._guard.run(
+                "job",
+                "replicate",
+                policy,
+                self._guard.target("remote", event.target, "remote"),
+                lambda _deadline: self._attempt(event, there),
+                deadline=self._clock.monotonic() + policy.total_s,
+            )
+        except (TargetFailed, TargetDown) as error:
+            # An open circuit breaker must not hide the error that opened it.
+            if isinstance(error, TargetFailed) or event.target not in self._failures:
+                self._failures[event.target] = f"the replication target {event.target} {error}"
+            return Failure(self._failures[event.target], whole=True)
+        except HoldfastError as error:
+            return Failure(f"{event.bucket}/{event.key} to {event.target}: {error}", whole=False)
+        self._failures.pop(event.target, None)
+        return None
+
+    async def _attempt(self, event: Event, there: RemoteBucket) -> None:
+        try:
+            await self._replicate(event, there)
+        except Refused as error:
+            await there.check()  # if the target itself is usable, only this key has to wait
+            raise CodedError("InvalidRequest", str(error)) from None
+
+    async def give_up(self, event: Event) -> None:
+        await self._note(event, lambda record: marked(record, {event.target: State.FAILED}))
+
+    async def _note(self, event: Event, note: Callable[[Record], Record]) -> None:
+        await self._objects.replicated(
+            event.bucket, event.key, _version(event), note, deadline=self._deadline()
+        )
+
+    def _deadline(self) -> float:
+        return self._clock.monotonic() + REPLICATION_OPEN_S
+
+    async def _replicate(self, event: Event, there: RemoteBucket) -> None:
+        record = await self._objects.version(
+            event.bucket, event.key, _version(event), deadline=self._deadline()
+        )
+        if record is None or states(record).get(event.target) is State.COMPLETED:
+            return
+        bucket = event.target.partition("/")[2]
+        if not await self.may_copy(
+            event.bucket, event.key, record, bucket, deadline=self._deadline()
+        ):
+            await self.give_up(event)
+            return
+        changes = changes_of(record)
+        is_there = event.target in changes.behind
+        remote_id = remote_ids(record).get(event.target, "")
+        if is_there:
+            has_place = bool(remote_id) or await self._is_current(event)
+        else:
+            has_place = not event.record.endswith(LATE) or not await self._is_overtaken(event)
+        if not has_place and not await there.keeps_ids():
+            await self.give_up(event)
+            return
+        aspects = changes.aspects
+        if not is_there:
+            own_id = place_of(record)[:48]
+            replica = {REPLICA_HEADER: str(Replica(own_id, record.mtime_ns))}
+            sent = await self._bring_whole(event, there, record, replica)
+            remote_id = "" if sent.version_id == own_id else sent.version_id
+            # Who had it already, from a sender that lost power, has it as it was then.
+            aspects |= {Aspect.ACL} if ACL in record.system else set()
+
+        def note_id(now: Record) -> Record:
+            return with_remote_id(now, event.target, remote_id)
+
+        if aspects and not is_there:  # so that a refusal of these does not bring the data again
+            await self._note(event, lambda now: lacking(note_id(now), event.target, aspects))
+        try:
+            if aspects:
+                await self._describe(event, there, record, remote_id, aspects)
+        except CodedError as error:
+            if error.code not in _GONE:
+                raise
+            await self.give_up(event)  # it was deleted there, and newer ones of its key wait
+            return
+        await self._note(event, lambda now: told(note_id(now), event.target, changes.count))
+
+    async def _describe(
+        self,
+        event: Event,
+        there: RemoteBucket,
+        record: Record,
+        remote_id: str,
+        aspects: frozenset[str],
+    ) -> None:
+        if not remote_id and await there.keeps_ids():
+            remote_id = place_of(record)[:48]
+        elif Aspect.ACL in aspects and await there.is_minio():
+            aspects -= {Aspect.ACL}  # MinIO has no ACLs, and denies the request
+        named = (("versionId", remote_id),) if remote_id else ()
+        protection = await self._protection(event, record)
+        await Description(there, event.key, named).tell(record, protection, aspects, self._canned)
+
+    async def _protection(self, event: Event, record: Record) -> Protection:
+        protection = await self._objects.protection(
+            event.bucket, event.key, record, deadline=self._deadline()
+        )
+        return unexpired(protection, self._clock.now())
+
+    async def bring_to(
+        self,
+        there: RemoteBucket,
+        bucket: str,
+        key: str,
+        record: Record,
+        headers: Mapping[str, str] | None = None,
+    ) -> str:
+        """One version to any bucket, whatever the rules say; -> the ETag that it has there, "" of a delete marker.
+
+        One with an id keeps it where that can be. `headers` are added to the request that creates the object.
+        """
+        event = Event("", bucket, key, "", self._clock.now(), public_id(record))
+        replica = {REPLICA_HEADER: str(Replica(record.version_id, record.mtime_ns))}
+        given = {**(headers or {}), **(replica if record.version_id else {})}
+        sent = await self._bring_whole(event, there, record, given)
+        return sent.etag
+
+    async def _bring_whole(
+        self, event: Event, there: RemoteBucket, record: Record, replica: Mapping[str, str]
+    ) -> _Sent:
+        if event.key.startswith("/") and await there.is_minio():
+            raise CodedError("InvalidRequest", "MinIO would drop the leading slash of this key")
+        if record.kind == Kind.MARKER:
+            await there.call("DELETE", event.key, headers=replica)
+            return _Sent("", "")
+        headers = {**replica, **headers_of(record, await self._protection(event, record))}
+        if "-" in record.etag:
+            return await self._send_parts(event, there, record, headers)
+        # The ETag of a migrated object need not be its MD5.
+        md5 = record.parts[0].etag if record.parts else record.etag
+        answer = await self._send_data(event, there, md5, record.checksums, headers)
+        return _Sent(answer.headers.get("etag", "").strip('"'), _version_id(answer))
+
+    async def _is_current(self, event: Event) -> bool:
+        current = await self._objects.version(
+            event.bucket, event.key, "", deadline=self._deadline()
+        )
+        return current is not None and public_id(current) == _version(event)
+
+    async def _is_overtaken(self, event: Event) -> bool:
+        """Returns whether a newer version of the key has arrived at the destination."""
+        if await self._is_current(event):
+            return False
+        after = after_version = ""
+        while True:
+            page = await self._objects.list_versions(
+                event.bucket,
+                prefix=event.key,
+                after=after,
+                after_version=after_version,
+                deadline=self._deadline(),
+            )
+            for one in page.versions:  # the newest first
+                if one.key != event.key or one.version_id == _version(event):
+                    return False
+                arrived = states(one.record).get(event.target) is State.COMPLETED
+                if arrived or event.target in changes_of(one.record).behind:
+                    return True
+            if not page.next_key:
+                return False
+            after, after_version = page.next_key, page.next_version
+
+    async def _open(self, event: Event, part_number: int | None) -> Reading:
+        return await self._objects.get(
+            event.bucket,
+            event.key,
+            version=_version(event),
+            part_number=part_number,
+            deadline=self._deadline(),
+        )
+
+    async def _send_data(
+        self,
+        event: Event,
+        there: RemoteBucket,
+        md5: str,
+        checksums: Mapping[str, str],
+        headers: Mapping[str, str],
+        query: tuple[tuple[str, str], ...] = (),
+        part_number: int | None = None,
+    ) -> Answer:
+        """Sends an object or one part, and verifies the response."""
+        headers = {**headers, **digests(md5, checksums)}
+        reading = await self._open(event, part_number)
+        try:
+            answer = await there.call(
+                "PUT", event.key, query, headers, _bytes_of(reading), reading.end - reading.start
+            )
+        finally:
+            await reading.close()
+        _verify(answer, md5, checksums)
+        return answer
+
+    async def _send_parts(
+        self, event: Event, there: RemoteBucket, record: Record, headers: dict[str, str]
+    ) -> _Sent:
+        algorithm = next(iter(record.checksums), "")
+        if algorithm:
+            composite = "-" in record.checksums[algorithm]
+            kind = "COMPOSITE" if composite else "FULL_OBJECT"
+            summed = {"x-amz-checksum-algorithm": algorithm, "x-amz-checksum-type": kind}
+            try:
+                begun = await there.call("POST", event.key, _BEGIN, headers | summed)
+            except CodedError:  # not every endpoint knows every algorithm
+                algorithm = ""
+        if not algorithm:
+            begun = await there.call("POST", event.key, _BEGIN, headers)
+        match = _UPLOAD_ID.search(begun.body)
+        if match is None:
+            raise TargetFailed("began no upload")
+        upload = (("uploadId", match[1].decode()),)
+        try:
+            parts = [
+                await self._send_part(event, there, upload, number, part, algorithm)
+                for number, part in enumerate(record.parts, start=1)
+            ]
+            document = f"<CompleteMultipartUpload>{''.join(parts)}</CompleteMultipartUpload>"
+            data = document.encode()
+            done = await there.call("POST", event.key, upload, body=data, size=len(data))
+        except BaseException:
+            with suppress(HoldfastError, TimeoutError):
+                async with asyncio.timeout(REPLICATION_OPEN_S):
+                    await there.call("DELETE", event.key, upload)
+            raise
+        etag = _ETAG.search(done.body)
+        return _Sent(etag[1].decode() if etag else "", _version_id(done))
+
+    async def _send_part(
+        self,
+        event: Event,
+        there: RemoteBucket,
+        upload: tuple[tuple[str, str], ...],
+        number: int,
+        part: Part,
+        algorithm: str,
+    ) -> str:
+        """-> its element in the document that completes the upload."""
+        checksums = {algorithm: part.checksums[algorithm]} if algorithm in part.checksums else {}
+        for attempt in range(1, REPLICATION_PART_TRIES + 1):
+            try:
+                answer = await self._send_data(
+                    event,
+                    there,
+                    part.etag,
+                    checksums,
+                    {},
+                    (("partNumber", str(number)), *upload),
+                    part.number,
+                )
+                break
+            except TargetFailed:  # a break in the middle of a large object costs one part
+                if attempt == REPLICATION_PART_TRIES:
+                    raise
+        etag = answer.headers.get("etag", "")
+        told = "".join(f"<Checksum{n}>{v}</Checksum{n}>" for n, v in checksums.items())
+        return f"<Part><PartNumber>{number}</PartNumber><ETag>{escape(etag)}</ETag>{told}</Part>"
+
+
+def _verify(answer: Answer, md5: str, checksums: Mapping[str, str]) -> None:
+    """Raises CodedError if the response has digests of other data: not every server checks those of the request."""
+    etag = answer.headers.get("etag", "").strip('"')
+    encryption = answer.headers.get("x-amz-server-side-encryption", "AES256")
+    is_md5 = encryption == "AES256" and _MD5.fullmatch(etag)  # under SSE-KMS the ETag is opaque
+    differs = any(
+        answer.headers.get(f"x-amz-checksum-{algorithm.lower()}", value) != value
+        for algorithm, value in checksums.items()
+    )
+    if differs or (is_md5 and etag != md5):
+        raise CodedError("BadDigest", "acknowledged other data than was sent")
+
+
+def _version_id(answer: Answer) -> str:
+    """A "null" id names whichever version was written last while versioning was off."""
+    version_id = answer.headers.get("x-amz-version-id", "")
+    return "" if version_id == "null" else version_id
+
+
+def _version(event: Event) -> str:
+    return event.record.removesuffix(LATE)
+
+
+async def _bytes_of(reading: Reading) -> AsyncIterator[bytes]:
+    async for chunk in reading.chunks():
+        yield bytes(chunk)

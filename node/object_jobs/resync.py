@@ -1,0 +1,218 @@
+"""Resync: versions that should be at another endpoint, and are not lined up for it, are found.
+
+Theory of operation. A version's record says what it waits for, so nothing depends on the outbox: what one refused
+since it was full, or a write whose node lost power before it answered, is made good by a walk over the bucket's
+versions. There is one every REPLICATION_WALK_S, and another after a refusal. An operator may ask for one that takes
+along what was there before the rules, and what has failed. The node in charge of delivery walks; where it stands is a
+document, so that another node goes on. It waits while enough is queued, so clients' writes find room there.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import AsyncIterator, Sequence
+from functools import partial
+from itertools import groupby
+from typing import Protocol
+
+import msgspec
+
+from node.buckets.listing import Lister
+from node.buckets.pace import Pace
+from node.buckets.walks import PREFIX, Walks
+from node.errors import HoldfastError, NoSuchBucket, QuorumLost, Undecided
+from node.limits import (
+    REPLICATION_LINE,
+    REPLICATION_LOOK_S,
+    REPLICATION_OPEN_S,
+    REPLICATION_WALK_S,
+    REPLICATION_WALK_TURN_S,
+    RESYNC_AT_ONCE,
+)
+from node.model.buckets import BucketInfo
+from node.model.listings import ListedVersion
+from node.model.replication import REPLICATION, STAYS, State, Walk, destinations, marked, states
+from node.object_jobs.delivery import Delivery
+from node.objects.service import Objects
+from node.quorum.sets import SYSTEM_BUCKET, Cluster
+
+RESYNC_PAGE = 1000
+
+
+class Log(Protocol):
+    def warning(self, event: str, **fields: object) -> object: ...
+
+
+class Resync:
+    """This node's share of the work."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        objects: Objects,
+        walks: Walks,
+        lister: Lister,
+        delivery: Delivery,
+        pace: Pace,
+        log: Log,
+    ) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._objects = objects
+        self._walks = walks
+        self._lister = lister
+        self._delivery = delivery
+        self._pace = pace
+        self._log = log
+        self._looks_at = self._searches_at = 0.0
+
+    def _deadline(self) -> float:
+        return self._clock.monotonic() + REPLICATION_OPEN_S
+
+    async def turn(self) -> None:
+        """Works for REPLICATION_WALK_TURN_S at the most. Where nothing is to be done it looks now and then."""
+        now = self._clock.monotonic()
+        if now < self._looks_at:
+            return
+        self._looks_at = now + REPLICATION_LOOK_S
+        try:
+            await self._make_good()
+            if self._delivery.is_in_charge():
+                await self._search()
+                if await self._work(now + REPLICATION_WALK_TURN_S):
+                    self._looks_at = 0.0
+        except HoldfastError as error:
+            self._log.warning("a resync waits", reason=str(error))
+
+    async def _make_good(self) -> None:
+        """What this node's outbox refused is found by a walk."""
+        refused = self._objects.not_enqueued
+        for bucket in list(refused):
+            await self._walks.begin(bucket, everything=False, deadline=self._deadline())
+            refused.discard(bucket)
+
+    async def _search(self) -> None:
+        """Now and then, for replicated buckets that were never walked over."""
+        now = self._clock.monotonic()
+        if now < self._searches_at:
+            return
+        for info in await self._objects.list_buckets(deadline=self._deadline()):
+            if REPLICATION in info.settings:
+                walk = await self._walks.read(info.name, deadline=self._deadline())
+                if not walk.begun_s:
+                    await self._walks.begin(info.name, everything=False, deadline=self._deadline())
+        self._searches_at = now + REPLICATION_WALK_S
+
+    async def _work(self, until: float) -> bool:
+        """-> whether there is more to do at once."""
+        more = False
+        async for bucket in self._walked_buckets():
+            walk = await self._walks.read(bucket, deadline=self._deadline())
+            if not walk.is_under_way:
+                if self._clock.now() - walk.finished_s < REPLICATION_WALK_S:
+                    continue
+                walk = await self._walks.begin(bucket, everything=False, deadline=self._deadline())
+            info = await self._replicated(bucket)
+            if info is None:
+                await self._walks.forget(bucket, deadline=self._deadline())
+                continue
+            while walk.is_under_way and self._clock.monotonic() < until and self._has_room():
+                walk = await self._page(info, walk)
+            more = more or (walk.is_under_way and self._has_room())
+        return more
+
+    async def _walked_buckets(self) -> AsyncIterator[str]:
+        after: bytes | None = b""
+        while after is not None:
+            entries, after = await self._lister.entries(
+                SYSTEM_BUCKET,
+                prefix=PREFIX.encode(),
+                after=after,
+                limit=RESYNC_PAGE,
+                deadline=self._deadline(),
+            )
+            for entry in entries:
+                yield entry.key.decode().removeprefix(PREFIX)
+
+    async def _replicated(self, bucket: str) -> BucketInfo | None:
+        """None where the bucket or its rules are gone."""
+        try:
+            info = await self._objects.head_bucket(bucket, deadline=self._deadline())
+        except NoSuchBucket:
+            return None
+        return info if REPLICATION in info.settings else None
+
+    def _has_room(self) -> bool:
+        return self._delivery.status.waiting.total() < REPLICATION_LINE
+
+    def _is_a_drive_away(self) -> bool:
+        return any(len(self._cluster.online(view)) < view.n for view in self._cluster.views)
+
+    async def _page(self, info: BucketInfo, walk: Walk) -> Walk:
+        page = await self._objects.list_versions(
+            info.name,
+            after=walk.key,
+            after_version=walk.version,
+            limit=RESYNC_PAGE,
+            deadline=self._deadline(),
+        )
+        keys = [list(versions) for _, versions in groupby(page.versions, key=lambda one: one.key)]
+        counts = await self._pace.each(
+            keys,
+            lambda versions: self._enqueue(info, versions, everything=walk.everything),
+            at_once=RESYNC_AT_ONCE,
+            until=math.inf,
+        )
+        there = await self._walks.read(info.name, deadline=self._deadline())
+        if there.begun_s != walk.begun_s:
+            return there  # somebody asked for another one meanwhile
+        done = msgspec.structs.replace(
+            walk,
+            key=page.next_key,
+            version=page.next_version,
+            seen=walk.seen + len(page.versions),
+            lined_up=walk.lined_up + sum(counts),
+            finished_s=0.0 if page.next_key else self._clock.now(),
+        )
+        await self._walks.keep(info.name, done, deadline=self._deadline())
+        return done
+
+    async def _enqueue(
+        self, info: BucketInfo, versions: Sequence[ListedVersion], *, everything: bool
+    ) -> int:
+        """Those of one key, the oldest first; -> how many."""
+        count = 0
+        for one in reversed(versions):
+            if not everything and State.PENDING not in states(one.record).values():
+                continue
+            try:
+                record = await self._objects.version(
+                    info.name, one.key, one.version_id, deadline=self._deadline()
+                )
+            except (QuorumLost, Undecided) as error:
+                if self._is_a_drive_away():
+                    raise  # it may be read when that is back
+                self._log.warning("the next resync looks at a key again", reason=str(error))
+                return count
+            if record is None or record.system.get(REPLICATION) in (State.REPLICA, STAYS):
+                continue
+            there = states(record)
+            wanted = destinations(info.settings, one.key, record) if everything else []
+            changes = {
+                name: State.PENDING
+                for name in wanted
+                if there.get(name) not in (State.PENDING, State.COMPLETED)
+            }
+            if changes:
+                await self._objects.replicated(
+                    info.name,
+                    one.key,
+                    one.version_id,
+                    partial(marked, changes=changes),
+                    deadline=self._deadline(),
+                )
+                record = marked(record, changes)
+            if State.PENDING in states(record).values():
+                await self._objects.replicate(info.name, one.key, record, late=True)
+                count += 1
+        return count

@@ -1,0 +1,352 @@
+"""Other S3 endpoints, which HOLDFAST_REPLICATION_TARGETS names with their credentials: signed requests, and what their
+failures mean.
+
+So no secret lies in a document, and whoever may use an endpoint chooses among what the operator of the nodes has named.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import html
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from urllib.parse import quote
+
+from iam.canonical import UNSIGNED_PAYLOAD
+from iam.signer import encode_pairs, sign_headers
+from node.config.options import Remote
+from node.errors import CodedError, DeadlineExceeded, TargetDown, TargetFailed, Unavailable
+from node.guard.guard import Guard
+from node.guard.policy import JOBS
+from node.limits import REMOTE_CHECK_S, REPLICATION_ANSWER_BYTES
+from node.model.objects import Aspect
+from node.remote_s3.target_file import TargetFile
+from node.runtime.http import Answer
+from node.runtime.ports import Clock
+
+Pairs = Sequence[tuple[str, str]]
+# (method, url, headers, body, max_bytes=...) -> the answer; Unavailable where there is none.
+Send = Callable[..., Awaitable[Answer]]
+_CODE = re.compile(rb"<Code>([\w.]{1,80})</Code>")
+_MESSAGE = re.compile(rb"<Message>([^<\x00-\x1f]{1,300})</Message>")
+_ERROR_DOCUMENT = re.compile(rb"\s*(?:<\?xml[^>]*>\s*)?<Error[\s>]")
+_REGION = re.compile(r"[a-z0-9-]{1,40}")
+_WRONG_REGION = frozenset(
+    {
+        "AuthorizationHeaderMalformed",
+        "IllegalLocationConstraintException",
+        "IncorrectEndpoint",
+        "InvalidRegion",
+        "PermanentRedirect",
+        "TemporaryRedirect",
+    }
+)
+# Errors of the endpoint, its credentials or the bucket, not of the object.
+_OF_ALL = _WRONG_REGION | {
+    "AccountProblem",
+    "AllAccessDisabled",
+    "ExpiredToken",
+    "InvalidAccessKeyId",
+    "InvalidBucketName",
+    "InvalidSecurity",
+    "InvalidToken",
+    "InvalidTokenId",
+    "NoSuchBucket",
+    "NotSignedUp",
+    "RequestTimeTooSkewed",
+    "TokenRefreshRequired",
+}
+# A policy on one prefix, or one unusual header, causes these as well.
+_OF_ONE_OR_ALL = frozenset({"AccessDenied", "NotImplemented", "SignatureDoesNotMatch"})
+
+_PASSING = frozenset({408, 429, 500, 502, 503, 504})  # SlowDown is one of them
+_ASPECTS = frozenset(Aspect)
+_NO_KEYS = (("max-keys", "0"),)
+# Every version of Holdfast refuses this query parameter by name, before it checks permissions. Other servers ignore it.
+_SIGN = "holdfast"
+_REFUSAL = f"<Message>The query parameter {_SIGN} implies".encode()
+_ADMIN = "/minio/admin/v3/"  # RustFS and Holdfast have it, too
+_EMPTY_SHA256 = hashlib.sha256(b"").hexdigest()
+
+
+class Refused(TargetFailed):
+    """A failure that may concern one request or all of them. RemoteBucket.check tells which."""
+
+
+def refusal(answer: Answer, query: Pairs = ()) -> TargetFailed | CodedError:
+    """Returns the error of a failed response: TargetFailed if other requests may fail too, else CodedError."""
+    match = _CODE.search(answer.body)
+    code = match[1].decode() if match else ""
+    text = f"answered {answer.status} {code}".rstrip() + _explanation(answer, code)
+    if code in ("AccessDenied", "NotImplemented") and query and query[0][0] in _ASPECTS:
+        return CodedError(code, text)  # the key may still be allowed to write objects
+    if code in _OF_ONE_OR_ALL:
+        return Refused(text)
+    if code in _OF_ALL or not 400 <= answer.status < 500 or answer.status in (401, 407, 408, 429):
+        return TargetFailed(text)
+    return CodedError(code or "InvalidRequest", text)
+
+
+def _explanation(answer: Answer, code: str) -> str:
+    region = answer.headers.get("x-amz-bucket-region", "")
+    if code in _WRONG_REGION and _REGION.fullmatch(region):
+        return f" (the bucket is in the region {region}: the target needs ?region={region})"
+    message = _MESSAGE.search(answer.body)
+    return f" ({html.unescape(message[1].decode(errors='replace'))})" if message else ""
+
+
+class _Upload:
+    """A streamed request body that tells a failure to read it from a failure of the connection."""
+
+    def __init__(self, chunks: AsyncIterator[bytes]) -> None:
+        self._chunks = chunks
+        self.began = False
+        self.failed = False
+
+    async def chunks(self) -> AsyncIterator[bytes]:
+        self.began = True
+        try:
+            async for chunk in self._chunks:
+                yield chunk
+        except Unavailable:
+            self.failed = True
+            raise
+
+
+@dataclass(frozen=True, slots=True)
+class Patience:
+    """Each request has a bound, is repeated, and counts for the breaker of the endpoint, as `row` of the jobs says."""
+
+    guard: Guard
+    row: str
+    name: str
+
+    async def run(self, attempt: Callable[[float], Awaitable[Answer]], now: float) -> Answer:
+        policy = JOBS[self.row]
+        target = self.guard.target("remote", f"{self.name} (read)", "remote")
+        try:
+            return await self.guard.run(
+                "job", self.row, policy, target, attempt, deadline=now + policy.total_s
+            )
+        except TargetDown:
+            raise TargetDown(f"{self.name} does not answer; it is asked again in a while") from None
+        except DeadlineExceeded:
+            raise TargetFailed(
+                f"{self.name} did not answer within {policy.attempt_s:.0f} s"
+            ) from None
+        except TargetFailed as error:
+            raise TargetFailed(f"{self.name} {error}") from None
+
+
+class RemoteBucket:
+    """A bucket there. A call raises TargetFailed where all would fail now, CodedError where this one is refused."""
+
+    def __init__(
+        self,
+        remote: Remote,
+        bucket: str,
+        send: Send,
+        clock: Clock,
+        patience: Patience | None = None,
+        renewed: Callable[[Remote], Awaitable[Remote]] | None = None,
+    ) -> None:
+        """`patience`: None where the caller guards a whole piece of work. `renewed`: returns current credentials."""
+        self._renewed = renewed
+        self._remote = remote
+        self._bucket = bucket  # "": the endpoint itself
+        self._send = send
+        self._clock = clock
+        self._patience = patience
+
+    async def check(self) -> None:
+        """Raises TargetFailed if the address, region or credentials are wrong. The key needs no permission for it."""
+        _raise_if_of_all(await self._probe("GET", _NO_KEYS))
+
+    async def keeps_ids(self) -> bool:
+        """Returns whether the server is a Holdfast, which keeps version ids and sorts a late version into place.
+
+        This works behind a proxy that replaces the Server header, and the key needs no permission for it.
+        """
+        if (await self._server()).startswith("Holdfast"):
+            return True
+        answer = await self._probe("GET", (*_NO_KEYS, (_SIGN, "")))
+        if _REFUSAL in answer.body:
+            return True
+        _raise_if_of_all(answer)
+        return False
+
+    async def is_minio(self) -> bool:
+        """Returns whether the server is a MinIO. Behind a proxy, the JSON of its administration API identifies it."""
+        server = await self._server()
+        if server.startswith(("MinIO", "AmazonS3")) or await self.keeps_ids():
+            return server.startswith("MinIO")
+        return (await self.ask_admin("get-bucket-quota")).body.startswith(b"{")
+
+    async def _server(self) -> str:
+        """Returns the Server header, which a refusal has too."""
+        return (await self._probe("HEAD", ())).headers.get("server", "")
+
+    async def _probe(self, method: str, query: Pairs) -> Answer:
+        path = f"/{_segment(self._bucket)}"
+        try:
+            async with asyncio.timeout(REMOTE_CHECK_S):
+                return await self._request(method, path, query, {}, b"", REPLICATION_ANSWER_BYTES)
+        except TimeoutError:
+            raise TargetFailed(f"did not answer within {REMOTE_CHECK_S:.0f} s") from None
+
+    async def call(
+        self,
+        method: str,
+        key: str,
+        query: Pairs = (),
+        headers: Mapping[str, str] | None = None,
+        body: bytes | AsyncIterator[bytes] = b"",
+        size: int = 0,
+        max_bytes: int = REPLICATION_ANSWER_BYTES,
+    ) -> Answer:
+        """`size`: of the body, in bytes. The header x-amz-content-sha256, if given, is signed as the body's digest."""
+        answer = await self.ask(method, key, query, headers, body, size, max_bytes)
+        # Completing an upload, or a copy, may fail after a status of 200. The body of a GET is data.
+        failed_late = method != "GET" and _ERROR_DOCUMENT.match(answer.body)
+        if 200 <= answer.status < 300 and not failed_late:
+            return answer
+        error = refusal(answer, query)
+        if self._patience is None:
+            raise error
+        text = f"{self._patience.name} {error}"
+        raise CodedError(error.code, text) if isinstance(error, CodedError) else TargetFailed(text)
+
+    async def ask(
+        self,
+        method: str,
+        key: str,
+        query: Pairs = (),
+        headers: Mapping[str, str] | None = None,
+        body: bytes | AsyncIterator[bytes] = b"",
+        size: int = 0,
+        max_bytes: int = REPLICATION_ANSWER_BYTES,
+    ) -> Answer:
+        """Any answer. TargetFailed where there is none; with patience also where it says to come again."""
+        parts = f"{self._bucket}/{key}".split("/") if key else [self._bucket]
+        path = "/" + "/".join(_segment(part) for part in parts)
+        given = dict(headers or {})
+        if method in ("PUT", "POST"):
+            given["content-length"] = str(size)
+
+        async def attempt(_deadline: float = 0.0) -> Answer:
+            answer = await self._request(method, path, query, given, body, max_bytes)
+            if self._patience is not None and answer.status in _PASSING:
+                raise refusal(answer)
+            return answer
+
+        if self._patience is None:
+            return await attempt()
+        return await self._patience.run(attempt, self._clock.monotonic())
+
+    async def ask_admin(self, what: str) -> Answer:
+        """A question of MinIO's administration protocol about this bucket. TargetFailed where there is no answer."""
+        query = (("bucket", self._bucket),)
+        return await self._request(
+            "GET", _ADMIN + what, query, {}, b"", REPLICATION_ANSWER_BYTES, region="", payload=_EMPTY_SHA256
+        )  # fmt: skip
+
+    async def _request(
+        self,
+        method: str,
+        path: str,
+        query: Pairs,
+        headers: Mapping[str, str],
+        body: bytes | AsyncIterator[bytes],
+        max_bytes: int,
+        *,
+        region: str | None = None,
+        payload: str = UNSIGNED_PAYLOAD,
+    ) -> Answer:
+        if self._renewed is not None:
+            self._remote = await self._renewed(self._remote)
+        remote = self._remote
+        token = remote.session_token.value if remote.session_token else ""
+        given = {"host": remote.endpoint.partition("://")[2], **headers}
+        signature = sign_headers(
+            method,
+            path,
+            query,
+            {name: value for name, value in given.items() if name != "content-length"},
+            remote.access_key,
+            remote.secret.value,
+            remote.region if region is None else region,
+            self._clock.now(),
+            given.get("x-amz-content-sha256", payload),
+            session_token=token,
+        )
+        url = remote.endpoint + path + (f"?{encode_pairs(query)}" if query else "")
+        upload = None if isinstance(body, bytes) else _Upload(body)
+        sent = body if upload is None else upload.chunks()
+        try:
+            answer = await self._send(method, url, given | signature, sent, max_bytes=max_bytes)
+        except Unavailable as error:
+            if upload is None or not upload.began:
+                raise TargetFailed(str(error)) from None
+            if upload.failed:
+                raise
+            # A server that refuses a large upload resets the connection, and its response is lost.
+            await self.check()
+            raise Refused(
+                "closed the connection during an upload: check that the bucket exists and that the access key "
+                "may write this object"
+            ) from None
+        if token and answer.status >= 300:  # error documents quote the request, and are logged
+            return replace(answer, body=answer.body.replace(token.encode(), b"********"))
+        return answer
+
+
+def _raise_if_of_all(probed: Answer) -> None:
+    """A listing may be denied or not implemented at a target that accepts objects."""
+    if probed.status in (200, 501):
+        return
+    error = refusal(probed)
+    if isinstance(error, TargetFailed) and b"<Code>AccessDenied</Code>" not in probed.body:
+        raise TargetFailed(str(error))
+
+
+class UnknownEndpoint(TargetDown):
+    """This node does not know it; others may."""
+
+
+class Endpoints:
+    """All that this node knows, by the names that buckets and commands have for them."""
+
+    def __init__(
+        self,
+        remotes: Mapping[str, Remote],
+        send: Send,
+        guard: Guard,
+        clock: Clock,
+        file: TargetFile | None = None,
+    ) -> None:
+        """`file`: the file that `remotes` were read from, if any."""
+        self._file = file
+        self.names = frozenset(remotes)
+        self._remotes = remotes
+        self._send = send
+        self._guard = guard
+        self._clock = clock
+
+    def bucket(self, name: str, bucket: str = "", *, row: str = "") -> RemoteBucket:
+        """UnknownEndpoint. `row`: how patient each request is; "": the caller guards his work himself."""
+        remote = self._remotes.get(name)
+        if remote is None:
+            raise UnknownEndpoint(
+                f"the target {name} is not in HOLDFAST_REPLICATION_TARGETS of this node"
+            )
+        patience = Patience(self._guard, row, f"{name}/{bucket}") if row else None
+        renewed = None if self._file is None else partial(self._file.renewed, name)
+        return RemoteBucket(remote, bucket, self._send, self._clock, patience, renewed)
+
+
+def _segment(part: str) -> str:
+    """Of a path. Nobody on the way may take "." and ".." for directories."""
+    return part.replace(".", "%2E") if part in (".", "..") else quote(part, safe="-_.~")

@@ -1,0 +1,186 @@
+"""Carrying one key home: what lies in its former set is written anew where the key belongs now.
+
+Theory of operation (checked in tests/model/move_model.py). The previous placement is closed first, so nothing can
+change there any more; the data is read from it, encoded for the new home's geometry and compared with its digest;
+and the copy is committed only if nothing was ever written in the new home. A client's write, or delete, that came
+there meanwhile is newer, and wins. The former copy stays: who removes it waits until no request can still be looking
+at both (node.object_jobs.rebalance).
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from erasure.geometry import Geometry
+from node.buckets.registry import Buckets, write_renewed
+from node.errors import HoldfastError, NoSuchBucket, TargetFailed
+from node.limits import SYNC_BUDGET_S
+from node.model.conditions import Occupied, vacant
+from node.model.encryption import SEALS
+from node.model.objects import Reading
+from node.protocol import record as records
+from node.protocol.record import Kind, Part, Record
+from node.quorum.coordinator import Writer
+from node.quorum.lookup import Found, Lookup
+from node.quorum.sets import Cluster, SetView
+from node.shards.bodies import ReadingBody
+from node.shards.inline import inline_bytes
+from node.shards.reader import MemoryReading, ObjectReading
+from node.shards.streams import ShardSources
+from node.shards.writer import Intake, Stored
+
+_UPLOAD_PARTS = records.catalog_key(records.SYSTEM_BUCKET, "part/")
+
+
+@dataclass(slots=True)
+class _Copy:
+    """The parts of a version as they lie in its new home, not committed yet."""
+
+    parts: list[Part] = field(default_factory=list)
+    stored: list[Stored] = field(default_factory=list)  # of the parts that have data
+
+    def shards(self, n: int) -> dict[int, bytes]:
+        """The inline shards by slot."""
+        return (self.stored[0].shards or {}) if self.stored else dict.fromkeys(range(n), b"")
+
+    def staged(self) -> frozenset[int] | None:
+        """The slots that have every part's file; None: there are no files."""
+        sets = [stored.staged for stored in self.stored if stored.staged is not None]
+        return frozenset.intersection(*sets) if sets else None
+
+
+class Relocator:
+    """Copies versions between sets."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        lookup: Lookup,
+        writer: Writer,
+        intake: Intake,
+        sources: ShardSources,
+        buckets: Buckets,
+    ) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._lookup = lookup
+        self._writer = writer
+        self._intake = intake
+        self._sources = sources
+        self._buckets = buckets
+
+    async def migrate(
+        self,
+        name: tuple[str, str],
+        home: SetView,
+        former: SetView,
+        placed_by: tuple[str, str] | None = None,
+        *,
+        deadline: float,
+    ) -> int:
+        """-> bytes that were copied; 0 too where nothing was to be copied. Unavailable: try again later.
+
+        `placed_by`: (bucket, key) whose place this name shares, as parts of an upload do.
+        """
+        bucket, key = placed_by or name
+        catalog_key = records.catalog_key(*name)
+        found = await self._lookup.freeze(former, catalog_key, inline=True, deadline=deadline)
+        record = found.record
+        if record is None or record.kind == Kind.TOMBSTONE:
+            return 0
+        try:
+            info = await self._buckets.get(name[0], deadline=deadline)
+        except NoSuchBucket:
+            return 0
+        geometry = home.geometry_for(bucket)
+        turned = self._cluster.rotation(home, bucket, key)
+        copy = await self._copied(found, home, geometry, turned, deadline)
+        inline = copy.stored[0].inline if copy.stored else record.inline
+
+        def make(epoch: bytes, base: bytes) -> Record:
+            return records.replace(
+                record,
+                epoch=epoch,
+                base=base,
+                bucket_generation=info.generation,
+                k=geometry.k,
+                n=geometry.n,
+                rotation=turned,
+                inline=inline,
+                parts=tuple(copy.parts),
+            )
+
+        try:
+            await write_renewed(
+                self._writer,
+                self._buckets,
+                home,
+                info,
+                name[1],
+                make,
+                shards=copy.shards(home.n) if inline else None,
+                staged=copy.staged(),
+                condition=vacant,
+                former=former,
+                deadline=self._clock.monotonic() + SYNC_BUDGET_S,
+            )
+        except Occupied:
+            self._abandon(home, copy)
+            return 0
+        return record.size
+
+    async def _copied(
+        self, found: Found, home: SetView, geometry: Geometry, turned: int, deadline: float
+    ) -> _Copy:
+        """Each part of the version, durable in `home` or ready to travel with the commit."""
+        record, copy = found.record, _Copy()
+        assert record is not None
+        # The completed object will refer to the shard files of an upload's part, however small it is.
+        may_inline = len(record.parts) == 1 and not found.key.startswith(_UPLOAD_PARTS)
+        begin = 0
+        sealed = SEALS in record.system
+        try:
+            for part in record.parts:
+                if not part.size:
+                    copy.parts.append(part)
+                    continue
+                reading: Reading
+                if record.inline:
+                    data = await inline_bytes(self._lookup, found, deadline=deadline)
+                    reading = MemoryReading(record, data, 0, part.size)
+                else:
+                    reading = ObjectReading(
+                        self._sources, found, begin, begin + part.size, _nothing_to_do
+                    )
+                try:
+                    stored = await self._intake.store(
+                        home,
+                        geometry,
+                        turned,
+                        ReadingBody(reading),
+                        number=part.number,
+                        may_inline=may_inline,
+                        budget_s=SYNC_BUDGET_S,
+                    )
+                finally:
+                    await reading.close()
+                copy.stored.append(stored)
+                # Of encrypted data the digest is another one; shards have checksums of their own.
+                if part.etag and not sealed and stored.part.etag != part.etag:
+                    raise TargetFailed("the copy differs from what was written once")
+                copy.parts.append(
+                    records.replace(stored.part, etag=part.etag, checksums=part.checksums)
+                )
+                begin += part.size
+        except HoldfastError:
+            self._abandon(home, copy)
+            raise
+        return copy
+
+    def _abandon(self, home: SetView, copy: _Copy) -> None:
+        for stored in copy.stored:
+            self._intake.abandon(home, stored)
+
+
+def _nothing_to_do(_slot: int, _reason: str) -> None:
+    """A shard that is bad in the previous placement needs no repair any more."""

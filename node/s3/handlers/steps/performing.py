@@ -1,0 +1,40 @@
+"""What stands around every handler, whichever door a request came through: may the caller, and what may he learn."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from node.errors import NoSuchKey, NoSuchVersion
+from node.s3.authorization.context import condition_context
+from node.s3.handlers.steps.records import reveal_missing
+from node.s3.shapes import Operation, Request
+
+T = TypeVar("T")
+
+
+async def authorize(request: Request, operation: Operation) -> None:
+    """Whether the caller, who is known by now, may do what the operation's row says. AuthError("AccessDenied")."""
+    assert request.caller is not None, "authentication comes first"
+    if request.caller.is_root:  # nothing is evaluated
+        return
+    request.context = condition_context(request)
+    if operation.conditions is not None:
+        request.context |= operation.conditions(request)
+    if operation.authorizes_itself:
+        return
+    action = operation.action
+    if operation.version_action and "versionId" in request.query:
+        action = operation.version_action
+    await request.allow(action, request.bucket, request.key or None)
+
+
+async def perform(request: Request, deed: Callable[[Request], Awaitable[T]]) -> T:
+    """`deed`, which the caller may do. That a key or a version is missing, only who could list it learns."""
+    assert request.operation is not None
+    try:
+        return await deed(request)
+    except (NoSuchKey, NoSuchVersion):
+        if "x-amz-copy-source" not in request.operation.headers:  # copies look after their sources
+            await reveal_missing(request)
+        raise

@@ -1,0 +1,405 @@
+"""The verbs of the commit protocol on a catalog: the pure register, applied inside the gathered batch.
+
+Each function answers one verb: (reply, wait). `wait`: the answer goes out only after a flush that
+began after this batch was written. Whatever can fail is done before the first row is changed.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+from node.limits import DRIVE_EMBEDDED_SHARD_BYTES
+from node.protocol import drive_ops
+from node.protocol import record as rec
+from node.protocol import register as reg
+from node.protocol.drive_ops import DriveFault
+from node.protocol.register import Entry, Register
+from node.storage_engine.catalog import rows
+from node.storage_engine.catalog.catalog import MAX_KEY_BYTES, Catalog, bad_key
+from node.storage_engine.catalog.let_go import LetGo
+from node.storage_engine.catalog.tallies import tallied
+from node.storage_engine.faults import DriveError
+from node.storage_engine.layout import Space
+
+Answer = tuple[drive_ops.Reply, bool]
+
+_TOMBSTONE = int(rec.Kind.TOMBSTONE)  # a member of an enum is slow to look up
+_ROW_BYTES = 1088  # roughly what the rows of an inline record take beside its shard
+
+_KEPT = rec.catalog_key(
+    rec.SYSTEM_BUCKET, rec.VERSION_PREFIX
+)  # versions that are not the current one
+
+
+class Keys:
+    """Answers for the keys of one drive."""
+
+    def __init__(
+        self, catalog: Catalog, space: Space, monotonic: Callable[[], float] = time.monotonic
+    ) -> None:
+        self._catalog = catalog
+        self._space = space
+        self._let_go = LetGo(monotonic)
+
+    # ---- reading ---------------------------------------------------------------------------------
+    def read(self, op: drive_ops.Read) -> Answer:
+        catalog, key = self._catalog, op.key
+        register = catalog.load(key)
+        if catalog.filling and not register.entries:
+            raise _filling()
+        entries = []
+        for entry in register.entries:
+            row = entry.payload
+            shard = catalog.shard_of(key, entry) if op.inline else b""
+            bare = row.shard == rows.SHARD_LOST
+            entries.append(
+                drive_ops.HeldEntry(entry.epoch, row.base, entry.decided, row.record, shard, bare)
+            )
+        highest = reg.highest_answered(register, catalog.floor)
+        waits = catalog.marked > catalog.durable and self._waits(key, register)
+        return drive_ops.State(highest, catalog.floor, tuple(entries)), waits
+
+    def fence(self, op: drive_ops.Fence) -> Answer:
+        catalog = self._catalog
+        register = self._known(op.key)
+        fenced = reg.fence(register, op.epoch)
+        if fenced is not register:
+            catalog.store(op.key, fenced)
+            catalog.mark(rows.REGISTER + op.key)
+        return self.read(drive_ops.Read(op.key))
+
+    def _known(self, key: bytes) -> Register:
+        """The register of a key; FILLING where a replaced drive may have had one and has lost it.
+
+        Such a drive counts as unanswered: it neither says that the key is absent nor votes on it, since
+        it does not know any more what it accepted or promised before.
+        """
+        register = self._catalog.load(key)
+        if self._catalog.filling and not register.entries:
+            raise _filling()
+        return register
+
+    def filled(self, op: drive_ops.Filled) -> Answer:
+        catalog = self._catalog
+        if catalog.filling:
+            catalog.raise_floor(op.floor)
+            catalog.delete(rows.ROW_FILLING)
+            catalog.filling = False
+            return drive_ops.Done(), True
+        return drive_ops.Done(), catalog.anything_unsynced()
+
+    def adopt(self, op: drive_ops.Adopt) -> Answer:
+        catalog = self._catalog
+        if op.view > catalog.view:
+            catalog.view = op.view
+            catalog.put(rows.ROW_VIEW, rows.encode_generation(rows.ROW_VIEW, op.view))
+            catalog.mark(rows.ROW_VIEW)
+        found = ((name.decode(), number) for name, number in catalog.generations.items())
+        return drive_ops.Promised(catalog.floor, tuple(found)), catalog.anything_unsynced()
+
+    def promise(self, op: drive_ops.Promise) -> Answer:
+        """Only of a register that this drive has lost; others know themselves what they promised."""
+        catalog, key = self._catalog, _key(op.key)
+        register, lost = self._perhaps_lost(key)
+        if lost and op.highest > register.highest:
+            self._forget_lost(key)
+            catalog.store(key, Register(op.highest))
+            catalog.mark(rows.REGISTER + key)
+        return drive_ops.Done(), catalog.unsynced(rows.REGISTER + key)
+
+    def _perhaps_lost(self, key: bytes) -> tuple[Register, bool]:
+        """A key's register, and whether this drive may have had another one that is gone."""
+        try:
+            register = self._catalog.load(key)
+        except DriveError as error:
+            if error.fault is not DriveFault.CORRUPT:
+                raise
+            return Register(), True
+        return register, self._catalog.filling and not register.entries
+
+    def _forget_lost(self, key: bytes) -> None:
+        """In-doubt entries of a row that rotted, and what it had counted."""
+        if self._catalog.get(rows.REGISTER + key) is not None:
+            self._catalog.tallies.doubt()
+        for epoch in tuple(self._catalog.in_doubt.get(key, ())):
+            self._catalog.drop_in_doubt(key, epoch)
+
+    def _waits(self, key: bytes, register: Register) -> bool:
+        """An answer that names this register's highest epoch, entries or (where it is empty) the floor waits."""
+        catalog = self._catalog
+        return catalog.unsynced(rows.REGISTER + key) or (
+            not register.entries and catalog.unsynced(rows.ROW_FLOOR)
+        )
+
+    # ---- writing ---------------------------------------------------------------------------------
+    def commit(self, op: drive_ops.Commit | drive_ops.CommitCopy) -> Answer:
+        catalog, key = self._catalog, op.key
+        register = catalog.at_hand.get(key) or catalog.load(key)
+        try:
+            record = rec.decode_for_drive(op.record)
+        except rec.RecordError as error:
+            raise DriveError(DriveFault.CORRUPT, str(error)) from error
+        epoch = record.epoch
+        if catalog.filling and not register.entries:
+            raise _filling()
+        if op.view < catalog.view:
+            raise DriveError(
+                DriveFault.OLD_VIEW, "a drive of the set was replaced since this commit was sent"
+            )
+        if epoch in self._let_go.since or (register.entries and register.find(epoch)):
+            highest = reg.highest_answered(register, catalog.floor)
+            return drive_ops.Committed(True, highest), self._waits(key, register)
+        bucket = key.partition(b"\0")[0]
+        if record.bucket_generation <= catalog.generations.get(bucket, -1):
+            highest = reg.highest_answered(register, catalog.floor)
+            waits = self._waits(key, register) or catalog.unsynced(rows.BUCKET + bucket)
+            return drive_ops.Committed(False, highest, bucket_gone=True), waits
+        if isinstance(op, drive_ops.Commit):
+            shard = op.shard
+        else:
+            shard = self._own_shard(*op.source) if record.inline and record.size else b""
+        row = rows.EntryRow(epoch, record.base, op.record, rows.shard_field(shard))
+        after, accepted = reg.commit(register, catalog.floor, record.base, Entry(epoch, False, row))
+        if not accepted:
+            highest = reg.highest_answered(register, catalog.floor)
+            recalls_ms = 0 if _never_had(register, epoch) else self._let_go.recalls_ms
+            return drive_ops.Committed(False, highest, recalls_ms=recalls_ms), self._waits(
+                key, register
+            )
+        if record.inline:
+            # A delete in a versioned bucket keeps what it hides. That may use the reserve, as records without data of
+            # their own do: else nobody could make room.
+            if not key.startswith(_KEPT):
+                self._space.need(len(shard) + _ROW_BYTES)
+        elif isinstance(record, rec.Record):
+            catalog.apply_references(catalog.plan_references(record, ()))
+        catalog.committed(key, after, epoch)
+        if row.shard == rows.SHARD_APART:
+            catalog.put_shard(key + epoch, shard)
+        if record.kind == _TOMBSTONE:
+            catalog.note_tombstone(key, known=_has_tombstone(register.entries))
+        if register.entries:
+            catalog.keep_at_hand(key, after)  # the older ones go when it is decided
+        else:
+            catalog.alone[key] = (epoch, rec.counted(record))
+        return drive_ops.Committed(True, after.highest), True
+
+    def _own_shard(self, key: bytes, epoch: bytes) -> drive_ops.Shard:
+        register = self._catalog.load(key)
+        entry = register.find(epoch)
+        shard = b"" if entry is None else self._catalog.shard_of(key, entry)
+        if not shard:
+            raise DriveError(DriveFault.NOT_FOUND, "the inline shard that is to be copied")
+        self._catalog.keep_at_hand(key, register)  # a version is copied before it is replaced
+        return shard
+
+    def repair(self, op: drive_ops.Repair) -> Answer:
+        catalog, key = self._catalog, _key(op.key)
+        record = _decoded(op.record)
+        # A rotten row is a key this drive has lost, as a replaced drive has: repair rebuilds both.
+        register, lost = self._perhaps_lost(key)
+        if lost:
+            if not op.highest or (catalog.filling and not op.refill):
+                self._known(key)  # says why not
+            register = reg.fence(register, op.highest)
+        known = register.find(record.epoch)
+        field = rows.SHARD_LOST if op.bare and record.inline else rows.shard_field(op.shard)
+        if not op.shard and known is not None:
+            field = known.payload.shard
+        entry = Entry(
+            record.epoch, True, rows.EntryRow(record.epoch, record.base, op.record, field)
+        )
+        after, gone, verdict = reg.repair(register, catalog.floor, entry)
+        if verdict in (reg.Repaired.BELOW_FLOOR, reg.Repaired.SUPERSEDED):
+            waits = self._waits(key, register) or catalog.unsynced(rows.ROW_FLOOR)
+            return drive_ops.RepairDone(verdict), waits
+        if op.shard:  # the record alone may use the reserve
+            self._space.need(len(op.shard) + _ROW_BYTES)
+        if known is not None:
+            gone = (*gone, known)  # its references are counted anew, with those of the record
+        plan = catalog.plan_references(record, gone, bare=op.bare)
+        catalog.alone.pop(key, None)  # an older version may come in below an in-doubt one
+        if lost:
+            self._forget_lost(key)
+        catalog.tallies.change(key, tallied(register), tallied(after))
+        self._forget(key, gone, after, keep=record.epoch)
+        catalog.store(key, after)
+        catalog.drop_in_doubt(key, record.epoch)
+        if len(op.shard) > DRIVE_EMBEDDED_SHARD_BYTES:
+            catalog.put_shard(key + record.epoch, op.shard)
+        if record.kind == rec.Kind.TOMBSTONE:
+            catalog.note_tombstone(key, known=catalog.get(rows.TOMBSTONE + key) is not None)
+        catalog.apply_references(plan)
+        catalog.mark(rows.REGISTER + key)
+        return drive_ops.RepairDone(verdict), True
+
+    def decided(self, op: drive_ops.Decided) -> Answer:
+        failed: DriveError | None = None
+        for mark in (drive_ops.Mark(op.key, op.epoch, op.missed), *op.also):
+            try:
+                self._mark(mark.key, mark.epoch, mark.missed)
+            except DriveError as error:
+                if error.condemns:
+                    raise
+                failed = failed or error
+        if failed is not None:
+            raise failed
+        return drive_ops.Done(), False
+
+    def _mark(self, key: bytes, epoch: bytes, missed: tuple[int, ...]) -> None:
+        catalog = self._catalog
+        if not 0 < len(key) <= MAX_KEY_BYTES:
+            raise bad_key(key)
+        if missed:
+            catalog.enqueue(key, epoch, missed)
+        if epoch not in catalog.in_doubt.get(key, ()):
+            return
+        alone = catalog.alone.get(key)
+        if alone is not None and alone[0] == epoch:  # most writes: there is nothing older
+            catalog.tallies.change(key, rec.NOTHING, alone[1])
+            catalog.drop_in_doubt(key, epoch)
+            return
+        register = catalog.at_hand.get(key) or catalog.load(key)
+        after, gone = reg.decided(register, epoch)
+        plan = catalog.plan_references(None, gone) if gone else []
+        catalog.tallies.change(key, tallied(register), tallied(after))
+        catalog.drop_in_doubt(key, epoch)
+        if gone:
+            self._forget(key, gone, after)
+            catalog.store(key, after)
+            catalog.apply_references(plan)
+
+    def discard(self, op: drive_ops.Discard) -> Answer:
+        catalog, key = self._catalog, _key(op.key)
+        register = catalog.load(key)
+        found = register.find(op.epoch)
+        if found is None:
+            return drive_ops.Done(), False
+        if found.decided:
+            raise DriveError(DriveFault.BAD_REQUEST, "a decided version is never dead")
+        after, gone = reg.discard(register, op.epoch)
+        plan = catalog.plan_references(None, gone)
+        self._forget(key, gone, after)
+        catalog.store(key, after)
+        catalog.apply_references(plan)
+        return drive_ops.Done(), False
+
+    def collect(self, op: drive_ops.Collect) -> Answer:
+        failed: DriveError | None = None
+        wait = False
+        for key, epoch in ((op.key, op.epoch), *op.also):
+            try:
+                wait |= self._collect(_key(key), epoch)
+            except DriveError as error:
+                failed = failed or error
+        if failed is not None:
+            raise failed
+        return drive_ops.Done(), wait
+
+    def _collect(self, key: bytes, epoch: bytes) -> bool:
+        """-> whether the answer waits for a flush."""
+        catalog = self._catalog
+        register = catalog.load(key)
+        found = register.find(epoch)
+        if found is not None and _decoded(found.payload.record).kind != rec.Kind.TOMBSTONE:
+            raise DriveError(DriveFault.BAD_REQUEST, "only tombstones are collected")
+        after, floor = reg.collect(register, catalog.floor, epoch)
+        if after is None:
+            catalog.delete(rows.REGISTER + key)
+            catalog.mark(rows.REGISTER + key)
+            catalog.drop_tombstone(key)
+            catalog.raise_floor(floor)
+            self._let_go.add(epoch)
+        return self._waits(key, Register())
+
+    def standing(self, op: drive_ops.Standing) -> Answer:
+        catalog = self._catalog
+        if catalog.filling:
+            raise _filling()
+        kinds = bytes(self._standing(_key(key), epoch) for key, epoch in op.tombstones)
+        # Waits for a flush whatever is marked: flags, and what they let go, are durable with the answer.
+        return drive_ops.Standings(kinds), True
+
+    def _standing(self, key: bytes, epoch: bytes) -> drive_ops.StandingKind:
+        try:
+            register = self._catalog.load(key)
+        except DriveError:
+            return drive_ops.StandingKind.LACKING  # the row is rotten; repair rebuilds it
+        if not register.entries:
+            # Its own promise is not enough: only a floor refuses a repair, too.
+            gone = epoch <= self._catalog.floor
+            return drive_ops.StandingKind.GONE if gone else drive_ops.StandingKind.LACKING
+        if register.entries[0].epoch > epoch:
+            return drive_ops.StandingKind.NEWER
+        only = register.entries[0]
+        if len(register.entries) == 1 and only.epoch == epoch and only.decided:
+            return drive_ops.StandingKind.ALONE
+        return drive_ops.StandingKind.LACKING
+
+    def bucket_fence(self, op: drive_ops.BucketFence) -> Answer:
+        catalog = self._catalog
+        bucket = op.bucket.encode()
+        row = rows.BUCKET + bucket
+        if op.generation > catalog.generations.get(bucket, -1):
+            catalog.generations[bucket] = op.generation
+            catalog.put(row, rows.encode_generation(row, op.generation))
+            catalog.mark(row)
+        return drive_ops.Done(), catalog.unsynced(row)
+
+    # ---- the repair queue ------------------------------------------------------------------------
+    def repaired(self, op: drive_ops.Repaired) -> Answer:
+        self._catalog.dequeue(_key(op.key), op.epoch, op.slots)
+        return drive_ops.Done(), False
+
+    def enqueue(self, op: drive_ops.Enqueue) -> Answer:
+        self._catalog.enqueue(_key(op.key), op.epoch, op.missed)
+        return drive_ops.Done(), False
+
+    # ---- parts of the above ----------------------------------------------------------------------
+    def _forget(
+        self, key: bytes, gone: tuple[Entry, ...], left: Register, *, keep: bytes = b""
+    ) -> None:
+        """Drops what belongs to entries that go: their flags, their hints, their shards in rows of their own."""
+        if _has_tombstone(gone) and not _has_tombstone(left.entries):
+            self._catalog.drop_tombstone(key)
+        for entry in gone:
+            if entry.epoch == keep:
+                continue
+            if not entry.decided:
+                self._catalog.drop_in_doubt(key, entry.epoch)
+            if entry.payload.shard == rows.SHARD_APART:
+                self._catalog.delete_shard(key + entry.epoch)
+            self._let_go.add(entry.epoch)
+
+
+def _has_tombstone(entries: tuple[Entry, ...]) -> bool:
+    for entry in entries:  # noqa: SIM110 - there is mostly one, and a generator costs more than it
+        if rec.is_tombstone(entry.payload.record):
+            return True
+    return False
+
+
+def _never_had(register: Register, epoch: bytes) -> bool:
+    """Whether what is held shows that `epoch`, which is not, was never taken here and replaced.
+
+    What replaces a version was written on it or on something later.
+    """
+    return bool(register.entries) and register.entries[0].payload.base < epoch
+
+
+def _key(key: bytes) -> bytes:
+    if not 0 < len(key) <= MAX_KEY_BYTES:
+        raise bad_key(key)
+    return key
+
+
+def _filling() -> DriveError:
+    return DriveError(DriveFault.FILLING, "this drive was replaced and is being rebuilt")
+
+
+def _decoded(data: bytes) -> rec.Record:
+    try:
+        return rec.decode(data)
+    except rec.RecordError as error:
+        raise DriveError(DriveFault.CORRUPT, str(error)) from error

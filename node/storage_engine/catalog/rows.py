@@ -1,0 +1,193 @@
+"""Rows of a drive's catalog, byte by byte.
+
+    r key          register: highest epoch and entries, small inline shards embedded
+    u key epoch    an in-doubt entry: when it was accepted. So deciding a plain write is one delete
+    q key          repair entry: the newest epoch known to be missing somewhere, since when, on which slots
+    d data_id      a shard file that records refer to: its size and how many entries name it
+    s data_id      a shard file that is whole and synced, but that no record refers to yet
+    t key          a tombstone was accepted here, when: a hint for the collector, the register is the truth
+    b bucket       the bucket's fenced generation
+    c bucket       how many objects it has, and their bytes (node.storage_engine.catalog.tallies)
+    m name         format of the catalog, floor, clean shutdown
+    (shards) key epoch   inline shards too large to be embedded, in a column family with blob files
+
+Every value ends with an XXH3-64 of what stands before it, seeded by the row's key: a rotten row and a
+row in the wrong place both fail.
+"""
+
+from __future__ import annotations
+
+import struct
+from functools import partial
+from typing import TypeVar
+
+import msgspec
+from xxhash import xxh3_64_digest, xxh3_64_intdigest
+
+from node.limits import DRIVE_EMBEDDED_SHARD_BYTES
+from node.protocol import epoch as ep
+from node.protocol.drive_ops import DriveFault, ScrubState, Tally
+from node.storage_engine.faults import DriveError
+
+T = TypeVar("T")
+B = TypeVar("B", bytes, memoryview)
+
+CATALOG_FORMAT = 1
+
+REGISTER, IN_DOUBT, QUEUE, DATA, STAGED, BUCKET, META = b"r", b"u", b"q", b"d", b"s", b"b", b"m"
+TOMBSTONE, TALLY = b"t", b"c"
+ROW_FORMAT = META + b"format"
+ROW_FLOOR = META + b"floor"
+ROW_CLEAN = META + b"clean"
+ROW_FILLING = META + b"filling"  # a replaced drive until it is rebuilt
+ROW_VIEW = META + b"view"  # the newest view of the set that was adopted
+ROW_DRIVE = META + b"drive"
+ROW_SCRUB = META + b"scrub"
+ROW_COUNTED = (
+    META + b"counted"
+)  # when all registers were counted last; absent: tallies are not known
+ROW_FORGOT = META + b"forgot"  # writes that were synced are gone: it must not vote any more
+
+SHARD_NONE = b""
+SHARD_APART = b"\x01"  # in a row of its own
+SHARD_LOST = b"\x02"  # the record came alone
+_EMBEDDED = b"\x00"
+
+
+class EntryRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """A version as a register's row has it, and the payload of the register's entry."""
+
+    epoch: bytes
+    base: bytes
+    record: bytes
+    shard: bytes  # SHARD_NONE, SHARD_APART, SHARD_LOST, or a zero byte and the shard
+
+
+class RegisterRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    highest: bytes
+    entries: tuple[EntryRow, ...]
+
+
+class QueueRow(msgspec.Struct, array_like=True, frozen=True):
+    epoch: bytes
+    since_s: float
+    missed: tuple[int, ...]
+
+
+class DataRow(msgspec.Struct, array_like=True, frozen=True):
+    size: int
+    references: int
+
+
+class StagedRow(msgspec.Struct, array_like=True, frozen=True):
+    size: int
+    since_s: float
+
+
+# MessagePack of a RegisterRow with one entry, between its highest epoch and the entry's epoch: arrays of one and of
+# four, and the head of 24 bytes.
+_ONE_ENTRY = slice(3 + ep.EPOCH_BYTES, 7 + ep.EPOCH_BYTES)
+_ITS_EPOCH = slice(_ONE_ENTRY.stop, _ONE_ENTRY.stop + ep.EPOCH_BYTES)
+_ONE_ENTRY_HEAD = b"\x91\x94\xc4\x18"
+
+_encoder = msgspec.msgpack.Encoder()
+_LOST_AT_THE_END = _encoder.encode(SHARD_LOST)
+_SINCE = struct.Struct(">d")
+_GENERATION = struct.Struct(">q")
+
+
+def seal(row: bytes, payload: bytes | memoryview) -> bytes:
+    """The value of `row`: payload and checksum."""
+    return b"".join((payload, xxh3_64_digest(payload, xxh3_64_intdigest(row))))
+
+
+def unseal(row: bytes, value: B) -> B:
+    """The payload of a row; DriveError(CORRUPT) when it is rotten."""
+    payload = value[:-8]
+    if len(value) < 8 or xxh3_64_digest(payload, xxh3_64_intdigest(row)) != value[-8:]:
+        raise DriveError(DriveFault.CORRUPT, f"catalog row {row[:1].decode()}:{row[1:].hex()}")
+    return payload
+
+
+def encode(row: bytes, value: msgspec.Struct) -> bytes:
+    return seal(row, _encoder.encode(value))
+
+
+def _decode(kind: msgspec.msgpack.Decoder[T], row: bytes, value: bytes) -> T:
+    payload = unseal(row, value)
+    try:
+        return kind.decode(payload)
+    except msgspec.MsgspecError as error:
+        raise DriveError(
+            DriveFault.CORRUPT, f"catalog row {row[:1].decode()}:{row[1:].hex()}: {error}"
+        ) from error
+
+
+# (row, value) -> what it says; DriveError(CORRUPT).
+decode_register = partial(_decode, msgspec.msgpack.Decoder(RegisterRow))
+decode_queue = partial(_decode, msgspec.msgpack.Decoder(QueueRow))
+decode_data = partial(_decode, msgspec.msgpack.Decoder(DataRow))
+decode_staged = partial(_decode, msgspec.msgpack.Decoder(StagedRow))
+decode_scrub = partial(_decode, msgspec.msgpack.Decoder(ScrubState))
+decode_tally = partial(_decode, msgspec.msgpack.Decoder(Tally))
+
+
+def newest_epoch(row: bytes, value: bytes) -> bytes:
+    """Of a register's newest entry, b"" without one. Where there is one entry, which is nearly always, only its
+    epoch is looked at: who compares it with another drive's needs no checksum."""
+    if value[_ONE_ENTRY] == _ONE_ENTRY_HEAD:
+        return value[_ITS_EPOCH]
+    entries = decode_register(row, value).entries
+    return entries[-1].epoch if entries else b""
+
+
+def is_bare(row: bytes, value: bytes) -> bool:
+    """Whether a register's newest entry has lost its inline shard. That field is the last of a row."""
+    if not value.endswith(_LOST_AT_THE_END, 0, -8):
+        return False  # nearly all: without decoding them
+    return decode_register(row, value).entries[-1].shard == SHARD_LOST
+
+
+def encode_since(row: bytes, since_s: float) -> bytes:
+    return seal(row, _SINCE.pack(since_s))
+
+
+def decode_since(row: bytes, value: bytes) -> float:
+    since_s: float = _SINCE.unpack(unseal(row, value))[0]
+    return since_s
+
+
+def encode_generation(row: bytes, generation: int) -> bytes:
+    return seal(row, _GENERATION.pack(generation))
+
+
+def decode_generation(row: bytes, value: bytes) -> int:
+    generation: int = _GENERATION.unpack(unseal(row, value))[0]
+    return generation
+
+
+def in_doubt_row(key: bytes, epoch: bytes) -> bytes:
+    return IN_DOUBT + key + epoch
+
+
+def split_in_doubt(row: bytes) -> tuple[bytes, bytes]:
+    """(key, epoch) of an undecided row."""
+    return row[1 : -ep.EPOCH_BYTES], row[-ep.EPOCH_BYTES :]
+
+
+def shard_field(shard: bytes | memoryview) -> bytes:
+    """What stands for a shard inside an entry."""
+    if not shard:
+        return SHARD_NONE
+    return SHARD_APART if len(shard) > DRIVE_EMBEDDED_SHARD_BYTES else _EMBEDDED + shard
+
+
+def embedded(field: bytes) -> bytes:
+    """The shard inside an entry's field that is neither none nor apart."""
+    return field[1:]
+
+
+def after(prefix: bytes) -> bytes:
+    """The smallest byte string above everything that starts with `prefix` (b"" when there is none)."""
+    stripped = prefix.rstrip(b"\xff")
+    return stripped[:-1] + bytes((stripped[-1] + 1,)) if stripped else b""

@@ -1,0 +1,286 @@
+"""Walks over a catalog: listings, the census walk, and what is pending."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterator
+from itertools import islice
+
+from node.limits import SCAN_PAGE_BYTES
+from node.protocol import drive_ops
+from node.protocol import epoch as ep
+from node.protocol import record as rec
+from node.protocol.drive_ops import DriveFault
+from node.protocol.register import Entry
+from node.storage_engine.catalog import rows
+from node.storage_engine.catalog.catalog import Catalog, data_ids
+from node.storage_engine.faults import DriveError
+
+MAX_PAGE = 10_000
+_MAX_TOMBSTONES_SEEN = 5_000  # rows that one question for old tombstones looks at
+_MAX_PAGE_DATA = 20_000  # shard files named in one page of the census walk
+
+
+class Scans:
+    """Answers walks over one drive's keys. A walk sees the gathered batch, so it writes it out first."""
+
+    def __init__(self, catalog: Catalog) -> None:
+        self._catalog = catalog
+
+    def scan(self, op: drive_ops.Scan) -> tuple[drive_ops.Reply, bool]:
+        if self._catalog.filling:
+            raise DriveError(DriveFault.FILLING, "this drive was replaced and is being rebuilt")
+        self._catalog.write_out()
+        return self._answer(op), self._catalog.anything_unsynced()
+
+    def _answer(self, op: drive_ops.Scan) -> drive_ops.Page | drive_ops.Same:
+        if op.known and not op.delimiter and self._digest(op) == op.known:
+            return drive_ops.Same()
+        page = self._page(op)
+        return drive_ops.Same() if op.known and drive_ops.digest(page) == op.known else page
+
+    def _digest(self, op: drive_ops.Scan) -> bytes:
+        """Of the page without its groups, for a sixth of what the page takes."""
+        base = rows.REGISTER + op.bucket.encode() + b"\0"
+        skip, limit = len(base), min(max(op.limit, 0), MAX_PAGE)
+        walk = self._catalog.engine.scan(base + _start(op), rows.after(base + op.prefix))
+        newest = (
+            row[skip:] + epoch for row, value in walk if (epoch := rows.newest_epoch(row, value))
+        )
+        names = list(islice(newest, limit + 1))
+        return drive_ops.digest_of(names[:limit], more=len(names) > limit)
+
+    def _page(self, op: drive_ops.Scan) -> drive_ops.Page:
+        base = rows.REGISTER + op.bucket.encode() + b"\0"
+        prefix, delimiter = op.prefix, op.delimiter
+        limit = min(max(op.limit, 0), MAX_PAGE)
+        cursor = self._catalog.engine.cursor(rows.after(base + prefix))
+        cursor.seek(base + _start(op))
+        in_doubt = self._catalog.in_doubt
+        skip = len(base)
+        listed: list[drive_ops.Listed] = []
+        sent_bytes = 0  # of whole records: one of a large multipart object takes two megabytes
+        while (item := cursor.item()) is not None:
+            row, value = item
+            full = len(listed) >= limit or (
+                sent_bytes > 0 and sent_bytes + len(value) > SCAN_PAGE_BYTES
+            )
+            if full and not _splits_group(listed, row[skip:], op):
+                return drive_ops.Page(tuple(listed), True)
+            entries = rows.decode_register(row, value).entries
+            if not entries:
+                cursor.next()
+                continue
+            key, newest = row[skip:], entries[-1]
+            record = rec.summary_of(newest.record)
+            decided = newest.epoch not in in_doubt.get(row[1:], ())
+            if delimiter and decided and record.kind == rec.Kind.OBJECT:
+                # Only a decided object proves that its common prefix is not empty. Undecided keys and
+                # tombstones before it are listed one by one, for the reader that merges drives.
+                cut = key.find(delimiter, len(prefix))
+                if cut >= 0:
+                    common = key[: cut + len(delimiter)]
+                    listed.append(drive_ops.Listed(common, 0, newest.epoch))
+                    beyond = rows.after(common)
+                    if not beyond:
+                        return drive_ops.Page(tuple(listed), False)
+                    cursor.seek(base + beyond)
+                    continue
+            listed.append(_listed(key, newest, record, decided=decided, whole=op.records))
+            if op.records:
+                sent_bytes += len(newest.record)
+            cursor.next()
+        return drive_ops.Page(tuple(listed), False)
+
+    def entries(self, op: drive_ops.Entries) -> tuple[drive_ops.Reply, bool]:
+        """Keys with entries. One whose row is rotten, or whose data is lost, has kind 0 and an empty epoch: it needs a
+        repair."""
+        catalog = self._catalog
+        catalog.write_out()
+        if op.known and not op.epochs and self._raw_digest(op) == op.known:
+            return drive_ops.RawPage((), catalog.floor, False, True), catalog.anything_unsynced()
+        limit = min(max(op.limit, 0), MAX_PAGE)
+        found: list[drive_ops.RawEntry] = []
+        named = 0
+        more = False
+        for row, value in self._all_keys(op):
+            if len(found) >= limit or named > _MAX_PAGE_DATA:
+                more = True
+                break
+            entry = self._raw(row, value, epochs=op.epochs)
+            if entry is not None:
+                found.append(entry)
+                named += len(entry.data)
+        return drive_ops.RawPage(tuple(found), catalog.floor, more), catalog.anything_unsynced()
+
+    def _all_keys(self, op: drive_ops.Entries) -> Iterator[tuple[bytes, bytes]]:
+        start = rows.REGISTER + (op.after + b"\0" if op.after else b"")
+        return self._catalog.engine.scan(start, rows.after(rows.REGISTER))
+
+    def _raw_digest(self, op: drive_ops.Entries) -> bytes:
+        """Of the page without its data, for a fraction of what the page takes."""
+        limit = min(max(op.limit, 0), MAX_PAGE)
+        names: list[bytes] = []
+        for row, value in self._all_keys(op):
+            if len(names) >= limit:
+                return drive_ops.digest_of(names, more=True)
+            try:
+                rows.unseal(row, value)  # a rotten row must not pass for the write that it once was
+                if rows.is_bare(row, value):
+                    names.append(row[1:])
+                elif epoch := rows.newest_epoch(row, value):
+                    names.append(row[1:] + epoch)
+            except DriveError:
+                names.append(row[1:])
+        return drive_ops.digest_of(names, more=False)
+
+    def _raw(self, row: bytes, value: bytes, *, epochs: bool) -> drive_ops.RawEntry | None:
+        key = row[1:]
+        try:
+            register = rows.decode_register(row, value)
+            if not register.entries:
+                return (
+                    drive_ops.RawEntry(key, register.highest, b"", False, 0, False)
+                    if epochs
+                    else None
+                )
+            newest = register.entries[-1]
+            record = rec.decode(newest.record)
+        except (DriveError, rec.RecordError):
+            return drive_ops.RawEntry(key, ep.ZERO, b"", False, 0, False)
+        if newest.shard == rows.SHARD_LOST:
+            return drive_ops.RawEntry(key, register.highest, b"", False, 0, False)
+        data = [(data_id, self._catalog.size_of(data_id)) for data_id in sorted(data_ids(record))]
+        decided = newest.epoch not in self._catalog.in_doubt.get(key, ())
+        alone = len(register.entries) == 1
+        return drive_ops.RawEntry(
+            key, register.highest, newest.epoch, decided, record.kind, alone, tuple(data)
+        )
+
+    def tombstones(self, op: drive_ops.Tombstones) -> tuple[drive_ops.Reply, bool]:
+        """Candidates for the collector. Rows whose key was written again, or is gone, are dropped on the way."""
+        catalog = self._catalog
+        catalog.write_out()
+        limit = min(max(op.limit, 1), MAX_PAGE)
+        start = rows.TOMBSTONE + (op.after + b"\0" if op.after else b"")
+        found: list[tuple[bytes, bytes, float]] = []
+        after = b""
+        for seen, (row, value) in enumerate(
+            catalog.engine.scan(start, rows.after(rows.TOMBSTONE)), start=1
+        ):
+            key = row[1:]
+            since_s = self._since(row, value)
+            if since_s <= op.before_s:
+                epoch = self._old_tombstone(key)
+                if epoch is not None:
+                    found.append((key, epoch, since_s))
+            if len(found) >= limit or seen >= _MAX_TOMBSTONES_SEEN:
+                after = key
+                break
+        page = drive_ops.TombstonePage(tuple(found), after, catalog.tombstones)
+        return page, False
+
+    def _old_tombstone(self, key: bytes) -> bytes | None:
+        """The epoch of a tombstone that stands decided and alone. A hint that is none any more is dropped."""
+        try:
+            register = self._catalog.load(key)
+            buried = [entry for entry in register.entries if _buried(entry)]
+        except (DriveError, rec.RecordError):
+            return None  # a rotten row is found by the scrub and rebuilt by repair
+        if not buried:
+            self._catalog.drop_tombstone(key)
+            return None
+        alone = len(register.entries) == 1 and buried[0].decided
+        return buried[0].epoch if alone else None
+
+    @staticmethod
+    def _since(row: bytes, value: bytes) -> float:
+        try:
+            return rows.decode_since(row, value)
+        except DriveError:
+            return 0.0  # the row is a hint; whether it is old enough hangs on nothing
+
+    def pending(self, op: drive_ops.Pending) -> tuple[drive_ops.Reply, bool]:
+        """In-doubt writes and repair entries by key; all of one key stand on one page."""
+        catalog = self._catalog
+        catalog.write_out()
+        limit = min(max(op.limit, 1), MAX_PAGE)
+        start = rows.QUEUE + (op.after + b"\0" if op.after else b"")
+        queued: dict[bytes, rows.QueueRow] = {}
+        writes: list[bytes] = []
+        if op.repairs and catalog.queue_depth:
+            for row, value in catalog.engine.scan(start, rows.after(rows.QUEUE)):
+                if (entry := catalog.queue_entry(row, value)) is not None:
+                    queued[row[1:]] = entry
+                if len(queued) > limit:
+                    break
+        if op.writes:
+            writes = heapq.nsmallest(limit + 1, (k for k in catalog.in_doubt if k > op.after))
+        keys = sorted({*queued, *writes})
+        found: list[drive_ops.PendingEntry] = []
+        for key in keys[:limit]:
+            for epoch, since_s in sorted(
+                catalog.in_doubt.get(key, {}).items() if op.writes else ()
+            ):
+                found.append(drive_ops.PendingEntry(key, epoch, False, since_s))
+            if (repair := queued.get(key)) is not None:
+                found.append(
+                    drive_ops.PendingEntry(key, repair.epoch, True, repair.since_s, repair.missed)
+                )
+        page = drive_ops.PendingPage(
+            tuple(found),
+            len(keys) > limit,
+            sum(len(epochs) for epochs in catalog.in_doubt.values()),
+            catalog.queue_depth,
+        )
+        return page, catalog.anything_unsynced()
+
+
+def _buried(entry: Entry) -> bool:
+    return rec.decode(entry.payload.record).kind == rec.Kind.TOMBSTONE
+
+
+def _start(op: drive_ops.Scan) -> bytes:
+    """The first key a scan may list. After a common prefix it goes on behind all keys that share it."""
+    if not op.after or op.after < op.prefix:
+        return op.prefix
+    if op.delimiter and op.after.startswith(op.prefix):
+        cut = op.after.find(op.delimiter, len(op.prefix))
+        if cut >= 0 and cut + len(op.delimiter) == len(op.after):
+            return rows.after(op.after) or op.after + b"\0"
+    return op.after + b"\0"
+
+
+def _splits_group(listed: list[drive_ops.Listed], following: bytes, op: drive_ops.Scan) -> bool:
+    """Whether a page would end with a key that is itself the common prefix of the key that follows.
+
+    The next page, asked for what comes after it, would take it for a group that was listed, and skip it.
+    """
+    if not op.delimiter or not listed or listed[-1].kind == 0:
+        return False
+    last = listed[-1].key
+    cut = last.find(op.delimiter, len(op.prefix))
+    return cut >= 0 and cut + len(op.delimiter) == len(last) and following.startswith(last)
+
+
+def _listed(
+    key: bytes,
+    newest: rows.EntryRow,
+    record: rec.Record | rec.Summary,
+    *,
+    decided: bool,
+    whole: bool,
+) -> drive_ops.Listed:
+    return drive_ops.Listed(
+        key,
+        record.kind,
+        newest.epoch,
+        decided,
+        record.size,
+        record.mtime_ns,
+        record.etag,
+        record.owner,
+        newest.record if whole else b"",
+        record.checksums,
+        rec.storage_class_of(record),
+    )

@@ -1,0 +1,81 @@
+"""What the scrub asks of a drive: rows and inline shards are verified here, shard files are named.
+
+Theory of operation. The node walks over the registers of a drive, a page at a time; a page is bounded by keys and
+by the inline bytes that it reads, so that no client's verb waits long behind it. A row that fails its checksum is
+named with its key, whose row name is all that is left of it. Every held version is looked at, not the newest alone.
+"""
+
+from __future__ import annotations
+
+from erasure import frame
+from erasure.placement import shard_of_slot
+from node.protocol import drive_ops
+from node.protocol import epoch as ep
+from node.protocol import record as rec
+from node.protocol.register import Entry
+from node.storage_engine.catalog import rows
+from node.storage_engine.catalog.catalog import Catalog, data_ids
+from node.storage_engine.faults import DriveError
+
+_MAX_FILES = 10_000  # named on one page
+
+
+class Scrubs:
+    """Answers the scrub's walk over one drive, and keeps its progress."""
+
+    def __init__(self, catalog: Catalog) -> None:
+        self._catalog = catalog
+
+    def mark(self, op: drive_ops.ScrubMark) -> tuple[drive_ops.Reply, bool]:
+        self._catalog.scrub = op.state
+        self._catalog.put(rows.ROW_SCRUB, rows.encode(rows.ROW_SCRUB, op.state))
+        return drive_ops.Done(), False
+
+    def page(self, op: drive_ops.Scrub) -> tuple[drive_ops.Reply, bool]:
+        catalog = self._catalog
+        catalog.write_out()
+        faults: list[tuple[bytes, bytes, str]] = []
+        files: list[tuple[bytes, bytes, bytes, int]] = []
+        start = rows.REGISTER + (op.after + b"\0" if op.after else b"")
+        keys = size_bytes = 0
+        after = b""
+        for row, value in catalog.engine.scan(start, rows.after(rows.REGISTER)):
+            key = row[1:]
+            keys += 1
+            size_bytes += len(value)
+            try:
+                register = catalog.load(key)
+                records = [(entry, rec.decode(entry.payload.record)) for entry in register.entries]
+            except (DriveError, rec.RecordError):
+                faults.append((key, ep.ZERO, "row"))
+                records = []
+            for entry, record in records:
+                if record.kind == rec.Kind.TOMBSTONE:
+                    catalog.hint_tombstone(key)
+                elif record.inline and record.size:
+                    good, read = self._inline(key, entry, record, op)
+                    size_bytes += read
+                    if not good:
+                        faults.append((key, entry.epoch, "inline"))
+                else:
+                    files += self._files(key, entry, record)
+            if keys >= op.keys or size_bytes >= op.inline_bytes or len(files) >= _MAX_FILES:
+                after = key
+                break
+        return drive_ops.ScrubPage(tuple(faults), tuple(files), after, keys, size_bytes), False
+
+    def _inline(
+        self, key: bytes, entry: Entry, record: rec.Record, op: drive_ops.Scrub
+    ) -> tuple[bool, int]:
+        shard = self._catalog.shard_of(key, entry)
+        index = shard_of_slot(op.slot, record.rotation, op.drives_per_node, record.n)
+        good = bool(shard) and frame.verify_inline(
+            shard, data_id=record.parts[0].data_id, shard=index
+        )
+        return good, len(shard)
+
+    def _files(
+        self, key: bytes, entry: Entry, record: rec.Record
+    ) -> list[tuple[bytes, bytes, bytes, int]]:
+        names = sorted(data_ids(record))
+        return [(key, entry.epoch, name, self._catalog.size_of(name)) for name in names]

@@ -1,0 +1,35 @@
+"""Many small verbs in one message: each is answered as if it had come alone."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
+from node.storage_engine.faults import DriveError
+
+Answer = tuple[drive_ops.Reply, bool]
+
+
+def several(small: Callable[[drive_ops.DriveOp], Answer | None], op: drive_ops.Several) -> Answer:
+    """`small` answers one; None: not here and now. A fault of the drive itself ends them all, and is raised."""
+    found: list[bytes] = []
+    waits = False
+    for data in op.verbs:
+        try:
+            one = drive_ops.decode_verb(data)
+            answer = small(one)
+            if answer is None:
+                raise DriveError(DriveFault.BAD_REQUEST, f"{type(one).__name__} travels alone")
+            reply = answer[0]
+            waits = waits or answer[1]
+        except DriveError as error:
+            if error.condemns:
+                raise
+            reply = error.reply()
+        except msgspec.MsgspecError as error:
+            reply = drive_ops.Failed(DriveFault.BAD_REQUEST, str(error))
+        found.append(drive_ops.encode(reply))
+    return drive_ops.Answers(tuple(found)), waits

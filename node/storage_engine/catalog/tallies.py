@@ -1,0 +1,187 @@
+"""How many objects a drive has of each bucket, and their bytes, kept with the registers they are counted from.
+
+Theory of operation. A key counts by its decided version, if that is an object: what is in doubt, deleted or a
+delete marker counts nothing. A register and the tally of its bucket change in one batch, so a power-off takes both
+back or neither. Drives that hold the same registers have the same tallies; what the cluster makes of them is in
+node.buckets.usage.
+
+A recount walks over all registers, a page at a time, while the drive serves: what changes behind its place is added
+to what it has found, what changes before it will be met. So it ends with the exact tallies of that moment. It is how
+a catalog from before there were tallies gets them, and one in which a row had rotted that somebody had counted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Protocol
+
+import msgspec
+
+from node.protocol import drive_ops
+from node.protocol import record as rec
+from node.protocol.drive_ops import Tally
+from node.protocol.record import NOTHING, Counted
+from node.protocol.register import Register
+from node.storage_engine.catalog import rows
+from node.storage_engine.catalog.engine import Engine
+from node.storage_engine.faults import DriveError
+
+_MAX_PAGE = 10_000
+_NONE = [0, 0, 0, 0]
+_Numbers = list[int]  # in the order of a Tally
+
+
+class _Recount:
+    """A walk under way."""
+
+    def __init__(self) -> None:
+        self.after = b""  # the last key that was counted
+        self.keys = 0
+        self.found: dict[bytes, _Numbers] = {}
+
+
+class Catalog(Protocol):
+    """Of node.storage_engine.catalog.catalog."""
+
+    engine: Engine
+    wall: Callable[[], float]
+    filling: bool
+    in_doubt: dict[bytes, dict[bytes, float]]
+
+    def get(self, row: bytes) -> bytes | None: ...
+    def put(self, row: bytes, value: bytes) -> None: ...
+    def delete(self, row: bytes) -> None: ...
+    def write_out(self) -> bool: ...
+
+
+class Tallies:
+    """The tallies of one catalog."""
+
+    def __init__(self, catalog: Catalog) -> None:
+        self._catalog = catalog
+        self._tallies: dict[bytes, _Numbers] = {}
+        self.changed: set[bytes] = set()
+        self._recount: _Recount | None = None
+        self.counted_s = 0.0
+
+    def load(self, stored: Iterator[tuple[bytes, bytes]]) -> None:
+        """`stored`: their rows. A rotten one puts all in doubt, and is written anew by the recount."""
+        rotten = False
+        for row, value in stored:
+            try:
+                self._tallies[row[1:]] = list(
+                    msgspec.structs.astuple(rows.decode_tally(row, value))
+                )
+            except DriveError:
+                self._tallies[row[1:]], rotten = [-1], True  # like no other
+        try:
+            counted = self._catalog.get(rows.ROW_COUNTED)
+            if counted is not None:
+                self.counted_s = rows.decode_since(rows.ROW_COUNTED, counted)
+        except DriveError:
+            rotten = True
+        if rotten:
+            self.doubt()
+
+    # ---- keeping ---------------------------------------------------------------------------------
+    def change(self, key: bytes, before: Counted, after: Counted) -> None:
+        """The decided version of `key` was counted as `before`, and is `after` from this batch on."""
+        if before == after:
+            return
+        place = rec.counted_in(key)
+        if place is None:
+            return
+        change = after[0] - before[0], after[1] - before[1]
+        _add(self._tallies, place, change)
+        self.changed.add(place[0])
+        if self._recount is not None and key <= self._recount.after:
+            _add(self._recount.found, place, change)
+
+    def write(self) -> None:
+        """Puts the rows of changed tallies into the batch that is being gathered."""
+        for bucket in self.changed:
+            row = rows.TALLY + bucket
+            numbers = self._tallies.get(bucket, _NONE)
+            if numbers == _NONE:
+                self._tallies.pop(bucket, None)
+                self._catalog.delete(row)
+            else:
+                self._catalog.put(row, rows.encode(row, Tally(*numbers)))
+        self.changed.clear()
+
+    def doubt(self) -> None:
+        """Something was changed that could not be read: nobody may go by the tallies until they are recounted."""
+        self._recount = None
+        self.counted_s = 0.0
+        self._catalog.delete(rows.ROW_COUNTED)
+
+    def complete(self) -> None:
+        """As of now they are what the registers say."""
+        self.counted_s = self._catalog.wall()
+        self._catalog.put(rows.ROW_COUNTED, rows.encode_since(rows.ROW_COUNTED, self.counted_s))
+
+    # ---- verbs -----------------------------------------------------------------------------------
+    def tell(self, op: drive_ops.Tallies) -> tuple[drive_ops.Reply, bool]:
+        if not self.counted_s or self._catalog.filling:
+            return drive_ops.Tallied(()), False
+        if not op.buckets:
+            total = map(sum, zip(_NONE, *self._tallies.values(), strict=True))
+            return drive_ops.Tallied((Tally(*total),)), False
+        found = (Tally(*self._tallies.get(bucket.encode(), _NONE)) for bucket in op.buckets)
+        return drive_ops.Tallied(tuple(found)), False
+
+    def recount(self, op: drive_ops.Recount) -> tuple[drive_ops.Reply, bool]:
+        catalog = self._catalog
+        catalog.write_out()
+        walk = self._recount = self._recount or _Recount()
+        cursor = catalog.engine.cursor(rows.after(rows.REGISTER))
+        cursor.seek(rows.REGISTER + (walk.after + b"\0" if walk.after else b""))
+        for _ in range(min(max(op.keys, 1), _MAX_PAGE)):
+            item = cursor.item()
+            if item is None:
+                return drive_ops.Recounted(True, walk.keys, self._finish(walk)), False
+            walk.after = item[0][1:]
+            walk.keys += 1
+            place = rec.counted_in(walk.after)
+            if place is not None:
+                _add(walk.found, place, self._held(*item))
+            cursor.next()
+        return drive_ops.Recounted(False, walk.keys), False
+
+    def _held(self, row: bytes, value: bytes) -> Counted:
+        """What a register counts; a rotten one nothing, and whoever rebuilds it doubts the tallies."""
+        try:
+            entries = rows.decode_register(row, value).entries
+            if entries and entries[0].epoch not in self._catalog.in_doubt.get(row[1:], ()):
+                return rec.counted_of(entries[0].record)
+        except (DriveError, rec.RecordError, msgspec.MsgspecError):
+            pass
+        return NOTHING
+
+    def _finish(self, walk: _Recount) -> int:
+        """-> how many buckets were tallied wrongly, if they were tallied at all."""
+        self._recount = None
+        buckets = self._tallies.keys() | walk.found.keys()
+        wrong = {b for b in buckets if self._tallies.get(b, _NONE) != walk.found.get(b, _NONE)}
+        known = bool(self.counted_s)
+        self._tallies = {bucket: found for bucket, found in walk.found.items() if any(found)}
+        self.changed |= wrong
+        self.complete()
+        return len(wrong) if known else 0
+
+
+def tallied(register: Register) -> Counted:
+    """What a register counts: only its oldest entry can be decided."""
+    if not register.entries or not register.entries[0].decided:
+        return NOTHING
+    return rec.counted_of(register.entries[0].payload.record)
+
+
+def _add(tallies: dict[bytes, _Numbers], place: tuple[bytes, bool], change: Counted) -> None:
+    bucket, older = place
+    numbers = tallies.get(bucket)
+    if numbers is None:
+        numbers = tallies[bucket] = [0, 0, 0, 0]
+    at = 2 if older else 0
+    numbers[at] += change[0]
+    numbers[at + 1] += change[1]

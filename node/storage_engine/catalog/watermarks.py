@@ -1,0 +1,131 @@
+"""How far drives had come: what this one remembers of others, and whether they vouch for this one.
+
+Theory of operation (node.cluster.vouching; checked in tests/model/watermark_model.py). RocksDB numbers the writes
+of a catalog. The number of the last one that a drive acknowledged is its watermark, and the other nodes of its set
+remember it. A catalog whose log is damaged, or that was put back from an older copy, opens without an error and
+knows less. So a drive that a new process of its node opens answers no question about keys until the node has heard
+the others.
+
+Numbers go on after such an opening, so a watermark names the opening that it belongs to. The drive keeps a list of
+its openings, and how much it knew at the end of each. It has forgotten something where the others remember an
+opening that is not in the list, or a higher number than its end. Then that is written down, and the drive never
+answers again.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+
+import msgspec
+
+from node.limits import DRIVE_OPENINGS_KEPT
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault, Watermark
+from node.protocol.watermarks import Watermarks
+from node.storage_engine.catalog import rows
+from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.engine import Engine
+from node.storage_engine.faults import DriveError
+from node.storage_engine.witness import Witness
+
+ROW_OPENINGS = rows.META + b"openings"
+ROW_WATERMARKS = rows.META + b"watermarks"
+
+_NO_OPENING = 0
+
+_encoder = msgspec.msgpack.Encoder()
+_openings = msgspec.msgpack.Decoder(tuple[tuple[int, int], ...])
+_watermarks = msgspec.msgpack.Decoder(tuple[Watermark, ...])
+
+
+class Memory:
+    """Of one open drive. Only the serving thread calls in here."""
+
+    def __init__(self, catalog: Catalog, drive_id: bytes, witness: Witness, found: int) -> None:
+        """`found`: number of the last write before this process wrote anything."""
+        self._catalog = catalog
+        self._drive_id = drive_id
+        self._witness = witness
+        self._known = Watermarks(self._stored())
+        row = catalog.get(ROW_OPENINGS)
+        before = () if row is None else _openings.decode(rows.unseal(ROW_OPENINGS, row))
+        if witness.vouched and before:  # the same opening goes on, in another process
+            self.opening = before[-1][0]
+            self._ends = dict(before[:-1])
+            return
+        self.opening = int.from_bytes(os.urandom(7), "big")
+        ended = list(before[:-1])
+        ended += [(name, found) for name, _ in before[-1:]]
+        kept = [*ended, (self.opening, found)][-DRIVE_OPENINGS_KEPT:]
+        self._ends = dict(kept[:-1])
+        catalog.put(ROW_OPENINGS, rows.seal(ROW_OPENINGS, _encoder.encode(kept)))
+        catalog.write_out()
+        catalog.engine.flush()
+
+    @property
+    def vouched(self) -> bool:
+        return self._witness.vouched
+
+    def _stored(self) -> tuple[Watermark, ...]:
+        row = self._catalog.get(ROW_WATERMARKS)
+        if row is None:
+            return ()
+        try:
+            return _watermarks.decode(rows.unseal(ROW_WATERMARKS, row))
+        except (DriveError, msgspec.MsgspecError):
+            return ()  # the other drives have theirs
+
+    def remember(self, op: drive_ops.Remember) -> tuple[drive_ops.Reply, bool]:
+        """DriveError(FORGETFUL) where this drive had come further than it knows."""
+        others = [mark for mark in op.watermarks if mark.drive != self._drive_id]
+        for mark in op.watermarks:
+            if mark.drive == self._drive_id:
+                self._judge(mark)
+        news = self._known.learn_all(others)
+        if news:
+            encoded = _encoder.encode(tuple(self._known))
+            self._catalog.put(ROW_WATERMARKS, rows.seal(ROW_WATERMARKS, encoded))
+        if op.vouch:
+            self._witness.vouch()
+        mine = Watermark(self._drive_id, self.opening, self._witness.acknowledged)
+        known = tuple(self._known) if op.tell else ()
+        return drive_ops.Remembered(self.vouched, mine, known), False
+
+    def _judge(self, mark: Watermark) -> None:
+        engine = self._catalog.engine
+        if mark.opening == self.opening:
+            return
+        knew = self._ends.get(mark.opening)
+        if knew is None and len(self._ends) >= DRIVE_OPENINGS_KEPT - 1:
+            return  # from before all that the list has
+        if knew is not None and mark.number <= knew:
+            return
+        engine.write({rows.ROW_FORGOT: rows.seal(rows.ROW_FORGOT, b"")}, {})
+        engine.flush()
+        lost = "all since its last start" if knew is None else f"{mark.number - knew} writes"
+        raise forgetful(lost, condemns=True)
+
+
+def believe(engine: Engine, marks: Iterable[Watermark]) -> None:
+    """Somebody has decided that the catalog is as good as it gets: what these say is missing counts as known."""
+    row = engine.get(ROW_OPENINGS)
+    openings = () if row is None else _openings.decode(rows.unseal(ROW_OPENINGS, row))
+    ends = dict(openings[:-1]) | {name: engine.sequence() for name, _ in openings[-1:]}
+    for mark in marks:
+        ends[mark.opening] = max(mark.number, ends.get(mark.opening, 0))
+    kept = [*ends.items(), (_NO_OPENING, 0)][-DRIVE_OPENINGS_KEPT:]  # the last one has not ended
+    engine.write(
+        {rows.ROW_FORGOT: None, ROW_OPENINGS: rows.seal(ROW_OPENINGS, _encoder.encode(kept))}, {}
+    )
+    engine.flush()
+
+
+def forgetful(lost: str = "writes", *, condemns: bool = False) -> DriveError:
+    """Of a drive that has lost what it acknowledged: its next answer could contradict an earlier one."""
+    return DriveError(
+        DriveFault.FORGETFUL,
+        f"it has forgotten what it had acknowledged ({lost}): its log is damaged, an older copy lies there, or the "
+        "device loses what it reports as synced. It is made a new drive as soon as the others of its set can fill it",
+        condemns=condemns,
+    )

@@ -1,0 +1,251 @@
+"""The loop of a drive process: one read takes all frames that wait, one batch takes all they change.
+
+    frame  := length (u32, big endian, of what follows) call (u32) drive id (16 bytes) verb
+    answer := length (u32, big endian, of what follows) call (u32) reply
+
+A frame is addressed to a drive id, so that a message meant for the drive that was here before is
+refused. The zero id is good enough for FormatRead, FormatWrite and Check: whoever asks does not know
+the id yet. The process ends when its socket does.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import mmap
+import os
+import socket
+import threading
+from collections.abc import Iterable, Sequence
+
+import msgspec
+
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
+from node.storage_engine import layout
+from node.storage_engine.catalog.engine import Engine
+from node.storage_engine.catalog.syncer import Encoded
+from node.storage_engine.catalog.watermarks import believe
+from node.storage_engine.faults import DriveError
+from node.storage_engine.inbox import HEAD, Inbox, Message
+from node.storage_engine.store import DriveOptions, Outlet, Store
+from node.storage_engine.witness import Witness
+
+DRIVE_ID_BYTES = 16
+NO_DRIVE = bytes(DRIVE_ID_BYTES)
+_OF_THE_DIRECTORY = frozenset(
+    {drive_ops.FormatRead, drive_ops.FormatWrite, drive_ops.Retire, drive_ops.Believe}
+)
+_CLOSE_S = 2.0
+_DAMAGED = frozenset({DriveFault.CORRUPT, DriveFault.FORGETFUL})
+
+
+class Server:
+    """Serves one drive over one socket: by `run`, or by `try_open`, `take` and `close` in another loop."""
+
+    def __init__(
+        self,
+        options: DriveOptions,
+        connection: socket.socket,
+        arena: mmap.mmap,
+        witness: Witness | None = None,
+    ) -> None:
+        self._options = options
+        self._socket = connection
+        self._arena = arena
+        self._witness = witness or Witness()
+        self._sending = threading.Lock()
+        self._outlet = Outlet(self._send, self._condemn)
+        self.store: Store | None = None
+        self._closed: DriveError = DriveError(DriveFault.UNFORMATTED)  # why there is no store
+        self.condemned: DriveError | None = None
+
+    def run(self) -> None:
+        """Until the other end is closed."""
+        self.try_open()
+        inbox = Inbox(self._socket, DRIVE_ID_BYTES)
+        with contextlib.suppress(EOFError, ConnectionError):
+            while True:
+                self.take(inbox.receive())
+        self.close()
+
+    def close(self) -> None:
+        """The node is gone: everything that is written is kept."""
+        if self.store is not None and self.condemned is None:
+            self.store.close(_CLOSE_S)
+
+    # ---- frames ------------------------------------------------------------------------------------
+    def take(self, frames: Iterable[Message]) -> None:
+        """One batch. Nothing keeps a view of the frames beyond it."""
+        now: list[Encoded] = []
+        waiting: list[Encoded] = []
+        for call, frame in frames:
+            waits = False
+            try:
+                op = drive_ops.decode_verb(frame[DRIVE_ID_BYTES:])
+                drive_id, store = frame[:DRIVE_ID_BYTES].tobytes(), self.store
+                answer = None
+                if store is not None and drive_id == store.drive_id and self.condemned is None:
+                    answer = store.small(op)
+                if answer is not None:
+                    reply, waits = answer
+                elif (other := self._other(call, drive_id, op)) is not None:
+                    reply = other
+                else:
+                    continue
+            except DriveError as error:
+                if error.condemns:
+                    self._condemn(error)
+                reply = error.reply()
+            except msgspec.MsgspecError as error:
+                reply = drive_ops.Failed(DriveFault.BAD_REQUEST, str(error))
+            (waiting if waits else now).append((call, drive_ops.encode(reply)))
+        if self.store is not None and self.condemned is None:
+            try:
+                self.store.end_batch(waiting, now)
+            except DriveError as error:
+                self._condemn(error)
+        if self.condemned is not None:
+            # Nothing of a batch that may not have been written is acknowledged.
+            failed = drive_ops.encode(drive_ops.Failed(self._verdict(), self.condemned.detail))
+            now = [(call, failed) for call, _ in (*now, *waiting)]
+        if now:
+            self._send(now)
+
+    def _other(self, call: int, drive_id: bytes, op: drive_ops.DriveOp) -> drive_ops.Reply | None:
+        """What is not for the catalog of an open drive. None: it answers for itself."""
+        if self.condemned is not None and not isinstance(op, drive_ops.Retire | drive_ops.Believe):
+            raise DriveError(self._verdict(), self.condemned.detail)
+        if self.store is None and isinstance(op, drive_ops.Check | drive_ops.FormatRead):
+            self.try_open()
+        store = self.store
+        if store is None or type(op) in _OF_THE_DIRECTORY:
+            return self._without_store(drive_id, op)
+        if drive_id != store.drive_id and not (
+            drive_id == NO_DRIVE and isinstance(op, drive_ops.Check)
+        ):
+            raise DriveError(
+                DriveFault.WRONG_DRIVE, f"this is {store.drive_id.hex()}, not {drive_id.hex()}"
+            )
+        store.large(call, op)
+        return None
+
+    def _send(self, answers: Sequence[Encoded]) -> None:
+        parts: list[bytes] = []
+        for call, reply in answers:
+            parts += HEAD.pack(len(reply) + 4, call), reply
+        data = b"".join(parts)
+        try:
+            with self._sending:
+                self._socket.sendall(data)
+        except OSError:
+            return  # the node is gone; the serving thread sees that, too
+
+    def _condemn(self, error: DriveError) -> None:
+        if self.condemned is None:
+            self.condemned = error
+            self._witness.doubt()
+
+    def _verdict(self) -> DriveFault:
+        """What a condemned drive answers. One with a damaged catalog is not opened again: it would soon end so."""
+        damaged = self.condemned is not None and self.condemned.fault in _DAMAGED
+        return self.condemned.fault if self.condemned and damaged else DriveFault.CONDEMNED
+
+    def _let_go_of_damaged(self) -> None:
+        """A drive that is served with a damaged catalog is closed, so that it can be made a new one."""
+        damage = self.condemned if self._verdict() in _DAMAGED else None
+        if self.store is None or (damage := damage or self.store.damage) is None:
+            return
+        store, self.store = self.store, None
+        self._closed, self.condemned = damage, None
+        with contextlib.suppress(DriveError):  # it is damaged
+            store.close(_CLOSE_S)
+
+    # ---- before there is a store -------------------------------------------------------------------
+    def try_open(self, *, fresh: bool = False) -> None:
+        """Opens the drive if it is formatted; else notes why not. Tried again by the verbs below."""
+        try:
+            data = layout.read_format(self._options.path)
+            if not data:
+                raise DriveError(DriveFault.UNFORMATTED)
+            drive_id = layout.drive_id_of(data)
+            layout.check_version(data)
+            self.store = Store(
+                self._options,
+                drive_id,
+                self._arena,
+                self._outlet,
+                self._witness,
+                new_cluster=not layout.is_formed(data),
+                fresh=fresh or not layout.is_formed(data),
+            )
+        except DriveError as error:
+            self._closed = error
+
+    def _without_store(self, drive_id: bytes, op: object) -> drive_ops.Reply:
+        match op:
+            case drive_ops.FormatRead():
+                return drive_ops.Blob(layout.read_format(self._options.path))
+            case drive_ops.FormatWrite():
+                return self._format(drive_id, op.data)
+            case drive_ops.Retire():
+                self._let_go_of_damaged()
+                if self.store is not None or self._closed.fault not in _DAMAGED:
+                    why = "it can be opened" if self.store is not None else str(self._closed)
+                    raise DriveError(DriveFault.BAD_REQUEST, f"not a damaged drive: {why}")
+                layout.retire(self._options.path)
+                self._closed = DriveError(DriveFault.UNFORMATTED)
+                return drive_ops.Done()
+            case drive_ops.Believe():
+                return self._believe(op)
+            case drive_ops.Check() if drive_id == NO_DRIVE and self._unformatted():
+                # Nothing is written where a cluster has not been formed.
+                space = layout.Space(self._options.path, self._options.reserve)
+                total, free = space.refresh()
+                return drive_ops.Usage(
+                    total, free, 0, 0, 0, 0.0, reserve_bytes=space.reserve_bytes, formatted=False
+                )
+        raise self._closed
+
+    def _believe(self, op: drive_ops.Believe) -> drive_ops.Reply:
+        self._let_go_of_damaged()
+        is_open = self.store is not None
+        if is_open or self._closed.fault is not DriveFault.FORGETFUL:
+            raise DriveError(DriveFault.BAD_REQUEST, "this drive has forgotten nothing")
+        engine = Engine(os.path.join(self._options.path, layout.CATALOG))
+        try:
+            believe(engine, op.watermarks)
+        finally:
+            engine.close()
+        self._witness.meet(NO_DRIVE, empty=True)  # what it remembers is not to count either
+        self._closed = DriveError(DriveFault.UNFORMATTED)
+        self.try_open()
+        if self.store is None:
+            raise self._closed
+        return drive_ops.Done()
+
+    def _unformatted(self) -> bool:
+        return self._closed.fault is DriveFault.UNFORMATTED
+
+    def _format(self, drive_id: bytes, data: bytes) -> drive_ops.Reply:
+        path = self._options.path
+        wanted = layout.drive_id_of(data)
+        if drive_id not in (NO_DRIVE, wanted):
+            raise DriveError(DriveFault.WRONG_DRIVE, "format.json is for another drive id")
+        there = layout.read_format(path)
+        if there and layout.drive_id_of(there) != wanted:
+            raise DriveError(
+                DriveFault.WRONG_DRIVE, f"this is {layout.drive_id_of(there).hex()} already"
+            )
+        if self.store is not None and self.store.drive_id != wanted:
+            # The directory was emptied under a store that has not noticed yet. Whatever its catalog says at
+            # the end is about files that are no more.
+            gone, self.store = self.store, None
+            with contextlib.suppress(Exception):
+                gone.close(_CLOSE_S)
+        if there != data:
+            layout.write_format(path, data)
+        if self.store is None:
+            self.try_open(fresh=not there)
+        if self.store is None:
+            raise self._closed
+        return drive_ops.Done()

@@ -1,0 +1,495 @@
+"""Shard files: shards/<first two hex digits>/<data id in hex>.
+
+Theory of operation. A file is created at its final name and written in place; it means nothing until
+StageSync has synced it, its directory and its stage row. A file that a record already refers to is
+rebuilt beside itself (".new") and swapped in by StageSync. The verbs of one open file run strictly in
+order, each file's on any one of a few threads, so that small verbs do not wait for the device. One of them that fails
+ends the file. Files without an owner after an unclean shutdown are moved to quarantine/, and dropped after a day.
+
+While reads or writes of frames are quick, as to and from the page cache, handing one over costs more than doing it:
+then the serving thread does one of each batch by itself. One that was slow gives the next ones to the threads.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import mmap
+import os
+import queue
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Mapping
+
+from erasure.errors import ShardHeaderError
+from erasure.frame import HEADER_BYTES, ShardHeader
+from node import limits
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
+from node.storage_engine import layout
+from node.storage_engine.door import ARENA_SHIFT
+from node.storage_engine.faults import DriveError, of_os_error
+from node.storage_engine.shards.direct import DirectFile
+from node.storage_engine.shards.vectors import read_all, write_all
+from node.storage_engine.shards.writeback import start_writing
+
+REBUILD_SUFFIX = ".new"
+_WEIGHT = 1 / 16  # of one frame in the smoothed time
+_NO_ARENA = memoryview(b"")
+Finish = Callable[[drive_ops.Reply | DriveError], None]
+Operation = Callable[[], None]
+
+
+class Stage:
+    """One shard file being written. `operations` run one after the other."""
+
+    __slots__ = (
+        "broken",
+        "data_id",
+        "descriptor",
+        "direct",
+        "idle_since",
+        "operations",
+        "path",
+        "running",
+        "started",
+        "target",
+        "written",
+    )
+
+    def __init__(self, data_id: bytes, target: str, *, rebuild: bool) -> None:
+        self.data_id = data_id
+        self.target = target
+        self.path = target + REBUILD_SUFFIX if rebuild else target
+        self.descriptor = -1
+        self.direct: DirectFile | None = None  # while it is written past the page cache
+        self.operations: deque[tuple[Callable[[Stage], drive_ops.Reply], Finish]] = deque()
+        self.running = False
+        self.broken: DriveError | None = None
+        self.idle_since = time.monotonic()
+        self.started = 0  # bytes that were told to go to the device already
+        self.written = [(0, 0)]  # runs of bytes since it was begun, ascending
+
+    def wrote(self, begin: int, end: int) -> None:
+        """Notes a run of bytes. Writers go from the front to the back, so there is hardly ever more than one."""
+        if begin == self.written[-1][1]:
+            self.written[-1] = (self.written[-1][0], end)
+            return
+        first, *others = sorted((*self.written, (begin, end)))
+        self.written = [first]
+        for run in others:
+            last = self.written[-1]
+            if run[0] <= last[1]:
+                self.written[-1] = (last[0], max(last[1], run[1]))
+            else:
+                self.written.append(run)
+
+    def leave_direct(self) -> None:
+        """What did not fill a block, and all that follows, goes through the page cache. OSError."""
+        if self.direct is not None:
+            write_all(self.descriptor, [memoryview(self.direct.rest)], self.direct.offset)
+            self.close_direct()
+
+    def close_direct(self) -> None:
+        direct, self.direct = self.direct, None
+        if direct is not None:
+            direct.close()
+
+
+class _Timing:
+    """How long reads or writes of frames take lately."""
+
+    def __init__(self) -> None:
+        self._smoothed_s = 2 * limits.DRIVE_FRAME_HERE_S  # nothing is known yet
+        self.is_quick = False
+
+    def note(self, began: float) -> None:
+        self._smoothed_s += (time.monotonic() - began - self._smoothed_s) * _WEIGHT
+        self.is_quick = self._smoothed_s < limits.DRIVE_FRAME_HERE_S
+
+
+class Files:
+    """The shard files of one drive. Verbs return at once; `finish` is called on any thread."""
+
+    def __init__(
+        self,
+        path: str,
+        arena: mmap.mmap,
+        space: layout.Space,
+        *,
+        relaxed: bool,
+        direct_block_bytes: int = 0,
+    ) -> None:
+        """`direct_block_bytes`: of node.storage_engine.shards.direct; 0: all files go through the page cache."""
+        self._path = path
+        self._quarantine = os.path.join(path, layout.QUARANTINE)
+        self._arena = memoryview(arena)
+        self.arenas: Mapping[int, memoryview] = {}  # of the node's workers, by their numbers
+        self._space = space
+        self._relaxed = relaxed
+        self._direct_block_bytes = direct_block_bytes
+        self._lock = threading.Lock()
+        self._stages: dict[bytes, Stage] = {}
+        self.seen: set[bytes] | None = None  # ids opened while a sweep runs: not its business
+        self.new_batch = True  # the serving thread has moved no frame in this one
+        self._reads, self._writes = _Timing(), _Timing()
+        self._leaving: set[bytes] = set()
+        self._jobs: queue.SimpleQueue[Operation] = queue.SimpleQueue()
+        for number in range(limits.DRIVE_FILE_THREADS):
+            threading.Thread(target=self._work, name=f"files-{number}", daemon=True).start()
+
+    # ---- staging ---------------------------------------------------------------------------------
+    def open(
+        self, op: drive_ops.StageOpen, *, referenced: bool, staged: bool, finish: Finish
+    ) -> None:
+        """`referenced`: a record names the file, so it is rebuilt; `staged`: it is whole, only unnamed."""
+        target = self.path_of(op.data_id)
+        with self._lock:
+            known = self._stages.get(op.data_id)
+            if known is None and len(self._stages) >= limits.DRIVE_OPEN_STAGES:
+                finish(DriveError(DriveFault.BAD_REQUEST, "too many shard files are being written"))
+                return
+            stage = known or Stage(op.data_id, target, rebuild=referenced or staged)
+            self._stages[op.data_id] = stage
+            if self.seen is not None:
+                self.seen.add(op.data_id)
+        self._queue(stage, lambda s: self._open(s, op.header), finish)
+
+    def write(self, op: drive_ops.StageWrite, finish: Finish) -> None:
+        known = self._stages.get(op.data_id)
+        # Who starts the write-back may wait for the device.
+        is_quick = self._writes.is_quick and known is not None and not self._is_behind(known, op)
+        self._on_stage(op.data_id, lambda stage: self._write(stage, op), finish, is_quick)
+
+    def _is_behind(self, stage: Stage, op: drive_ops.StageWrite) -> bool:
+        gathered = op.offset + op.length - stage.started
+        cached = stage.direct is None and not self._relaxed
+        return cached and gathered >= limits.DRIVE_WRITE_BEHIND_BYTES
+
+    def sync(self, op: drive_ops.StageSync, whole: Callable[[], None], finish: Finish) -> None:
+        """`whole` is called on the file thread once the file and its directory are durable."""
+        self._on_stage(op.data_id, lambda stage: self._sync(stage, op.size, whole), finish)
+
+    def drop(self, data_id: bytes, finish: Finish) -> bool:
+        """Ends a file being written and removes it; False when it is not being written."""
+        with self._lock:
+            stage = self._stages.get(data_id)
+        if stage is None:
+            return False
+        self._queue(stage, self._drop, finish)
+        return True
+
+    def idle(self, idle_s: float) -> list[bytes]:
+        """Files being written that nobody has written to for so long."""
+        now = time.monotonic()
+        with self._lock:
+            return [d for d, s in self._stages.items() if now - s.idle_since > idle_s]
+
+    def open_count(self) -> int:
+        with self._lock:
+            return len(self._stages)
+
+    def being_written(self, data_id: bytes) -> bool:
+        with self._lock:
+            return data_id in self._stages
+
+    # ---- reading ---------------------------------------------------------------------------------
+    def read(self, op: drive_ops.ShardRead, finish: Finish) -> None:
+        self._job(lambda: self._read(op), finish, self._reads.is_quick)
+
+    def check(self, op: drive_ops.ShardCheck, finish: Finish) -> None:
+        self._job(lambda: self._check(op), finish)
+
+    def salvage(self, op: drive_ops.ShardCheck, whole: Callable[[], None], finish: Finish) -> None:
+        """Takes back a file that lay here before the drive was made a new one, if every block of it is right."""
+        self._job(lambda: self._salvage(op, whole), finish)
+
+    def run(self, work: Callable[[], drive_ops.Reply], finish: Finish) -> None:
+        """Some other work on a file, on one of the threads."""
+        self._job(work, finish)
+
+    def scan(self, op: drive_ops.ShardScan, finish: Finish) -> None:
+        self._job(lambda: self._scan(op), finish)
+
+    def unlink(self, data_id: bytes) -> None:
+        """Removes a file that nothing refers to; called after that is durable. Never fails: a sweep finds it."""
+        if not self.being_written(data_id):
+            self._leaving.add(data_id)
+            self._jobs.put(lambda: self._leave(data_id))
+
+    def leaving(self) -> tuple[bytes, ...]:
+        """Those whose removal is still in the queue behind other work."""
+        return tuple(self._leaving)
+
+    def remove(self, data_id: bytes) -> None:
+        """The same here and now."""
+        self._remove(self.path_of(data_id))
+
+    def path_of(self, data_id: bytes) -> str:
+        return layout.shard_file(self._path, data_id)
+
+    # ---- threads ---------------------------------------------------------------------------------
+    def _work(self) -> None:
+        while True:
+            self._jobs.get()()
+
+    def _start(self, job: Operation, is_quick: bool) -> None:
+        if is_quick and self.new_batch:
+            self.new_batch = False
+            job()
+        else:
+            self._jobs.put(job)
+
+    def _job(
+        self, work: Callable[[], drive_ops.Reply], finish: Finish, is_quick: bool = False
+    ) -> None:
+        def run() -> None:
+            try:
+                result: drive_ops.Reply | DriveError = work()
+            except DriveError as error:
+                result = error
+            finish(result)
+
+        self._start(run, is_quick)
+
+    def _on_stage(
+        self,
+        data_id: bytes,
+        work: Callable[[Stage], drive_ops.Reply],
+        finish: Finish,
+        is_quick: bool = False,
+    ) -> None:
+        with self._lock:
+            stage = self._stages.get(data_id)
+        if stage is None:
+            finish(DriveError(DriveFault.NOT_FOUND, f"{data_id.hex()} is not being written"))
+        else:
+            self._queue(stage, work, finish, is_quick)
+
+    def _queue(
+        self,
+        stage: Stage,
+        work: Callable[[Stage], drive_ops.Reply],
+        finish: Finish,
+        is_quick: bool = False,
+    ) -> None:
+        with self._lock:
+            stage.operations.append((work, finish))
+            stage.idle_since = time.monotonic()
+            if stage.running:
+                return
+            stage.running = True
+        self._start(lambda: self._run_stage(stage), is_quick)
+
+    def _run_stage(self, stage: Stage) -> None:
+        while True:
+            with self._lock:
+                if not stage.operations:
+                    stage.running = False
+                    return
+                work, finish = stage.operations.popleft()
+            try:
+                result: drive_ops.Reply | DriveError = work(stage)
+            except DriveError as error:
+                stage.broken = result = error
+                if not error.condemns:  # else the next start sweeps
+                    self._drop(stage)  # who wrote it leaves this drive out, and drops nothing
+            finish(result)
+
+    # ---- on a file thread ------------------------------------------------------------------------
+    def _open(self, stage: Stage, header: bytes) -> drive_ops.Reply:
+        self._space.need(len(header))
+        with self._lock:  # an open that overtook the end of a drop takes its place again
+            self._stages.setdefault(stage.data_id, stage)
+        try:
+            if stage.descriptor < 0:
+                flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC
+                stage.descriptor = os.open(stage.path, flags, 0o600)
+            stage.close_direct()
+            os.ftruncate(stage.descriptor, 0)
+            stage.started = 0
+            stage.written = [(0, len(header))]
+            stage.direct = self._direct(stage.path, header)
+            if stage.direct is None:
+                write_all(stage.descriptor, [memoryview(header)], 0)
+        except OSError as error:
+            raise of_os_error(error, "creating a shard file", writing=True) from error
+        stage.broken = None
+        return drive_ops.Done()
+
+    def _direct(self, path: str, header: bytes) -> DirectFile | None:
+        """For a file that is long by its header, where the file system agrees."""
+        if self._direct_block_bytes and len(header) == HEADER_BYTES:
+            with contextlib.suppress(ShardHeaderError, OSError):
+                size = ShardHeader.decode(header).layout.shard_file_bytes
+                if size >= limits.DRIVE_DIRECT_FILE_BYTES:
+                    return DirectFile(path, size, header, self._direct_block_bytes)
+        return None
+
+    def _write(self, stage: Stage, op: drive_ops.StageWrite) -> drive_ops.Reply:
+        if stage.broken is not None or stage.descriptor < 0:
+            raise stage.broken or DriveError(DriveFault.NOT_FOUND, "the file was dropped")
+        view = self._slab(op.arena_offset, op.length)
+        self._space.need(op.length)
+        began = time.monotonic()
+        try:
+            direct = stage.direct
+            if direct is not None and not self._space.tight():
+                direct.allocate(op.offset + op.length)
+            if direct is None or not direct.append(view, op.offset, op.arena_offset):
+                stage.leave_direct()
+                write_all(stage.descriptor, [view], op.offset)
+        except OSError as error:
+            raise of_os_error(error, "writing a shard file", writing=True) from error
+        end = op.offset + op.length
+        stage.wrote(op.offset, end)
+        if self._is_behind(stage, op):
+            start_writing(stage.descriptor, stage.started, end - stage.started)
+            stage.started = end
+        self._writes.note(began)
+        return drive_ops.Done()
+
+    def _sync(self, stage: Stage, size: int, whole: Callable[[], None]) -> drive_ops.Reply:
+        if stage.broken is not None or stage.descriptor < 0:
+            raise stage.broken or DriveError(DriveFault.NOT_FOUND, "the file was dropped")
+        if stage.written != [(0, size)]:
+            # Two nodes may repair one object, and the later one has begun the file anew: it goes on with it.
+            there = ", ".join(f"{begin} to {end}" for begin, end in stage.written)
+            return drive_ops.Failed(
+                DriveFault.BAD_REQUEST, f"the file has bytes {there}, not the {size} announced"
+            )
+        try:
+            stage.leave_direct()
+            if not self._relaxed:
+                os.fsync(stage.descriptor)
+            if stage.path != stage.target:
+                self._set_aside(stage.target)
+                os.rename(stage.path, stage.target)
+            if not self._relaxed:
+                layout.sync_directory(os.path.dirname(stage.target))
+        except OSError as error:
+            raise of_os_error(error, "syncing a shard file", writing=True) from error
+        whole()
+        self._end(stage)
+        return drive_ops.Done()
+
+    def _drop(self, stage: Stage) -> drive_ops.Reply:
+        if stage.descriptor >= 0:
+            self._remove(stage.path)
+        self._end(stage)
+        return drive_ops.Done()
+
+    def _end(self, stage: Stage) -> None:
+        stage.close_direct()
+        descriptor, stage.descriptor = stage.descriptor, -1
+        with self._lock:
+            if self._stages.get(stage.data_id) is stage:
+                del self._stages[stage.data_id]
+        if descriptor >= 0:
+            with contextlib.suppress(OSError):  # synced or given up: nothing hangs on the close
+                os.close(descriptor)
+
+    def _read(self, op: drive_ops.ShardRead) -> drive_ops.Reply:
+        runs = ((op.length, op.arena_offset), *op.more)
+        views = [self._slab(arena_offset, length) for length, arena_offset in runs]
+        began = time.monotonic()
+        try:
+            descriptor = os.open(self.path_of(op.data_id), os.O_RDONLY | os.O_CLOEXEC)
+            try:
+                done = read_all(descriptor, views, op.offset)
+            finally:
+                os.close(descriptor)
+        except OSError as error:
+            raise of_os_error(error, f"shard file {op.data_id.hex()}", writing=False) from error
+        self._reads.note(began)
+        return drive_ops.Count(done)
+
+    def _salvage(self, op: drive_ops.ShardCheck, whole: Callable[[], None]) -> drive_ops.Reply:
+        target = self.path_of(op.data_id)
+        retired = layout.shard_file(os.path.join(self._path, layout.RETIRED), op.data_id)
+        try:
+            descriptor = os.open(retired, os.O_RDONLY | os.O_CLOEXEC)
+        except OSError as error:
+            detail = f"{op.data_id.hex()} is not stored here"
+            raise DriveError(DriveFault.NOT_FOUND, detail) from error
+        try:
+            if not self._relaxed:  # nobody knows whether it ever was
+                os.fsync(descriptor)
+        except OSError as error:
+            raise of_os_error(error, "syncing a shard file", writing=True) from error
+        finally:
+            os.close(descriptor)
+        found = self._check(op, retired)
+        try:
+            os.rename(retired, target)
+            if not self._relaxed:
+                layout.sync_directory(os.path.dirname(target))
+        except OSError as error:
+            raise of_os_error(error, "taking back a shard file", writing=True) from error
+        whole()
+        return found
+
+    def _check(self, op: drive_ops.ShardCheck, path: str = "") -> drive_ops.Reply:
+        from node.storage_engine.shards.whole import check_blocks
+
+        try:
+            descriptor = os.open(path or self.path_of(op.data_id), os.O_RDONLY | os.O_CLOEXEC)
+            try:
+                found = os.fstat(descriptor).st_size
+                if found != op.size:
+                    raise DriveError(
+                        DriveFault.CORRUPT, f"{op.data_id.hex()}: {found} bytes of {op.size}"
+                    )
+                if op.deep:
+                    check_blocks(descriptor, op.data_id)
+            finally:
+                os.close(descriptor)
+        except OSError as error:
+            raise of_os_error(error, f"shard file {op.data_id.hex()}", writing=False) from error
+        return drive_ops.Count(found)
+
+    def _scan(self, op: drive_ops.ShardScan) -> drive_ops.Reply:
+        from node.storage_engine.shards.whole import scan_blocks
+
+        try:
+            descriptor = os.open(self.path_of(op.data_id), os.O_RDONLY | os.O_CLOEXEC)
+            try:
+                found = os.fstat(descriptor).st_size
+                if op.size and found != op.size:
+                    raise DriveError(
+                        DriveFault.CORRUPT, f"{op.data_id.hex()}: {found} bytes of {op.size}"
+                    )
+                following, read = scan_blocks(descriptor, op.data_id, op.block, op.max_bytes)
+            finally:
+                os.close(descriptor)
+        except OSError as error:
+            raise of_os_error(error, f"shard file {op.data_id.hex()}", writing=False) from error
+        return drive_ops.ShardScanned(following, read)
+
+    def _set_aside(self, target: str) -> None:
+        """The file that a rebuilt one replaces goes to quarantine, not away, unless room is short."""
+        aside = os.path.join(self._quarantine, os.path.basename(target))
+        with contextlib.suppress(OSError):  # there is none, or no links here: the rebuild goes on
+            if self._space.tight():
+                return
+            with contextlib.suppress(FileNotFoundError):
+                os.unlink(aside)
+            os.link(target, aside)
+            os.utime(aside)
+
+    def _slab(self, offset: int, length: int) -> memoryview:
+        arena = self._arena
+        if offset >> ARENA_SHIFT:
+            arena = self.arenas.get(offset >> ARENA_SHIFT, _NO_ARENA)
+            offset &= (1 << ARENA_SHIFT) - 1
+        if offset < 0 or length < 0 or offset + length > len(arena):
+            raise DriveError(DriveFault.BAD_REQUEST, "outside of the arena")
+        return arena[offset : offset + length]
+
+    def _leave(self, data_id: bytes) -> None:
+        self._remove(self.path_of(data_id))
+        self._leaving.discard(data_id)
+
+    def _remove(self, path: str) -> None:
+        with contextlib.suppress(OSError):  # what stays is found by the sweep
+            os.unlink(path)

@@ -1,0 +1,189 @@
+"""A drive that the workers of its node use, too: each over a connection and with an arena of its own.
+
+Theory of operation. The node hands a worker's connection and arena in through a door, one letter for each. Calls of
+all callers meet in the one serving thread, so the drive is the same to all of them; a call's upper bits say whose it
+is, and so do the upper bits of an offset in an arena. When a worker is gone, so is its connection; its arena stays
+mapped until the last call that may still use it has ended, and nobody else is ever given that memory.
+
+A check of the drive writes and reads back, so there is one at a time: who asks meanwhile gets its answer, too.
+
+A worker that takes no answers for _PATIENCE_S is cut off: others wait behind it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import mmap
+import os
+import selectors
+import socket
+import struct
+import threading
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+
+import msgspec
+
+from node.protocol import drive_ops
+from node.storage_engine.catalog.syncer import Encoded
+from node.storage_engine.door import LETTER
+from node.storage_engine.inbox import HEAD, Inbox, Message
+from node.storage_engine.serve import DRIVE_ID_BYTES, Server
+from node.storage_engine.store import DriveOptions
+from node.storage_engine.witness import Witness
+
+_CALL_BITS = 32
+_CALL = (1 << _CALL_BITS) - 1
+_PATIENCE_S = 0.5
+_CHECK = int(drive_ops.Check.__struct_config__.tag)  # type: ignore[arg-type]
+_STAGES = frozenset(
+    int(op.__struct_config__.tag)  # type: ignore[arg-type]
+    for op in (drive_ops.StageOpen, drive_ops.StageSync, drive_ops.StageDrop)
+)
+
+
+class _Caller:
+    """A worker, or the node's own process (number 0)."""
+
+    def __init__(self, number: int, connection: socket.socket) -> None:
+        self.number = number
+        self.connection = connection
+        self.inbox = Inbox(connection, DRIVE_ID_BYTES)
+        self.sending = threading.Lock()
+
+
+class SharedServer(Server):
+    """Serves one drive to its node and the node's workers. It ends when the node's connection does."""
+
+    def __init__(
+        self,
+        options: DriveOptions,
+        connection: socket.socket,
+        arena: mmap.mmap,
+        witness: Witness,
+        door: socket.socket,
+    ) -> None:
+        super().__init__(options, connection, arena, witness)
+        self._door = door
+        self._node = _Caller(0, connection)
+        self._callers = {0: self._node}
+        self._arenas: dict[int, memoryview] = {}
+        self._checks: dict[
+            bytes, list[int]
+        ] = {}  # by the drive id that is meant: who waits, the first one asked
+        self._checking = threading.Lock()
+        self._unfinished: defaultdict[int, set[bytes]] = defaultdict(
+            set
+        )  # shard files, by whose they are
+
+    def run(self) -> None:
+        self.try_open()
+        with selectors.DefaultSelector() as waiting:
+            waiting.register(self._node.connection, selectors.EVENT_READ, self._node)
+            waiting.register(self._door, selectors.EVENT_READ)
+            while 0 in self._callers:
+                for key, _ in waiting.select():
+                    if key.data is None:
+                        self._let_in(waiting)
+                    elif not self._hear(key.data):
+                        waiting.unregister(key.data.connection)
+                        self._let_go(key.data)
+        self.close()
+
+    def _let_in(self, waiting: selectors.BaseSelector) -> None:
+        try:
+            data, descriptors, _, _ = socket.recv_fds(self._door, LETTER.size, 2)
+        except OSError:
+            return
+        if len(data) != LETTER.size or len(descriptors) != 2:
+            if not data:  # the node is gone
+                waiting.unregister(self._door)
+            return
+        number, arena_bytes = LETTER.unpack(data)
+        caller = _Caller(number, socket.socket(fileno=descriptors[0]))
+        # An answer that finds no room for so long is an error, where Python alone would wait for ever.
+        bound = struct.pack("ll", 0, int(_PATIENCE_S * 1e6))
+        caller.connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, bound)
+        self._arenas[number] = memoryview(mmap.mmap(descriptors[1], arena_bytes))
+        os.close(descriptors[1])
+        self._callers[number] = caller
+        waiting.register(caller.connection, selectors.EVENT_READ, caller)
+
+    def _hear(self, caller: _Caller) -> bool:
+        """Takes what has come from a caller; False: it is gone."""
+        try:
+            frames = caller.inbox.receive()
+        except (OSError, EOFError):
+            return False
+        self.take(self._of(caller.number, frames))
+        return True
+
+    def _let_go(self, caller: _Caller) -> None:
+        del self._callers[caller.number]
+        self._arenas.pop(caller.number, None)
+        with caller.sending:
+            caller.connection.close()
+        for data_id in self._unfinished.pop(caller.number, ()):
+            if self.store is not None:
+                self.store.files.drop(data_id, lambda _: None)
+
+    # ---- what differs from a drive with one caller -------------------------------------------------
+    def _of(self, caller: int, frames: list[Message]) -> Iterator[Message]:
+        """A caller's frames as the drive takes them."""
+        for call, frame in frames:
+            whole = caller << _CALL_BITS | call
+            tag = frame[DRIVE_ID_BYTES + 1] if len(frame) > DRIVE_ID_BYTES + 1 else None
+            if tag == _CHECK:
+                with self._checking:
+                    waiting = self._checks.setdefault(frame[:DRIVE_ID_BYTES].tobytes(), [])
+                    waiting.append(whole)
+                    if len(waiting) > 1:
+                        continue
+            elif caller and tag in _STAGES:
+                self._note_stage(caller, frame[DRIVE_ID_BYTES:])
+            yield whole, frame
+
+    def _note_stage(self, caller: int, payload: memoryview) -> None:
+        """Who ends in the middle of an upload tells nobody to drop it."""
+        try:
+            op = drive_ops.decode_verb(payload)
+        except msgspec.MsgspecError:
+            return  # it is answered
+        if isinstance(op, drive_ops.StageOpen):
+            self._unfinished[caller].add(op.data_id)
+        elif isinstance(op, drive_ops.StageSync | drive_ops.StageDrop):
+            self._unfinished[caller].discard(op.data_id)
+
+    def _also(self, answers: Sequence[Encoded]) -> list[Encoded]:
+        """The same for those who wait for a check that was answered."""
+        found: list[Encoded] = []
+        with self._checking:
+            for drive_id, (first, *others) in list(self._checks.items()):
+                for call, reply in answers:
+                    if call == first:
+                        del self._checks[drive_id]
+                        found += [(other, reply) for other in others]
+        return found
+
+    def _send(self, answers: Sequence[Encoded]) -> None:
+        by_caller: defaultdict[int, list[Encoded]] = defaultdict(list)
+        for call, reply in (*answers, *self._also(answers)) if self._checks else answers:
+            by_caller[call >> _CALL_BITS].append((call & _CALL, reply))
+        for number, mine in by_caller.items():
+            caller = self._callers.get(number)
+            if caller is None:
+                continue  # it is gone
+            parts = [
+                part for call, reply in mine for part in (HEAD.pack(len(reply) + 4, call), reply)
+            ]
+            with caller.sending, contextlib.suppress(OSError):
+                try:
+                    caller.connection.sendall(b"".join(parts))
+                except OSError:
+                    caller.connection.shutdown(socket.SHUT_RDWR)  # the serving thread sees that
+                    raise
+
+    def try_open(self, *, fresh: bool = False) -> None:
+        super().try_open(fresh=fresh)
+        if self.store is not None:
+            self.store.files.arenas = self._arenas

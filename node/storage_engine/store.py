@@ -1,0 +1,480 @@
+"""An opened, formatted drive: catalog, shard files and syncer, and every verb's way to one of them."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import mmap
+import os
+import sys
+import threading
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from node import limits
+from node.config.reserve import DEFAULT_RESERVE, Reserve
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
+from node.storage_engine import layout, recheck
+from node.storage_engine.catalog import rows
+from node.storage_engine.catalog.ballast import Ballast
+from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.engine import Engine, LockedError
+from node.storage_engine.catalog.keys import Keys
+from node.storage_engine.catalog.scans import Scans
+from node.storage_engine.catalog.scrub import Scrubs
+from node.storage_engine.catalog.several import several
+from node.storage_engine.catalog.syncer import Encoded, Syncer
+from node.storage_engine.catalog.watermarks import Memory, forgetful
+from node.storage_engine.faults import DriveError
+from node.storage_engine.shards import direct, sweep
+from node.storage_engine.shards.files import Files
+from node.storage_engine.shards.remains import Remains
+from node.storage_engine.witness import Witness
+
+# What a drive answers before the node has heard how far it had come.
+_BEFORE_IT_VOTES = (
+    drive_ops.Remember,
+    drive_ops.Check,
+    drive_ops.FormatRead,
+    drive_ops.FormatWrite,
+    drive_ops.Retire,
+    drive_ops.IdentityRead,
+    drive_ops.IdentityWrite,
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DriveOptions:
+    """How a drive process was started."""
+
+    path: str
+    relaxed: bool = False
+    direct_io: bool = True
+    reserve: Reserve = DEFAULT_RESERVE
+    unlink_after_s: float = limits.DRIVE_UNLINK_AFTER_S
+
+
+class Outlet:
+    """Where answers go, and where the drive is condemned; both from any thread."""
+
+    def __init__(
+        self,
+        send: Callable[[Sequence[Encoded]], None],
+        condemn: Callable[[DriveError], None],
+    ) -> None:
+        self.send = send
+        self.condemn = condemn
+
+
+class Store:
+    """Opens the drive at `options.path`; DriveError when it cannot be opened."""
+
+    def __init__(
+        self,
+        options: DriveOptions,
+        drive_id: bytes,
+        arena: mmap.mmap,
+        outlet: Outlet,
+        witness: Witness,
+        *,
+        new_cluster: bool = True,
+        fresh: bool = True,
+    ) -> None:
+        """`new_cluster`: see Catalog. `fresh`: there need not be a catalog yet."""
+        self.drive_id = drive_id
+        self._options = options
+        self._outlet = outlet
+        self._witness = witness
+        self._directory = _lock(options.path)
+        catalog = os.path.join(options.path, layout.CATALOG)
+        try:
+            there = Engine.there(catalog)
+            if not fresh and not there:
+                # An empty one in its place would have forgotten every promise, under the same drive id.
+                raise DriveError(
+                    DriveFault.CORRUPT,
+                    "its catalog is gone: put it back, or take the drive as a new one with "
+                    "`holdfast drive rebuild`",
+                )
+            witness.meet(drive_id, empty=not there)
+            self._space = layout.Space(options.path, options.reserve)
+            self._ballast = Ballast(catalog, self._space)
+            self._ballast.balance()
+            layout.make_directories(options.path)
+            if not options.relaxed:
+                layout.probe(options.path)
+            if witness.doubted:
+                recheck.drop_cached(catalog)
+            engine = self._ballast.opened(lambda: Engine(catalog))
+            found = engine.sequence()
+            try:
+                _hold_against(engine, witness)
+                if engine.get(rows.ROW_FORGOT) is not None:
+                    raise forgetful()
+                self.catalog = Catalog(
+                    engine, drive_id, time.time, new_cluster=new_cluster, fresh=fresh
+                )
+                if witness.doubted:
+                    self._recheck()
+            except DriveError:
+                engine.close()  # or the next attempt finds it locked by this very process
+                raise
+        except DriveError:
+            os.close(self._directory)
+            raise
+        is_direct = options.direct_io and not options.relaxed
+        self.files = Files(
+            options.path,
+            arena,
+            self._space,
+            relaxed=options.relaxed,
+            direct_block_bytes=direct.block_bytes(options.path) if is_direct else 0,
+        )
+        self._syncer = Syncer(self.catalog, outlet.send, self._sync_failed, witness)
+        self._scans = Scans(self.catalog)
+        self._keys = Keys(self.catalog, self._space, time.monotonic)
+        if not there or options.relaxed:  # it has acknowledged nothing that could be missing
+            witness.vouch()
+        self._memory = Memory(self.catalog, drive_id, witness, found)
+        self._vouched = False
+        self._small = self._small_verbs()
+        self._identity = layout.IdentityCopy(options.path)
+        self._remains = Remains(self._owned, options.unlink_after_s)
+        self._sweeping = False
+        self._next_housekeeping = 0.0
+        if not self.catalog.was_clean:
+            self._start_sweep()
+
+    def _small_verbs(self) -> dict[type, Callable[..., tuple[drive_ops.Reply, bool]]]:
+        keys, scans, scrubs = self._keys, self._scans, Scrubs(self.catalog)
+        return {
+            drive_ops.Read: keys.read,
+            drive_ops.Fence: keys.fence,
+            drive_ops.Commit: keys.commit,
+            drive_ops.CommitCopy: keys.commit,
+            drive_ops.Decided: keys.decided,
+            drive_ops.Discard: keys.discard,
+            drive_ops.Repair: keys.repair,
+            drive_ops.Collect: keys.collect,
+            drive_ops.BucketFence: keys.bucket_fence,
+            drive_ops.Adopt: keys.adopt,
+            drive_ops.Promise: keys.promise,
+            drive_ops.Repaired: keys.repaired,
+            drive_ops.Enqueue: keys.enqueue,
+            drive_ops.Scan: scans.scan,
+            drive_ops.Entries: scans.entries,
+            drive_ops.Pending: scans.pending,
+            drive_ops.Tombstones: scans.tombstones,
+            drive_ops.Standing: keys.standing,
+            drive_ops.Scrub: scrubs.page,
+            drive_ops.ScrubMark: scrubs.mark,
+            drive_ops.Filled: self._filled,
+            drive_ops.ShardKeep: self._keep,
+            drive_ops.Tallies: self.catalog.tallies.tell,
+            drive_ops.Recount: self.catalog.tallies.recount,
+            drive_ops.Remember: self._memory.remember,
+        }
+
+    # ---- the serving thread ------------------------------------------------------------------------
+    def small(self, op: object) -> tuple[drive_ops.Reply, bool] | None:
+        """The answer of a verb that is done here and now, and whether it waits; None for one on files."""
+        if type(op) is drive_ops.Several:
+            return several(self.small, op)
+        function = self._small.get(type(op))
+        if not self._vouched and not isinstance(op, _BEFORE_IT_VOTES):
+            self._vouched = self._memory.vouched
+            if not self._vouched:
+                raise DriveError(DriveFault.FILLING, "the other nodes were not heard yet")
+        return None if function is None else function(op)
+
+    def large(self, call: int, op: object) -> None:
+        """Starts a verb that works on files; it answers for itself."""
+        finish = partial(self._finish, call)
+        match op:
+            case drive_ops.StageOpen():
+                self._make_room()
+                data = self.catalog.data(_id(op.data_id))
+                staged = op.data_id in self.catalog.staged
+                self.files.open(op, referenced=data is not None, staged=staged, finish=finish)
+            case drive_ops.StageWrite():
+                self.files.write(op, finish)
+            case drive_ops.StageSync():
+                whole = partial(self._became_whole, op.data_id, op.size)
+                self.files.sync(op, whole, partial(self._finish_synced, call))
+            case drive_ops.StageDrop():
+                self._drop(op.data_id, finish)
+            case drive_ops.ShardRead():
+                self.files.read(op, finish)
+            case drive_ops.ShardCheck():
+                if not self._owned(op.data_id) and self.catalog.filling and op.deep:
+                    whole = partial(self._became_whole, op.data_id, op.size)
+                    self.files.salvage(op, whole, partial(self._finish_synced, call))
+                elif not self._owned(op.data_id):
+                    # Written by an upload that gave up, or on its way out: whole perhaps, and not stored.
+                    raise DriveError(DriveFault.NOT_FOUND, f"{op.data_id.hex()} is not stored here")
+                else:
+                    self.files.check(op, finish)
+            case drive_ops.ShardScan():
+                self.files.scan(op, finish)
+            case drive_ops.IdentityRead():
+                self.files.run(self._identity.read, finish)
+            case drive_ops.IdentityWrite():
+                self.files.run(partial(self._identity.write, op, self._space), finish)
+            case drive_ops.Check():
+                threading.Thread(
+                    target=self._check, args=(finish,), name="check", daemon=True
+                ).start()
+                self._make_room()
+                self._housekeeping()
+            case _:
+                raise DriveError(DriveFault.BAD_REQUEST, f"unknown verb {type(op).__name__}")
+
+    def end_batch(self, waiting: list[Encoded], now: list[Encoded]) -> None:
+        """Writes what was gathered; afterwards `now` is to be sent, and what is left in `waiting` will be when
+        it is durable.
+        """
+        self.files.new_batch = True
+        changed = self.catalog.write_out()
+        flushed = None
+        if self.catalog.unlinks:
+            flushed, self.catalog.unlinks = self._remains.add(self.catalog.unlinks), []
+        if self._remains.batches:
+            for data_id in self._remains.due():
+                self.files.unlink(data_id)
+        if self._options.relaxed:
+            self.catalog.durable = self.catalog.written  # as durable as it gets
+            now.extend(waiting)
+            waiting.clear()
+            if flushed is not None:
+                flushed()
+            return
+        here = bool(waiting) and self._syncer.is_quick
+        if here:
+            self._syncer.flush(answers=True)
+            now.extend(waiting)
+            waiting.clear()
+        elif waiting:
+            self._syncer.answer(waiting)
+        if flushed is not None and here:
+            flushed()
+        elif flushed is not None:
+            self._syncer.touch([flushed])
+        elif changed and not waiting and not here:
+            self._syncer.touch()
+
+    def _filled(self, op: drive_ops.Filled) -> tuple[drive_ops.Reply, bool]:
+        answer = self._keys.filled(op)
+        layout.retired_is_spent(self._options.path)
+        return answer
+
+    def _owned(self, data_id: bytes) -> bool:
+        return data_id in self.catalog.staged or self.catalog.data(data_id) is not None
+
+    def _keep(self, op: drive_ops.ShardKeep) -> tuple[drive_ops.Reply, bool]:
+        self._remains.are_read(op.data_ids)
+        return drive_ops.Done(), False
+
+    def _make_room(self) -> None:
+        if self._space.tight():
+            for data_id in self._remains.due(all_of_them=True):
+                self.files.unlink(data_id)
+
+    def _drop(self, data_id: bytes, finish: Callable[[drive_ops.Reply | DriveError], None]) -> None:
+        referenced = self.catalog.data(data_id) is not None
+        if data_id in self.catalog.staged:
+            self.catalog.drop_staged(data_id)
+            if not referenced:
+                self.catalog.unlinks.append(data_id)
+        if not self.files.drop(data_id, finish):
+            finish(drive_ops.Done())
+
+    def _housekeeping(self) -> None:
+        now = time.monotonic()
+        if now < self._next_housekeeping:
+            return
+        self._next_housekeeping = now + limits.DRIVE_HOUSEKEEPING_S
+        for data_id in self.files.idle(limits.DRIVE_STAGE_IDLE_S):
+            self.files.drop(data_id, lambda _: None)
+        layout.drop_retired(self._options.path, time.time() - limits.DRIVE_RETIRED_KEEP_S)
+        old = time.time() - limits.DRIVE_STAGED_KEEP_S
+        for data_id, staged in list(self.catalog.staged.items()):
+            if staged.since_s < old:
+                self._drop(data_id, lambda _: None)
+        threading.Thread(
+            target=sweep.purge_quarantine, args=(self._options.path, time.time()), daemon=True
+        ).start()
+
+    def close(self, timeout_s: float) -> None:
+        """A tidy end, if it can be had in time; else the next start sweeps."""
+        tidy = self._syncer.stop(timeout_s) and not self._sweeping and not self.files.open_count()
+        written = False
+        try:
+            if tidy:
+                self.catalog.write_out()
+                self.catalog.engine.flush()
+                for data_id in (*self.files.leaving(), *self._remains.all()):
+                    self.files.remove(data_id)
+                written = True
+        finally:
+            try:
+                self.catalog.close(clean=written)
+            finally:
+                os.close(self._directory)
+
+    # ---- other threads ------------------------------------------------------------------------------
+    def _finish(self, call: int, result: drive_ops.Reply | DriveError) -> None:
+        self._outlet.send([(call, self._encode(result))])
+
+    def _finish_synced(self, call: int, result: drive_ops.Reply | DriveError) -> None:
+        answer = (call, self._encode(result))
+        if isinstance(result, DriveError) or self._options.relaxed:
+            self._outlet.send([answer])
+        else:
+            self._syncer.answer([answer])
+
+    def _encode(self, result: drive_ops.Reply | DriveError) -> bytes:
+        if isinstance(result, DriveError):
+            if result.condemns:
+                self._outlet.condemn(result)
+            return drive_ops.encode(result.reply())
+        return drive_ops.encode(result)
+
+    def _sync_failed(self, error: DriveError, answers: Sequence[Encoded]) -> None:
+        self._outlet.condemn(error)
+        failed = drive_ops.encode(error.reply())
+        self._outlet.send([(call, failed) for call, _ in answers])
+
+    def _became_whole(self, data_id: bytes, size: int) -> None:
+        self.catalog.add_staged(data_id, size)
+        self._witness.file_synced(data_id)
+
+    def _check(self, finish: Callable[[drive_ops.Reply | DriveError], None]) -> None:
+        try:
+            finish(self._usage())
+        except DriveError as error:
+            finish(error)
+
+    @property
+    def damage(self) -> DriveError | None:
+        """A part of the catalog is lost. What can be read goes on to be served, until the drive is rebuilt."""
+        damage = self.catalog.engine.damage
+        if not damage:
+            return None
+        return DriveError(
+            DriveFault.CORRUPT,
+            f"a part of it cannot be read; take the drive as a new one with `holdfast drive rebuild` ({damage})",
+        )
+
+    def _usage(self) -> drive_ops.Usage:
+        if (damage := self.damage) is not None:
+            raise damage
+        path = self._options.path
+        try:
+            opened, there = os.fstat(self._directory), os.stat(path)
+        except OSError as error:
+            raise DriveError(DriveFault.IO, str(error), condemns=True) from error
+        if (opened.st_dev, opened.st_ino) != (there.st_dev, there.st_ino):
+            raise DriveError(
+                DriveFault.WRONG_DRIVE, "another directory lies at the path now", condemns=True
+            )
+        data = layout.read_format(path)
+        if not data or layout.drive_id_of(data) != self.drive_id:
+            raise DriveError(
+                DriveFault.WRONG_DRIVE, "format.json is another one now", condemns=True
+            )
+        took_s = layout.probe(path)
+        self._ballast.balance()
+        total, free = self._space.refresh()
+        catalog = self.catalog
+        return drive_ops.Usage(
+            total,
+            free,
+            catalog.engine.keys_estimate(),
+            len(catalog.in_doubt),
+            catalog.queue_depth,
+            took_s,
+            catalog.filling,
+            catalog.scrub,
+            self._space.reserve_bytes,
+            self._space.full,
+            catalog.tallies.counted_s,
+            self._memory.vouched,
+        )
+
+    def _recheck(self) -> None:
+        """Before the first answer after a failed sync (node.storage_engine.recheck)."""
+        files = filter(self._owned, self._witness.files_in_doubt(limits.DRIVE_DOUBT_S))
+        path_of = partial(layout.shard_file, self._options.path)
+        failed = recheck.set_aside(self._options.path, files, path_of)
+        self.catalog.scrub_anew()
+        self._witness.trust()
+        print(
+            f"drive {self._options.path}: read back from the device after a failed sync; "
+            f"{failed} shard files are in quarantine",
+            file=sys.stderr,
+            flush=True,
+        )
+
+    def _start_sweep(self) -> None:
+        """Files that were there when the catalog was opened and that it does not know."""
+        self._sweeping = True
+        staged = frozenset(self.catalog.staged)
+        seen: set[bytes] = set()
+        self.files.seen = seen
+        engine = self.catalog.engine
+
+        def owned(data_id: bytes) -> bool:
+            return data_id in seen or data_id in staged or engine.get(b"d" + data_id) is not None
+
+        def run() -> None:
+            try:
+                moved = sweep.sweep(self._options.path, owned, seen.__contains__)
+            except (OSError, DriveError) as error:
+                print(f"drive {self._options.path}: sweep: {error}", file=sys.stderr, flush=True)
+                return
+            finally:
+                self.files.seen = None
+            self._sweeping = False
+            if moved:
+                print(
+                    f"drive {self._options.path}: {moved} shard files without an owner are in quarantine",
+                    file=sys.stderr,
+                    flush=True,
+                )
+
+        threading.Thread(target=run, name="sweep", daemon=True).start()
+
+
+def _hold_against(engine: Engine, witness: Witness) -> None:
+    """DriveError(CORRUPT) when the catalog lacks writes that an earlier process has acknowledged."""
+    if engine.sequence() >= witness.durable:
+        return
+    with contextlib.suppress(
+        DriveError
+    ):  # the next node must know it, too, if it can be written down
+        engine.write({rows.ROW_FORGOT: rows.seal(rows.ROW_FORGOT, b"")}, {})
+        engine.flush()
+    raise forgetful()
+
+
+def _lock(path: str) -> int:
+    """The drive's directory, opened and locked for this process alone."""
+    try:
+        directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    except OSError as error:
+        raise DriveError(DriveFault.IO, f"{path}: {error.strerror}") from error
+    try:
+        fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError as error:
+        os.close(directory)
+        raise LockedError(DriveFault.IO, "another process has this drive open") from error
+    return directory
+
+
+def _id(data_id: bytes) -> bytes:
+    if len(data_id) != 16:
+        raise DriveError(DriveFault.BAD_REQUEST, f"a data id of {len(data_id)} bytes")
+    return data_id
