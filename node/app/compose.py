@@ -44,15 +44,12 @@ from node.iam_api.inside import Inside
 from node.identity.code_flow import CodeFlow
 from node.identity.openid import Issuers
 from node.limits import (
-    CONSOLE_LOAD_S,
     DRAIN_S,
     DRIVE_BULK_GROUPS,
     GIB,
     HANDSHAKE_ASK_S,
-    HANDSHAKE_INTERVAL_S,
     LAST_WORDS_S,
     RECENT_REQUESTS,
-    REVISION_LOOK_S,
 )
 from node.minio_admin.door import Door
 from node.observe.alerts import Alerts
@@ -75,6 +72,9 @@ from node.s3.app import create_app
 from node.status.facts import Facts
 from node.status.health import snapshot
 
+CONSOLE_LOAD_S = 30.0  # after the start, where nobody asked for a page before
+REVISION_LOOK_S = 0.2  # how often a node looks whether a peer knows a newer shape of the cluster
+HANDSHAKE_INTERVAL_S = 5.0  # how often a node compares itself with its peers
 _ENGINE_METHODS = (
     Method.PREPARE,
     Method.COMMIT,

@@ -47,7 +47,6 @@ from node.identity.ports import Spread
 from node.identity.replica import VERSION_NAME
 from node.identity.service import Identity, create_identity
 from node.limits import (
-    ACCESS_LOG_LAST_S,
     IDENTITY_CATCH_UP_S,
     LAST_WORDS_S,
     LOCK_ATTEMPT_S,
@@ -125,6 +124,7 @@ from node.shards.writer import Intake
 from node.status import parts
 from node.status.facts import Facts
 
+ACCESS_LOG_LAST_S = 2.0  # for what waits when the node stops
 _SHAPE = "cluster/shape"
 _ANSWER_S = 0.1  # for an answer to get back in time
 

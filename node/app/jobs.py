@@ -8,34 +8,35 @@ from node.app.engine import Engine, Host
 from node.app.runner import Job
 from node.drives.gate import DriveState
 from node.limits import (
-    ACCESS_LOG_LOOK_S,
-    CENSUS_PAUSE_S,
-    CENSUS_TURN_S,
     COLLECT_INTERVAL_S,
     EVENTS_PAUSE_S,
-    FILL_PAUSE_S,
     FORMING_REPORT_S,
     GAUGES_PAUSE_S,
-    INVENTORY_PAUSE_S,
     KEY_USE_PAUSE_S,
-    LIFECYCLE_PAUSE_S,
-    MIGRATION_PAUSE_S,
-    MOVE_PAUSE_S,
-    PAUSE_READ_S,
-    PAUSE_REFRESH_S,
     PEER_FACTS_S,
     POOLS_STEP_S,
     READINGS_TOLD_S,
     REPAIR_INTERVAL_S,
     RESOLVE_INTERVAL_S,
-    RESYNC_PAUSE_S,
-    SCRUB_INTERVAL_S,
-    SMART_INTERVAL_S,
     UPLOAD_SWEEP_S,
-    USAGE_REFRESH_S,
-    VAULT_TOKEN_READ_S,
 )
 from node.s3.authorization.principals import Conversion
+
+LIFECYCLE_PAUSE_S = 3.0  # between two turns while there is something to do
+INVENTORY_PAUSE_S = 3.0  # between two turns while there is something to do
+RESYNC_PAUSE_S = 3.0
+MIGRATION_PAUSE_S = 1.0  # between two turns while there is something to do
+PAUSE_REFRESH_S = 30.0  # how often a node reads whether repair is paused
+PAUSE_READ_S = 5.0
+CENSUS_TURN_S = 50.0
+CENSUS_PAUSE_S = 1.0
+FILL_PAUSE_S = 3.0
+MOVE_PAUSE_S = 3.0
+SCRUB_INTERVAL_S = 10.0
+SMART_INTERVAL_S = 3600.0  # how often drives are asked what they expect of themselves
+USAGE_REFRESH_S = 10.0  # how often the total is asked, and drives are looked at that have to count
+ACCESS_LOG_LOOK_S = 10.0
+VAULT_TOKEN_READ_S = 1.0  # between two reads of the token file, which find a replaced token
 
 Turn = Callable[[], Awaitable[object]]
 

@@ -6,19 +6,13 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Protocol
 
 from node.errors import HoldfastError
 from node.guard.guard import Guard
 from node.guard.policy import JOBS
+from node.observe.log import Log
 from node.runtime.ports import Clock, Rng
 from node.runtime.turns import in_company
-
-
-class Log(Protocol):
-    def warning(self, event: str, **fields: object) -> object: ...
-
-    def exception(self, event: str, **fields: object) -> object: ...
 
 
 @dataclass(frozen=True, slots=True)

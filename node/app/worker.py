@@ -51,10 +51,7 @@ from node.limits import (
     QUERY_BODY_BYTES,
     RECENT_LOG_LINES,
     RECENT_REQUESTS,
-    WORKER_BEGIN_S,
-    WORKER_REPORT_S,
     WORKER_SILENT_S,
-    WORKER_TOOK,
 )
 from node.minio_admin.door import Door
 from node.observe.log import recent
@@ -63,6 +60,9 @@ from node.rpc.errors import PeerRefused
 from node.runtime.turns import in_company
 from node.s3.authorization.principals import Conversion
 
+WORKER_REPORT_S = 0.5  # and they what they did
+WORKER_BEGIN_S = 10.0  # what a new worker may take until it can serve
+WORKER_TOOK = 256  # requests whose times a report has
 _LATE_S = 1.0  # a tick so late is this process's own standstill
 
 

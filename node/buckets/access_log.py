@@ -17,15 +17,12 @@ from typing import Protocol
 import msgspec
 
 from node.errors import HoldfastError, NoSuchBucket
-from node.limits import (
-    ACCESS_LOG_AGE_S,
-    ACCESS_LOG_OBJECT_BYTES,
-    ACCESS_LOG_WAITING_BYTES,
-    ACCESS_LOG_WRITE_S,
-)
+from node.limits import ACCESS_LOG_AGE_S, ACCESS_LOG_OBJECT_BYTES, ACCESS_LOG_WAITING_BYTES
 from node.model.buckets import BucketInfo
+from node.observe.log import Log
 from node.runtime.ports import Clock, Rng
 
+ACCESS_LOG_WRITE_S = 10.0
 TARGET = "logging-target"  # the bucket's setting: a Target, or "" while it is off
 
 
@@ -54,10 +51,6 @@ def target_setting(target: Target | None) -> str:
 
 class Observer(Protocol):
     def access_lines_dropped(self, n: int) -> None: ...
-
-
-class Log(Protocol):
-    def warning(self, event: str, **fields: object) -> object: ...
 
 
 Put = Callable[

@@ -19,15 +19,12 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TypeVar
 
 from node.buckets.pause import PauseSwitch
-from node.limits import (
-    PACE_JUDGED,
-    PACE_REST_FACTOR,
-    PACE_REST_MAX_S,
-    PACE_REST_MOST,
-    PACE_SLOWED,
-)
+from node.limits import PACE_REST_FACTOR, PACE_REST_MAX_S
 from node.runtime.ports import Clock
 
+PACE_REST_MOST = 30.0  # and up to this where they feel it
+PACE_SLOWED = 1.5  # requests may take so many times as long beside background work
+PACE_JUDGED = 50  # requests of either kind, before what they felt counts
 T = TypeVar("T")
 R = TypeVar("R")
 

@@ -18,10 +18,12 @@ import msgspec
 
 from node.buckets.usage import Usages
 from node.errors import CodedError, QuorumLost
-from node.limits import BUCKET_MEMORY_ENTRIES, QUOTA_MEMORY_S, QUOTA_SETTLE_S
+from node.limits import BUCKET_MEMORY_ENTRIES
 from node.model.buckets import NO_QUOTA, BucketInfo, BucketUsage, Quota
 from node.runtime.ports import Clock
 
+QUOTA_MEMORY_S = 2.0  # how long a node goes by what it heard of a bucket with a quota
+QUOTA_SETTLE_S = 0.1  # until drives know what was deleted: a node asks again before it refuses
 QUOTA = "quota"  # the bucket's setting
 
 _encoder = msgspec.json.Encoder()

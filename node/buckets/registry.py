@@ -34,12 +34,7 @@ from node.errors import (
 )
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
-from node.limits import (
-    BUCKET_MEMORY_ENTRIES,
-    BUCKET_MEMORY_S,
-    BUCKET_NEWS_AGAIN_S,
-    BUCKET_NEWS_S,
-)
+from node.limits import BUCKET_MEMORY_ENTRIES, BUCKET_MEMORY_S, BUCKET_NEWS_S
 from node.model.buckets import BucketInfo
 from node.model.conditions import Condition
 from node.model.names import check_labels
@@ -51,6 +46,7 @@ from node.quorum.fan_out import FanOut
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView, replies
 from node.rpc.methods import Method
 
+BUCKET_NEWS_AGAIN_S = 0.1
 T = TypeVar("T")
 _PREFIX = "buckets/"
 RENEWALS = 2  # of what is known of a bucket, for one write

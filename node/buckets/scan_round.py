@@ -7,12 +7,12 @@ from collections.abc import Iterable
 
 import msgspec
 
-from node.limits import SCAN_KEY_S
 from node.protocol import drive_ops
 from node.quorum.fan_out import FanOut
 from node.quorum.latencies import Work
 from node.quorum.sets import Cluster, Members, SetView, replies
 
+SCAN_KEY_S = 1e-4  # more for each key of a page: a busy drive is not a late one
 _FEW_IN_DOUBT = 16
 _TIMES_AGAIN = 3  # that drives which stayed behind their neighbours are asked by themselves
 

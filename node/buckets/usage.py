@@ -17,19 +17,19 @@ from typing import Protocol
 from node.buckets.pace import Pace
 from node.drives.gate import DriveGate, DriveState, LocalDrive
 from node.errors import HoldfastError, QuorumLost
-from node.limits import (
-    RECOUNT_DEADLINE_S,
-    RECOUNT_EVERY_S,
-    RECOUNT_PAGE_KEYS,
-    RECOUNT_TURN_S,
-    TALLIES_ASKED,
-    USAGE_ASK_S,
-)
+from node.limits import RECOUNT_EVERY_S
 from node.model.buckets import BucketUsage
+from node.observe.log import Log
 from node.protocol import drive_ops
 from node.protocol.drive_ops import Tally
 from node.quorum.batches import ask_slots
 from node.quorum.sets import Cluster, SetView
+
+TALLIES_ASKED = 1000  # buckets in one question
+USAGE_ASK_S = 1.0  # how long drives may take to tell
+RECOUNT_PAGE_KEYS = 250
+RECOUNT_DEADLINE_S = 5.0
+RECOUNT_TURN_S = 30.0
 
 
 class Usages:
@@ -107,12 +107,6 @@ def _sum(one: Tally, other: Tally) -> Tally:
         one.older + other.older,
         one.older_bytes + other.older_bytes,
     )
-
-
-class Log(Protocol):
-    def info(self, event: str, **fields: object) -> object: ...
-
-    def warning(self, event: str, **fields: object) -> object: ...
 
 
 class RecountObserver(Protocol):

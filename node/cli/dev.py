@@ -29,9 +29,13 @@ from node.config.settings import WrongConfig, load, parse_values
 from node.config.sources import Value, environment, resolve
 from node.drives.format import FormatError, decode_format
 from node.errors import ConfigError
-from node.limits import DEV_HELD_S, DEV_READY_S, DEV_STOP_S, MIB
+from node.limits import MIB
 from node.runtime.system import SystemClock
 
+DEV_READY_S = 300.0  # `holdfast dev`: until every node takes writes
+DEV_STOP_S = 10.0  # then SIGKILL
+# a node killed by `holdfast chaos` stays away no longer, also when that has died
+DEV_HELD_S = 120.0
 _READY = "/health/ready/write"
 _POLL_S = 0.2
 _SAY_S = 5.0

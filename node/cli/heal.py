@@ -21,9 +21,10 @@ from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json
 from node.cli.client import RequestFailed
 from node.cli.screen import screen, table
 from node.cli.scrub import scrub
-from node.limits import CENSUS_FOLLOW_S, CENSUS_PATIENCE_S
 from node.runtime.system import SystemClock
 
+CENSUS_FOLLOW_S = 0.5  # how often a command asks how far a census is
+CENSUS_PATIENCE_S = 60.0  # a command gives up on a census that makes no progress for so long
 EXIT_SHORT = 1
 
 

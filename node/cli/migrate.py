@@ -14,8 +14,10 @@ from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json
 from node.cli.client import RequestFailed
 from node.cli.screen import screen, table
 from node.cli.status import age, amount
-from node.limits import MIGRATION_PATIENCE_S, MIGRATION_POLL_S
 from node.runtime.system import SystemClock
+
+MIGRATION_POLL_S = 2.0  # how often a command asks how far a round is
+MIGRATION_PATIENCE_S = 120.0  # with one that waits
 
 Bucket = Annotated[str, typer.Argument(help="The bucket here.")]
 Source = Annotated[

@@ -15,8 +15,10 @@ import typer
 from node.cli.asking import ConsoleOption, Endpoint, ask
 from node.cli.client import RequestFailed
 from node.errors import ConfigError
-from node.limits import NODE_LOOK_S, NODE_RETURN_S, NODE_STOP_S, REPAIR_SEEN_S, REPAIR_TURN_S
+from node.limits import NODE_LOOK_S, NODE_RETURN_S, REPAIR_SEEN_S, REPAIR_TURN_S
 from node.runtime.system import SystemClock
+
+NODE_STOP_S = 15.0  # the same of `holdfast node stop`
 
 Force = Annotated[
     bool, typer.Option("--force", help="Even if the cluster cannot be written to without it.")

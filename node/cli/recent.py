@@ -12,8 +12,10 @@ from typing import Annotated, Any
 import typer
 
 from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json, rows_of
-from node.limits import FOLLOW_INTERVAL_S, FOLLOW_MOST_S
+from node.limits import FOLLOW_INTERVAL_S
 from node.runtime.system import SystemClock
+
+FOLLOW_MOST_S = 3600.0  # and for how long
 
 NodeOption = Annotated[
     str, typer.Option("--node", help="Another node than the one that is asked: node3:9002.")

@@ -11,8 +11,10 @@ import typer
 from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json
 from node.cli.screen import screen
 from node.cli.status import age
-from node.limits import RESYNC_PATIENCE_S, RESYNC_POLL_S
 from node.runtime.system import SystemClock
+
+RESYNC_POLL_S = 2.0  # how often a command asks how far a resync is
+RESYNC_PATIENCE_S = 60.0  # with one that makes no progress
 
 
 def replication_app() -> typer.Typer:

@@ -14,9 +14,10 @@ from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json
 from node.cli.client import RequestFailed
 from node.cli.screen import screen, table
 from node.cli.status import amount
-from node.limits import SCRUB_FOLLOW_S, SCRUB_PATIENCE_S
 from node.runtime.system import SystemClock
 
+SCRUB_FOLLOW_S = 1.0  # how often `holdfast heal scrub` asks how far it is,
+SCRUB_PATIENCE_S = 120.0  # and for how long nothing more may be read before it gives up
 EXIT_FAULTS = 1
 
 

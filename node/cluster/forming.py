@@ -31,7 +31,6 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import Any, Protocol
 
 from msgspec.structs import replace as replace_fields
 
@@ -48,18 +47,14 @@ from node.drives.format import (
     new_pool,
 )
 from node.errors import ClientError, Unavailable
-from node.limits import FORMING_ASK_S, FORMING_REPORT_S, FORMING_RETRY_S
+from node.limits import FORMING_ASK_S, FORMING_REPORT_S
+from node.observe.log import Log
 from node.runtime.ports import Clock, Rng
 
+FORMING_RETRY_S = 0.5
 _REMINDED_S = 12 * FORMING_REPORT_S  # of what has not changed
 # Who waits to be taken in is told when it is time, so he looks himself this many times less often.
 _PATIENCE = 10
-
-
-class Log(Protocol):
-    def info(self, event: str, **fields: Any) -> Any: ...
-
-    def warning(self, event: str, **fields: Any) -> Any: ...
 
 
 OnChange = Callable[[Format, tuple[Finding, ...]], None]

@@ -20,20 +20,16 @@ from locks.server_driver import LockServerDriver
 from locks.table import LockTable
 from node.cluster.membership import Membership, Status
 from node.errors import TargetFailed
-from node.limits import (
-    LOCK_LEASE_S,
-    LOCK_TABLE_ENTRIES,
-    LOCK_TICK_S,
-    LOCK_WAITERS_PER_KEY,
-)
+from node.limits import LOCK_LEASE_S, LOCK_TABLE_ENTRIES
 from node.rpc.client import Peers
 from node.rpc.methods import Method
 from node.runtime.ports import Clock
 
+LOCK_TICK_S = 0.1
+LOCK_WAITERS_PER_KEY = 256
 LOCKS_RECOVERING = "locks_recovering"
-LOCKS_MET = (
-    "locks_met"  # in heartbeats: a digest of the processes that a server knew before it opened
-)
+# in heartbeats: a digest of the processes that a server knew before it opened
+LOCKS_MET = "locks_met"
 
 
 class LockServer:

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from erasure.errors import ErasureError
 from erasure.geometry import Geometry
 from node.cluster.formats import DriveAccess
-from node.cluster.forming import Forming, Log
+from node.cluster.forming import Forming
 from node.cluster.lock_server import LOCKS_RECOVERING
 from node.cluster.membership import PeerState, Status
 from node.cluster.topology import parity_for
@@ -43,6 +43,7 @@ from node.drives.format import (
 )
 from node.errors import ClientError, HoldfastError, Unavailable
 from node.limits import FORMING_ASK_S, POOLS_STEP_S
+from node.observe.log import Log
 from node.runtime.ports import Clock, Rng
 
 # In heartbeats.

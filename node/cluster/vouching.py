@@ -27,16 +27,13 @@ from node.cluster.membership import Status
 from node.cluster.topology import Topology
 from node.drives.gate import DriveState, LocalDrive
 from node.errors import ClientError, HoldfastError
-from node.limits import (
-    DEAD_AFTER_S,
-    WATERMARK_ASK_S,
-    WATERMARK_PATIENCE_S,
-    WATERMARK_TURN_S,
-)
+from node.limits import DEAD_AFTER_S, WATERMARK_PATIENCE_S, WATERMARK_TURN_S
 from node.protocol import drive_ops, watermarks
 from node.protocol.drive_ops import Watermark
 from node.rpc.methods import Method
 from node.runtime.ports import Clock
+
+WATERMARK_ASK_S = 1.0
 
 Marks = watermarks.Watermarks
 

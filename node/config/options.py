@@ -14,14 +14,10 @@ from node.config.reserve import parse_reserve
 from node.config.sizes import parse_size
 from node.config.volumes import parse_volumes
 from node.config.workers import parse_workers
-from node.limits import (
-    MIB,
-    MIN_CLUSTER_SECRET_CHARACTERS,
-    MIN_MEMORY_BYTES,
-    MIN_PASSWORD_CHARACTERS,
-    MIN_USER_CHARACTERS,
-)
+from node.limits import MIB, MIN_MEMORY_BYTES, MIN_PASSWORD_CHARACTERS
 
+MIN_USER_CHARACTERS = 3
+MIN_CLUSTER_SECRET_CHARACTERS = 16
 PREFIX = "HOLDFAST_"
 
 Address = tuple[str, int]

@@ -6,7 +6,11 @@ import re
 from dataclasses import dataclass
 
 from node.config.sizes import parse_size
-from node.limits import DRIVE_RESERVE_BYTES, DRIVE_RESERVE_FRACTION, DRIVE_RESERVE_MOST
+from node.limits import GIB
+
+DRIVE_RESERVE_FRACTION = 0.01  # of each drive, that shards leave free
+DRIVE_RESERVE_BYTES = 1 * GIB  # and no less than this,
+DRIVE_RESERVE_MOST = 0.05  # unless it is more than this share of a small drive
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

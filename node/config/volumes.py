@@ -23,8 +23,8 @@ from dataclasses import dataclass, replace
 from hashlib import blake2b
 
 from node.errors import ConfigError
-from node.limits import MAX_VOLUMES
 
+MAX_VOLUMES = 4096
 LOCAL_HOST = "local"
 LOCAL_PORT = 9002  # only a name: a node alone listens where its listen addresses say
 

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from node.config import resources
-from node.limits import MIB, MIN_MEMORY_BYTES, USUAL_MEMORY_BYTES, WORKER_SHARE_BYTES
+from node.limits import MIB, MIN_MEMORY_BYTES
 
+WORKER_SHARE_BYTES = 128 * MIB  # of the node's memory that each needs at least, with its clients,
+USUAL_MEMORY_BYTES = 512 * MIB  # and what each has where nobody says how many there are
 MOST = 256
 _MEMORY_SHARE = 0.25  # that a node takes unasked: the page cache needs the rest
 

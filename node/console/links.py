@@ -13,11 +13,12 @@ from fastapi import APIRouter, Request
 from pydantic import BaseModel, ConfigDict, Field
 
 from iam.sigv4 import presign
-from node import limits
 from node.console.access import Access
 from node.console.services import Services, deadline_of
 from node.console.transfer import disposition
 from node.errors import CodedError
+
+LINK_S = 7 * 86_400  # the longest life of a signed URL
 
 # As node.s3.cors has it: the page that made the URL may use it, whatever the bucket's rules say.
 _ORIGIN = "X-Holdfast-Origin"
@@ -36,7 +37,7 @@ class NewLink(BaseModel):
     part: int = 0
     save: bool = False
     show_pdf: bool = False
-    expires_s: int = Field(default=3600, ge=1, le=limits.LINK_S)
+    expires_s: int = Field(default=3600, ge=1, le=LINK_S)
 
 
 class Link(BaseModel):

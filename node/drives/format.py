@@ -28,8 +28,9 @@ import msgspec
 from erasure.errors import GeometryError
 from erasure.geometry import Geometry, layout
 from node.errors import ConfigError
-from node.limits import MAX_FORMAT_BYTES
+from node.limits import MIB
 
+MAX_FORMAT_BYTES = 4 * MIB  # format.json of MAX_VOLUMES drives is a quarter of it
 T = TypeVar("T")
 
 VERSION = 2

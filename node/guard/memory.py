@@ -11,13 +11,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from node.limits import (
-    ARENA_BYTES,
-    ARENA_SHARE,
-    MIB,
-    PROCESS_BYTES,
-    WORKER_BYTES,
-)
+from node.limits import ARENA_BYTES, MIB, WORKER_BYTES
+
+PROCESS_BYTES = 144 * MIB  # a node and four drive processes, before clients ask for anything
+ARENA_SHARE = 0.375  # and no more of the node's memory than this
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -37,6 +37,8 @@ from node.http.flow import Flow
 from node.http.head import STATUS_LINES, framing, split_target, too_large, without_upgrade
 from node.http.inlet import Inlet
 
+KEEPALIVE_IDLE_S = 75.0
+LINGER_S = 2.0  # after an early answer: how long the rest of the upload is thrown away
 _KEEPALIVE = (
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
     (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 15),
@@ -344,7 +346,7 @@ class HttpConnection(asyncio.Protocol):
         if self._unanswered:
             self._start(*self._unanswered[0])
         else:
-            self._end_after(limits.HEADER_TIMEOUT_S if self._in_header else limits.KEEPALIVE_IDLE_S)
+            self._end_after(limits.HEADER_TIMEOUT_S if self._in_header else KEEPALIVE_IDLE_S)
 
     def linger(self) -> None:
         self._lingering = True
@@ -355,7 +357,7 @@ class HttpConnection(asyncio.Protocol):
         if self.transport.can_write_eof():  # what speaks TLS cannot
             self.transport.write_eof()
         self.flow.resume_reading()
-        self._end_after(limits.LINGER_S)
+        self._end_after(LINGER_S)
 
     # ---- bytes out --------------------------------------------------------------------------------------------
     def pause_writing(self) -> None:

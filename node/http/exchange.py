@@ -14,6 +14,9 @@ from node.http.head import STATUS_LINES, Framing
 from node.http.inlet import Inlet
 from node.observe.log import get_logger
 
+CLIENT_READ_AHEAD_BYTES = (
+    256 * limits.KIB
+)  # of an upload, received and not yet taken by its request
 _SMALL_WRITE = 64 * limits.KIB  # head and body go out in one write up to here
 _FAILED = b"Internal Server Error"
 
@@ -110,7 +113,7 @@ class Exchange:
             return
         self._chunks.append(data)
         self._buffered += len(data)
-        is_ahead = not self._is_wanted or self._buffered > limits.CLIENT_READ_AHEAD_BYTES
+        is_ahead = not self._is_wanted or self._buffered > CLIENT_READ_AHEAD_BYTES
         if is_ahead and self.left_to_come != 0:
             self._flow.pause_reading()
         self._wake()
@@ -155,7 +158,7 @@ class Exchange:
         if self._chunks:
             data = self._chunks.popleft()
             self._buffered -= len(data)
-            if self._buffered <= limits.CLIENT_READ_AHEAD_BYTES // 2:
+            if self._buffered <= CLIENT_READ_AHEAD_BYTES // 2:
                 self._flow.resume_reading()
             more = bool(self._chunks) or self.more_body
             self._end_given = not more

@@ -13,8 +13,9 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 from iam.condition_keys import is_known_key
-from node import limits
 from node.iam_api.errors import Refused
+
+QUERY_PARAMETERS = 2000
 
 Reader = Callable[[str, Any], Any]
 
@@ -29,7 +30,7 @@ def tree(encoded: bytes) -> dict[str, Any]:
             encoded.decode("ascii"),
             keep_blank_values=True,
             errors="strict",
-            max_num_fields=limits.QUERY_PARAMETERS,
+            max_num_fields=QUERY_PARAMETERS,
         )
     except (ValueError, UnicodeDecodeError):
         raise Refused("MalformedQueryString", "The query string contains a syntax error.") from None

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import asyncio
 
-from node import limits
 from node.drives.gate import DriveGate, DriveState, LocalDrive
 from node.errors import HoldfastError
 from node.protocol import drive_ops
 from node.runtime.ports import Clock
+
+IDENTITY_COPY_S = 3.0  # reading or writing a drive's own copy of them
 
 
 class DriveCopies:
@@ -50,7 +51,7 @@ class DriveCopies:
     async def _ask(
         self, drive: LocalDrive, verb: drive_ops.DriveOp
     ) -> drive_ops.Reply | HoldfastError:
-        deadline = self._clock.monotonic() + limits.IDENTITY_COPY_S
+        deadline = self._clock.monotonic() + IDENTITY_COPY_S
         try:
             return await self._gate.ask(drive.drive_id, verb, deadline=deadline)
         except HoldfastError as error:

@@ -29,6 +29,9 @@ from node.guard.guard import Guard
 from node.guard.policy import ADMIN
 from node.runtime.ports import Clock
 
+OPENID_ISSUERS = 1000  # whose keys are kept
+OPENID_SKEW_S = 60.0  # by how much an issuer's clock may be ahead
+
 # Signatures alone: a shared secret would make every client an issuer.
 _ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")  # fmt: skip
 _UNCHECKED: Options = {  # by the library, which would ask the system's clock
@@ -120,12 +123,12 @@ class Issuers:
             raise _invalid("it never expires")
         if now_s >= claims["exp"]:
             raise AuthError("ExpiredTokenException", "The web identity token has expired.")
-        if max(claims.get("nbf", 0), claims.get("iat", 0)) > now_s + limits.OPENID_SKEW_S:
+        if max(claims.get("nbf", 0), claims.get("iat", 0)) > now_s + OPENID_SKEW_S:
             raise _invalid("it is not valid yet")
 
     # ---- keys -----------------------------------------------------------------------------------------
     async def _key(self, issuer: str, key_id: str, deadline: float) -> jwt.PyJWK:
-        if len(self._keys) >= limits.OPENID_ISSUERS:
+        if len(self._keys) >= OPENID_ISSUERS:
             self._keys.clear()
         keys = self._keys.setdefault(issuer, _Keys())
         now = self._clock.monotonic()

@@ -8,6 +8,9 @@ from node import limits
 from node.identity.replica import Replica
 from node.runtime.ports import Clock
 
+MFA_PAUSE_S = 300.0  # ... once in this time, by each node: six digits could be guessed else
+MFA_REMEMBERED = 10_000  # devices whose wrong codes a node counts
+
 
 class SecondFactors:
     """Remembers wrong codes by device; a right one makes it forget them."""
@@ -27,12 +30,12 @@ class SecondFactors:
         known = (await self._replica.current(deadline=deadline)).directory.identities[account]
         there = mfa.device_of(known, device, user)
         count, last_s = self._wrong.get(place, (0, 0.0))
-        if count >= limits.MFA_FAILURES and self._clock.monotonic() < last_s + limits.MFA_PAUSE_S:
+        if count >= limits.MFA_FAILURES and self._clock.monotonic() < last_s + MFA_PAUSE_S:
             raise WrongCode(device)
         try:
             mfa.step_of(there, code, now_s)  # a wrong one costs no write
         except WrongCode:
-            if len(self._wrong) >= limits.MFA_REMEMBERED:
+            if len(self._wrong) >= MFA_REMEMBERED:
                 self._wrong.pop(next(iter(self._wrong)))
             self._wrong[place] = count + 1, self._clock.monotonic()
             raise

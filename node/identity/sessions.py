@@ -23,10 +23,11 @@ from iam.secrets import (
     secret_key,
 )
 from iam.session import Session, open_session, proof_of, seal_session
-from node import limits
 from node.identity.callers import Caller, Credential
 from node.identity.replica import Replica
 from node.runtime.ports import Clock, Rng
+
+SESSIONS_REMEMBERED = 1024  # opened tokens of temporary credentials; the others are opened again
 
 
 class FindCredential(Protocol):
@@ -136,7 +137,7 @@ class Sessions:
         if session is None:
             session = open_session(token, self._keys)
             if session is not None:
-                if len(self._opened) >= limits.SESSIONS_REMEMBERED:
+                if len(self._opened) >= SESSIONS_REMEMBERED:
                     self._opened.clear()
                 self._opened[token] = session
         return session

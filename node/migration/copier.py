@@ -14,7 +14,6 @@ from functools import partial
 
 from iam.errors import DirectoryError
 from node.errors import ClientError, CodedError, HoldfastError, NoSuchUpload
-from node.limits import MIGRATION_WRITE_S
 from node.migration.importer import ETAG, LOST, Importer, is_outdated, up_to_date
 from node.migration.source import Changed, Source, SourceReading
 from node.migration.source_description import encryption_of, kept_headers
@@ -32,6 +31,8 @@ from node.objects.upload_records import UploadRecords
 from node.protocol.record import Part, Record
 from node.runtime.ports import Clock
 from node.shards.bodies import ReadingBody
+
+MIGRATION_WRITE_S = 60.0  # to commit a version, once its data is here
 
 # Creates the master key with this name before the deadline, unless it exists.
 CreateKey = Callable[[str, float], Awaitable[object]]

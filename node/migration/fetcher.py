@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from node.buckets.registry import Buckets
 from node.errors import DeadlineExceeded, NoSuchBucket, PreconditionFailed, Shed, Unavailable
-from node.limits import BUCKET_MEMORY_S, MIGRATION_FETCHES
+from node.limits import BUCKET_MEMORY_S
 from node.migration.copier import Copier
 from node.migration.job import MIGRATION, Job
 from node.migration.job_store import JobStore
@@ -22,6 +22,8 @@ from node.migration.source import Source, Sources
 from node.migration.source_versions import SourceVersion
 from node.model.versions import NULL, place_of
 from node.quorum.sets import Cluster
+
+MIGRATION_FETCHES = 64  # versions on their way at once because clients asked for them
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,8 +12,10 @@ from enum import StrEnum
 
 import msgspec
 
-from node.limits import MIGRATION_MARKS, MIGRATION_NAMED, MIGRATION_REST_S
+from node.limits import MIGRATION_NAMED
 
+MIGRATION_REST_S = 60.0  # between two rounds, or as long as the last one took
+MIGRATION_MARKS = 20  # shares that the rate is taken from
 MIGRATION = "migration"  # the bucket's setting while it migrates: TARGET/BUCKET
 ATTRIBUTES = "attributes"  # the name of a loss: attributes of single versions that cannot be kept
 # Both bounds of the range that stands for the cross-check. An older node that takes it finds no keys in it.

@@ -24,7 +24,7 @@ from node.errors import (
 )
 from node.http.asgi import Scope
 from node.identity.callers import Caller
-from node.limits import MIB, MIGRATION_SOURCE_BUCKETS
+from node.limits import MIB
 from node.migration import job as jobs
 from node.migration.copier import CreateKey
 from node.migration.job import ATTRIBUTES, COMPARISONS, MIGRATION, Job, Report, Task
@@ -39,6 +39,8 @@ from node.remote_s3.client import refusal
 from node.runtime.ports import Clock
 from node.s3.foreign_settings import CRITICAL, LOSS_NAMES, Loss
 from node.s3.shapes import Services
+
+MIGRATION_SOURCE_BUCKETS = 1_000_000  # that `migrate plan` lists at a source
 
 _with = msgspec.structs.replace
 

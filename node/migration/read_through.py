@@ -26,7 +26,7 @@ from node.errors import (
     NoSuchVersion,
     Unavailable,
 )
-from node.limits import MIGRATION_AT_ONCE, MIGRATION_PASSED_BYTES
+from node.limits import MIB, MIGRATION_AT_ONCE
 from node.migration.fetcher import Fetcher, Wanted
 from node.migration.importer import Importer, by_client
 from node.migration.job import MIGRATION
@@ -42,6 +42,7 @@ from node.objects.service import Objects
 from node.protocol import record as records
 from node.protocol.record import Part, Record
 
+MIGRATION_PASSED_BYTES = 16 * MIB  # larger ones are passed on to who asks while they come
 T = TypeVar("T")
 P = ParamSpec("P")
 # A use case of one key: (bucket, key, ...). It may name a `version`, has its `conditions`, and a `deadline`.

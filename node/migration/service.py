@@ -16,9 +16,10 @@ from node.migration.source import Sources
 from node.migration.tasks import TaskRunner
 from node.migration.verifier import Verifier
 from node.migration.way_back import WayBack, WriteBack
-from node.migration.worker import Log, Worker
+from node.migration.worker import Worker
 from node.objects.service import Objects
 from node.objects.use_cases.parts import Parts
+from node.observe.log import Log
 from node.remote_s3.client import Endpoints
 
 

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
 
 from node.errors import CodedError, PreconditionFailed, TargetFailed
-from node.limits import MIB, MIGRATION_RANGE_BYTES
+from node.limits import MIB
 from node.migration.job import Job
 from node.migration.source_description import losses_in, record_of
 from node.migration.source_listing import document
@@ -26,6 +26,7 @@ from node.runtime.http import Answer
 from node.runtime.ports import Clock
 from node.s3.messages.codec import strip_etag
 
+MIGRATION_RANGE_BYTES = 4 * MIB  # of an object that is migrated: one request, in memory
 _GONE = (404, 405, 412)  # the version that was listed is there no more, or is another one
 _DENIED = b"<Code>AccessDenied</Code>"
 _WITH_CHECKSUM = {"x-amz-checksum-mode": "ENABLED"}

@@ -18,11 +18,12 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 
 from node.errors import TargetFailed
-from node.limits import MIB, MIGRATION_KEY_VERSIONS
+from node.limits import MIB
 from node.migration.source_listing import Markers, RawPage, page_of
 from node.migration.source_versions import SourceVersion, placed
 from node.remote_s3.client import RemoteBucket
 
+MIGRATION_KEY_VERSIONS = 100_000  # of one key, which are looked at together
 PLAIN = {"accept-encoding": "identity"}
 _LISTING_BYTES = 16 * MIB
 _PAGE = 1000

@@ -11,21 +11,17 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass, field
-from typing import Protocol
 
 import msgspec
 
 from node.buckets.pace import Pace
 from node.errors import CodedError, HoldfastError, NoSuchBucket, TargetFailed
 from node.limits import (
-    MIGRATION_AHEAD_PAGES,
     MIGRATION_AT_ONCE,
     MIGRATION_BATCH,
     MIGRATION_BEGIN_S,
     MIGRATION_DEADLINE_S,
     MIGRATION_LOOK_S,
-    MIGRATION_RETRY_S,
-    MIGRATION_TURN_S,
 )
 from node.migration import job as jobs
 from node.migration.cleanup import Cleanup
@@ -38,13 +34,12 @@ from node.migration.source import Source, Sources
 from node.migration.tasks import TaskRunner, reason_of
 from node.model.versions import VERSIONING
 from node.objects.service import Objects
+from node.observe.log import Log
 from node.quorum.sets import Cluster
 
-
-class Log(Protocol):
-    def warning(self, event: str, **fields: object) -> object: ...
-
-    def info(self, event: str, **fields: object) -> object: ...
+MIGRATION_AHEAD_PAGES = 10  # of the other listing that are counted between two shares
+MIGRATION_TURN_S = 40.0
+MIGRATION_RETRY_S = 15.0  # after the source could not be asked
 
 
 class Stopped(Exception):

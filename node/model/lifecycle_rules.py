@@ -12,8 +12,9 @@ from xml.etree.ElementTree import Element, SubElement, tostring
 from defusedxml.ElementTree import fromstring
 
 from node.errors import CodedError
-from node.limits import MAX_LIFECYCLE_RULES, MAX_NEWER_VERSIONS
+from node.limits import MAX_LIFECYCLE_RULES
 
+MAX_NEWER_VERSIONS = 100  # that a lifecycle rule may ask to keep
 LIFECYCLE = "lifecycle"  # the bucket's setting
 DAY_NS = 86_400 * 1_000_000_000
 

@@ -19,15 +19,14 @@ import msgspec
 from defusedxml.ElementTree import fromstring
 
 from node.errors import CodedError
-from node.limits import REPLICA_AHEAD_S
 from node.model.encryption import METHOD, Method
 from node.model.versions import NULL, NULL_PLACE, PLACE, time_of
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
 
-REPLICATION = (
-    "replication"  # the bucket's setting, and a version's own among its record's annotations
-)
+REPLICA_AHEAD_S = 86400.0  # how much newer than now a version of another cluster may be
+# the bucket's setting, and a version's own among its record's annotations
+REPLICATION = "replication"
 MAX_RULES = 1000
 DEFAULT_TARGET = "default"  # that a plain ARN means
 REPLICA_HEADER = "x-holdfast-replica"  # of the request that brings a version: its id and its time

@@ -16,7 +16,6 @@ import math
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Protocol
 
 import msgspec
 
@@ -34,33 +33,27 @@ from node.errors import (
     TargetDown,
     TargetFailed,
 )
-from node.limits import (
-    COLD_DEADLINE_S,
-    COLD_GRACE_S,
-    COLD_LOOK_S,
-    COLD_MOST_BYTES,
-    COLD_REFUSALS,
-    COLD_TURN_S,
-    LIFECYCLE_AT_ONCE,
-    LOOK_AFTER_FAILURE_S,
-)
+from node.limits import COLD_GRACE_S, GIB, LIFECYCLE_AT_ONCE, LOOK_AFTER_FAILURE_S
 from node.model import cold
 from node.model.cold import Place
 from node.model.objects import Reading
 from node.object_jobs.cold_transfer import ColdTransfer, Missing, Open, digests_of
 from node.objects.service import Objects
+from node.observe.log import Log
 from node.protocol.record import Kind, Record
 from node.quorum.sets import SYSTEM_BUCKET, Cluster
 from node.remote_s3.client import Endpoints, Refused
 from node.runtime.ports import Rng
 
+COLD_MOST_BYTES = 5 * GIB  # larger objects stay: no endpoint takes more in one piece
+COLD_DEADLINE_S = 30.0  # of one document or one record
+COLD_LOOK_S = 300.0  # how often a node looks whether it is time to go through what lies there
+COLD_TURN_S = 40.0
+COLD_REFUSALS = 8  # consecutive objects that a target refuses before transitions to it pause
+
 _THERE, _SWEEP = "cold/there/", "cold/sweep"
 _PAGE = 500
 _RECOUNT_REST = 10  # an extra sweep waits this many times as long as the last one took
-
-
-class Log(Protocol):
-    def warning(self, event: str, **fields: object) -> object: ...
 
 
 class _There(msgspec.Struct, frozen=True):

@@ -22,18 +22,16 @@ from node.buckets import outbox
 from node.buckets.documents import DocumentConflict, Documents
 from node.buckets.listing import Lister
 from node.errors import HoldfastError
-from node.limits import (
-    EVENTS_AT_ONCE,
-    EVENTS_DEADLINE_S,
-    EVENTS_KEEP_S,
-    EVENTS_LOOK_S,
-    EVENTS_REST_MOST_S,
-    EVENTS_REST_S,
-    EVENTS_TURN_S,
-)
+from node.limits import EVENTS_AT_ONCE, EVENTS_KEEP_S, EVENTS_REST_MOST_S
 from node.model.notifications import Event
+from node.observe.log import Log
 from node.protocol import epoch as ep
 from node.quorum.sets import SYSTEM_BUCKET, Cluster
+
+EVENTS_LOOK_S = 60.0  # the same at a node that has no webhooks
+EVENTS_TURN_S = 20.0
+EVENTS_DEADLINE_S = 10.0  # of one document
+EVENTS_REST_S = 1.0  # after the first failure; each further one doubles it
 
 Name = tuple[str, str, str, str]
 Lane = tuple[str, ...]  # a target, or a target and the bucket and key of its events
@@ -62,10 +60,6 @@ class Courier(Protocol):
     async def give_up(self, event: Event) -> None:
         """It is not going to be tried again."""
         ...
-
-
-class Log(Protocol):
-    def warning(self, event: str, **fields: object) -> object: ...
 
 
 class Observer(Protocol):

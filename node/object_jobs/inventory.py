@@ -31,11 +31,8 @@ from node.buckets.pace import Pace
 from node.buckets.version_listing import listed
 from node.errors import ClientError, HoldfastError
 from node.limits import (
-    INVENTORY_AT_ONCE,
-    INVENTORY_DEADLINE_S,
     INVENTORY_FILE_BYTES,
     INVENTORY_LOOK_S,
-    INVENTORY_RETRY_S,
     INVENTORY_TURN_S,
     LOOK_AFTER_FAILURE_S,
 )
@@ -51,19 +48,17 @@ from node.model.protection import OBJECT_LOCK, Protection, at_birth
 from node.model.versions import public_id
 from node.objects.object_lock import ObjectLock
 from node.objects.service import Objects
+from node.observe.log import Log
 from node.protocol.record import Record
 from node.quorum.sets import SYSTEM_BUCKET, Cluster
 from node.runtime.ports import Cpu, Rng
 
+INVENTORY_RETRY_S = 3600.0  # after a destination refused a report
+INVENTORY_DEADLINE_S = 30.0  # of one page, or one file
+INVENTORY_AT_ONCE = 8
 _PREFIX = "inventory/"  # and the bucket and the id of the configuration
 PAGE_KEYS = 200  # rows are made on the event loop: 3 ms of it
 _ORIGIN = Origin(principal="s3.amazonaws.com")
-
-
-class Log(Protocol):
-    def info(self, event: str, **fields: object) -> object: ...
-
-    def warning(self, event: str, **fields: object) -> object: ...
 
 
 class Observer(Protocol):

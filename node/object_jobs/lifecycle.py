@@ -23,16 +23,7 @@ import msgspec
 from node.buckets.documents import Documents
 from node.buckets.pace import Pace
 from node.errors import ClientError, DataCorrupt, HoldfastError
-from node.limits import (
-    COLD_AT_ONCE,
-    EXPIRED_BESIDE,
-    EXPIRED_TOGETHER,
-    LIFECYCLE_AT_ONCE,
-    LIFECYCLE_DEADLINE_S,
-    LIFECYCLE_LOOK_S,
-    LIFECYCLE_TURN_S,
-    LOOK_AFTER_FAILURE_S,
-)
+from node.limits import EXPIRED_TOGETHER, LIFECYCLE_AT_ONCE, LIFECYCLE_LOOK_S, LOOK_AFTER_FAILURE_S
 from node.model.buckets import BucketInfo
 from node.model.changes import is_unreplicated
 from node.model.cold import place_of
@@ -41,15 +32,16 @@ from node.model.listings import ListedVersion, UploadInfo
 from node.model.protection import Protected
 from node.object_jobs.cold import ColdStorage
 from node.objects.service import Objects
+from node.observe.log import Log
 from node.protocol.record import Kind, Record
 from node.quorum.sets import Cluster
 
+LIFECYCLE_TURN_S = 50.0
+EXPIRED_BESIDE = 10  # while clients are served, whom a longer burst would keep waiting
+LIFECYCLE_DEADLINE_S = 30.0  # of one deletion, or one page
+COLD_AT_ONCE = 2  # objects that leave beside each other while no client is served
 _NAME = "lifecycle/progress"
 _PAGE = 1000
-
-
-class Log(Protocol):
-    def warning(self, event: str, **fields: object) -> object: ...
 
 
 class Observer(Protocol):

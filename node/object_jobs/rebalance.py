@@ -20,25 +20,17 @@ import gc
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Protocol
 
 from node.buckets.listing import Lister
 from node.buckets.pace import Pace
 from node.buckets.pause import PauseSwitch
 from node.buckets.registry import Buckets
 from node.errors import HoldfastError, NoSuchBucket, QuorumLost
-from node.limits import (
-    CENSUS_PAGE,
-    HEAL_TOGETHER,
-    MOVE_AT_ONCE,
-    MOVE_GRACE_S,
-    MOVE_TURN_S,
-    MOVE_WAITING,
-    REPAIR_DEADLINE_S,
-)
+from node.limits import CENSUS_PAGE, HEAL_TOGETHER, MOVE_GRACE_S, MOVE_WAITING, REPAIR_DEADLINE_S
 from node.model.versions import PLACE, VERSION_PREFIX, is_version, place_of
 from node.objects.upload_records import PART_PREFIX, UPLOAD_PREFIX, split_upload
 from node.objects.versions import kept_name, split_kept
+from node.observe.log import Log
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
@@ -51,16 +43,12 @@ from node.repair.pending import turn_of
 from node.repair.relocate import Relocator
 from node.repair.verify import verify_shards
 
+MOVE_AT_ONCE = 4  # keys that are moved beside each other
+MOVE_TURN_S = 50.0
 PLACEMENT = "placement"  # in heartbeats: the revision of the placement that a node knows
 PLACING = "placing"  # likewise: the oldest one that its requests still go by
 _PROVEN = "moved_{}"  # likewise: the revision for which the node proved a set's former keys gone
 _CLEARED = 1 << 62  # the generation of a clean-up: no deleted bucket refuses it
-
-
-class Log(Protocol):
-    def info(self, event: str, **fields: object) -> object: ...
-
-    def warning(self, event: str, **fields: object) -> object: ...
 
 
 @dataclass(slots=True)

@@ -25,7 +25,7 @@ from xml.sax.saxutils import escape
 from node.errors import CodedError, HoldfastError, TargetDown, TargetFailed
 from node.guard.guard import Guard
 from node.guard.policy import JOBS
-from node.limits import REPLICATION_OPEN_S, REPLICATION_PART_TRIES
+from node.limits import REPLICATION_OPEN_S
 from node.model.changes import changes_of, lacking, told
 from node.model.grants import ACL
 from node.model.notifications import Event
@@ -49,6 +49,8 @@ from node.remote_s3.client import Endpoints, Refused, RemoteBucket, UnknownEndpo
 from node.remote_s3.object_metadata import Canned, Description, digests, headers_of, unexpired
 from node.runtime.http import Answer
 from node.runtime.ports import Clock
+
+REPLICATION_PART_TRIES = 3
 
 # What an endpoint says of a version that it had.
 _GONE = frozenset({"NoSuchKey", "NoSuchVersion", "MethodNotAllowed"})

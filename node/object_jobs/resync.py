@@ -13,7 +13,6 @@ import math
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from itertools import groupby
-from typing import Protocol
 
 import msgspec
 
@@ -21,26 +20,20 @@ from node.buckets.listing import Lister
 from node.buckets.pace import Pace
 from node.buckets.walks import PREFIX, Walks
 from node.errors import HoldfastError, NoSuchBucket, QuorumLost, Undecided
-from node.limits import (
-    REPLICATION_LINE,
-    REPLICATION_LOOK_S,
-    REPLICATION_OPEN_S,
-    REPLICATION_WALK_S,
-    REPLICATION_WALK_TURN_S,
-    RESYNC_AT_ONCE,
-)
+from node.limits import REPLICATION_LOOK_S, REPLICATION_OPEN_S
 from node.model.buckets import BucketInfo
 from node.model.listings import ListedVersion
 from node.model.replication import REPLICATION, STAYS, State, Walk, destinations, marked, states
 from node.object_jobs.delivery import Delivery
 from node.objects.service import Objects
+from node.observe.log import Log
 from node.quorum.sets import SYSTEM_BUCKET, Cluster
 
+REPLICATION_LINE = 2000  # versions that wait, above which a resync lines up no more
+REPLICATION_WALK_S = 86400.0  # a replicated bucket's versions are looked through this often
+REPLICATION_WALK_TURN_S = 40.0
+RESYNC_AT_ONCE = 8
 RESYNC_PAGE = 1000
-
-
-class Log(Protocol):
-    def warning(self, event: str, **fields: object) -> object: ...
 
 
 class Resync:

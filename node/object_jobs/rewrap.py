@@ -22,7 +22,7 @@ from node.errors import (
     NoSuchVersion,
     PreconditionFailed,
 )
-from node.limits import MAX_LIST_KEYS, REWRAP_AT_ONCE, REWRAP_FAILURES, REWRAP_STEP_S
+from node.limits import MAX_LIST_KEYS
 from node.model.conditions import Overtaken
 from node.model.encryption import KEY_ID, WRAPPED
 from node.objects.service import Objects
@@ -31,6 +31,9 @@ from node.protocol import record as records
 from node.protocol.record import Record
 from node.quorum.sets import SYSTEM_BUCKET
 
+REWRAP_STEP_S = 1.0  # one request of a rewrap takes no new work after this
+REWRAP_AT_ONCE = 16
+REWRAP_FAILURES = 100  # a step ends early after this many, which bounds its response
 _BUCKETS = b"buckets/"
 # A client changed or deleted it since the listing. The next pass sees what is there now.
 _CHANGED = (NoSuchBucket, NoSuchUpload, NoSuchVersion, PreconditionFailed, LockContended)

@@ -6,9 +6,10 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 
 from node.errors import Unavailable
-from node.limits import EVENTS_POST_S
 from node.model.notifications import Event
 from node.object_jobs.delivery import Failure
+
+EVENTS_POST_S = 10.0  # for a webhook's answer
 
 # (address, body) -> the status of the answer; Unavailable where there is none.
 Post = Callable[[str, bytes], Awaitable[int]]

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 
 from locks.driver import HeldLock
 from node.errors import HoldfastError, LockContended, QuorumLost
-from node.limits import DELETED_TOGETHER, GROUP_LOCK_S, GROUPS_AT_ONCE, SINGLES_AT_ONCE
+from node.limits import DELETED_TOGETHER, GROUP_LOCK_S, SINGLES_AT_ONCE
 from node.model.buckets import BucketInfo
 from node.model.objects import Gone
 from node.model.versions import NULL, VERSIONING
@@ -26,6 +26,8 @@ from node.quorum.group_commit import Draft, Together, tombstone
 from node.quorum.key_locks import resource_of
 from node.quorum.lookup import Lookup
 from node.quorum.sets import Cluster, SetView
+
+GROUPS_AT_ONCE = 2  # of a request: while one is on its way, the other is judged
 
 
 class Removals:

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from node.buckets.encryption import kept_of
 from node.buckets.listing import Lister, decoded
 from node.errors import HoldfastError, NoSuchUpload
-from node.limits import MAX_PARTS, SWEEP_AT_ONCE, SWEEP_DEADLINE_S
+from node.limits import MAX_PARTS
 from node.model.checksums import chosen
 from node.model.conditions import unchanged
 from node.model.listings import PartInfo, PartListing, UploadInfo, UploadListing
@@ -24,6 +24,9 @@ from node.quorum.coordinator import Writer
 from node.quorum.group_commit import Together
 from node.quorum.lookup import Lookup
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
+
+SWEEP_AT_ONCE = 8  # clean-up writes beside each other
+SWEEP_DEADLINE_S = 30.0
 
 UPLOAD_PREFIX, PART_PREFIX = "multipart/", "part/"
 ID_BYTES = 24

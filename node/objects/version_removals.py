@@ -14,7 +14,7 @@ from node.buckets.listing import Lister
 from node.buckets.registry import Buckets
 from node.config import levels
 from node.errors import HoldfastError
-from node.limits import DELETED_TOGETHER_BYTES
+from node.limits import MIB
 from node.model.buckets import BucketInfo
 from node.model.objects import Gone
 from node.model.protection import OBJECT_LOCK, at_birth
@@ -38,6 +38,7 @@ from node.quorum.group_commit import Draft, Outcome, Together, tombstone
 from node.quorum.lookup import Found, Lookup
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 
+DELETED_TOGETHER_BYTES = 4 * MIB  # of inline shards that a drive copies to older versions for them
 _PAGES = 4  # of older versions that are looked through for a group
 
 

@@ -14,10 +14,11 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from node.limits import ALERT_LOOK_S
 from node.observe.metrics import Metrics
 from node.observe.samples import Vector, Window, above, scraped
 from node.runtime.ports import Clock
+
+ALERT_LOOK_S = 15.0  # how often a node judges the rules of its alerts
 
 Severity = Literal["critical", "warning", "info"]
 

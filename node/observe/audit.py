@@ -16,7 +16,10 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from node.limits import AUDIT_FIELD_CHARACTERS, AUDIT_LINE_BYTES, AUDIT_PATH_CHARACTERS
+from node.limits import AUDIT_LINE_BYTES
+
+AUDIT_PATH_CHARACTERS = 3200  # a bucket name and the longest key, fully percent-encoded
+AUDIT_FIELD_CHARACTERS = 1024  # of every other text in a line
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

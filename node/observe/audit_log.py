@@ -18,19 +18,17 @@ from typing import Protocol, TypeVar
 from urllib.parse import urlsplit
 
 from node.errors import Unavailable
-from node.limits import (
-    AUDIT_BATCH_BYTES,
-    AUDIT_LAST_S,
-    AUDIT_OUTBOX_BYTES,
-    AUDIT_REST_MOST_S,
-    AUDIT_REST_S,
-    AUDIT_SEND_S,
-    AUDIT_SYNC_S,
-    AUDIT_WAITING_BYTES,
-)
+from node.limits import AUDIT_BATCH_BYTES, AUDIT_WAITING_BYTES, MIB
 from node.observe.audit import within_limit
+from node.observe.log import Log
 from node.runtime.ports import Clock
 
+AUDIT_SYNC_S = 0.2  # lines are synced together after so long
+AUDIT_OUTBOX_BYTES = 256 * MIB  # on disk, while syslog or the webhook takes none
+AUDIT_SEND_S = 30.0
+AUDIT_REST_S = 0.5  # after a look; each failure doubles it,
+AUDIT_REST_MOST_S = 60.0  # up to this
+AUDIT_LAST_S = 2.0  # for what waits when the node stops
 _SUFFIX = ".jsonl"
 _PRIORITY = 13 * 8 + 6  # log audit, informational
 
@@ -41,11 +39,6 @@ Send = Callable[[bytes], Awaitable[None]]  # Unavailable where the lines were no
 class Observer(Protocol):
     def audit_dropped(self, n: int) -> None: ...
     def audit_waiting(self, size_bytes: int) -> None: ...
-
-
-class Log(Protocol):
-    def warning(self, event: str, **fields: object) -> object: ...
-    def info(self, event: str, **fields: object) -> object: ...
 
 
 # ---- where lines lie ------------------------------------------------------------------------------------

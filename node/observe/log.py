@@ -11,13 +11,15 @@ import contextvars
 import logging
 import sys
 from collections.abc import Mapping, MutableMapping
-from typing import Any, TextIO
+from typing import Any, Protocol, TextIO, cast
 
 import msgspec
 import structlog
 
-from node.limits import LOG_VALUE_CHARACTERS, RECENT_LOG_BYTES, RECENT_LOG_LINES
+from node.limits import LOG_VALUE_CHARACTERS, MIB, RECENT_LOG_LINES
 from node.observe.recent import Lines
+
+RECENT_LOG_BYTES = 2 * MIB  # and no more than this
 
 LEVELS: dict[str, int] = {
     "debug": logging.DEBUG,
@@ -43,9 +45,23 @@ request_id: contextvars.ContextVar[str] = contextvars.ContextVar("request_id", d
 recent = Lines(RECENT_LOG_LINES, RECENT_LOG_BYTES)
 
 
-def get_logger(name: str) -> Any:
+class Log(Protocol):
+    """The part of a structlog logger that the node uses."""
+
+    def debug(self, event: str, **fields: object) -> object: ...
+
+    def info(self, event: str, **fields: object) -> object: ...
+
+    def warning(self, event: str, **fields: object) -> object: ...
+
+    def error(self, event: str, **fields: object) -> object: ...
+
+    def exception(self, event: str, **fields: object) -> object: ...
+
+
+def get_logger(name: str) -> Log:
     """A structlog logger whose lines carry `logger: name`."""
-    return structlog.get_logger(name)
+    return cast(Log, structlog.get_logger(name))
 
 
 def configure(level: str = "info", stream: TextIO | None = None, *, node: str = "") -> None:

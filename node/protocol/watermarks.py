@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from node.limits import OPENINGS_REMEMBERED
 from node.protocol.drive_ops import Watermark
+
+OPENINGS_REMEMBERED = 4  # of each drive of others
 
 
 class Watermarks:

@@ -35,9 +35,7 @@ from node.errors import (
 )
 from node.limits import (
     ATTEMPT_LIFE_S,
-    COMMIT_ANSWERS_S,
     COMMIT_ATTEMPTS,
-    COMMIT_REPEATS_S,
     FINISH_PATIENCE_S,
     LOCK_LATE_S,
     STRAGGLER_BOUND_S,
@@ -53,6 +51,9 @@ from node.quorum.epochs import Guess, KnownEpochs
 from node.quorum.key_locks import KeyLocks, Locked, lock_class, resource_of, round_of
 from node.quorum.lookup import Found, Lookup
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
+
+COMMIT_REPEATS_S = (0.1, 0.2, 0.4)  # pauses before a commit whose answer was lost is sent again
+COMMIT_ANSWERS_S = 5.0  # lost ones are asked for again no longer than this
 
 # Of uploads, parts and older versions nobody counts the epochs.
 _UNNUMBERED = ("multipart/", "part/", records.VERSION_PREFIX)

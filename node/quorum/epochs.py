@@ -20,9 +20,10 @@ from collections import OrderedDict
 
 import msgspec
 
-from node.limits import EPOCHS_GUESS_SHARE, EPOCHS_KEPT
+from node.limits import EPOCHS_KEPT
 from node.protocol import epoch as ep
 
+EPOCHS_GUESS_SHARE = 0.75  # a guessed base must have been right so often lately to be tried
 _WEIGHT = 1 / 16  # of one write in the share of right guesses
 _SHARES = 1024
 

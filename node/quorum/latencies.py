@@ -31,13 +31,13 @@ from node.limits import (
     HEDGE_FLOOR_S,
     SHARD_READER_LAG_S,
     SLOW_FACTOR,
-    SLOW_FLOOR_S,
     SLOW_KEEP_S,
-    SPEED_SAMPLES,
     STRAGGLER_BOUND_S,
 )
 from node.runtime.ports import Clock
 
+SPEED_SAMPLES = 64  # answers of a node that are remembered, by class of work
+SLOW_FLOOR_S = 0.002  # and at least so much longer
 _STREAK = 3  # judgements in a row
 _FEWEST = 4  # new answers that a judgement needs
 _LATE_FACTOR = 2.0

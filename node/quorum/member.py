@@ -20,11 +20,14 @@ from locks.messages import Reply as LockReply
 from locks.messages import encode as encode_lock
 from node.cluster.lock_server import LockServer
 from node.drives.gate import DriveGate, operation_of
-from node.limits import DECIDED_GATHER, DECIDED_GATHER_S, DECIDED_RIDE_S, LATE_WITH_MANY_S
 from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.epochs import KnownEpochs
 
+LATE_WITH_MANY_S = 1.0  # the same, where it was asked many things in one message
+DECIDED_GATHER_S = 0.02  # how long a member gathers "decided" flags before it tells its drives
+DECIDED_RIDE_S = 0.03  # how long they then wait for a verb to travel with
+DECIDED_GATHER = 256
 T = TypeVar("T")
 Replies = tuple[bytes, ...]
 

@@ -21,11 +21,14 @@ from node.config.options import Remote
 from node.errors import CodedError, DeadlineExceeded, TargetDown, TargetFailed, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import JOBS
-from node.limits import REMOTE_CHECK_S, REPLICATION_ANSWER_BYTES
+from node.limits import KIB
 from node.model.objects import Aspect
 from node.remote_s3.target_file import TargetFile
 from node.runtime.http import Answer
 from node.runtime.ports import Clock
+
+REPLICATION_ANSWER_BYTES = 64 * KIB
+REMOTE_CHECK_S = 15.0  # for the request that checks a target's credentials and region
 
 Pairs = Sequence[tuple[str, str]]
 # (method, url, headers, body, max_bytes=...) -> the answer; Unavailable where there is none.

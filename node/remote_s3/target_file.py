@@ -4,17 +4,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from typing import Protocol
 
 from node.config import text_files
 from node.config.options import BY_NAME, Remote
 from node.limits import REMOTE_CREDENTIALS_S
+from node.observe.log import Log
 from node.runtime.files import Files
 from node.runtime.ports import Clock
-
-
-class Log(Protocol):
-    def warning(self, event: str, **fields: object) -> object: ...
 
 
 class TargetFile:

@@ -20,15 +20,7 @@ from erasure.stripe import StripeLayout
 from node.buckets.pace import Pace
 from node.drives.gate import DriveGate
 from node.errors import DeadlineExceeded, HoldfastError, QuorumLost
-from node.limits import (
-    CENSUS_ASK_S,
-    CENSUS_CHECKS_AT_ONCE,
-    CENSUS_DOUBTS,
-    CENSUS_PAGE,
-    CENSUS_SECOND_LOOK_S,
-    CENSUS_SHORT_KEPT,
-    REPAIR_DEADLINE_S,
-)
+from node.limits import CENSUS_PAGE, REPAIR_DEADLINE_S
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
@@ -36,6 +28,11 @@ from node.protocol.record import Kind, Record
 from node.quorum.batches import ask_slots
 from node.quorum.sets import Cluster, SetView
 
+CENSUS_ASK_S = 5.0  # a page of one drive
+CENSUS_CHECKS_AT_ONCE = 8  # shard files of one drive whose size is asked for in one message
+CENSUS_DOUBTS = 20_000  # keys of a set that are looked at twice, because they seemed to lack shards
+CENSUS_SECOND_LOOK_S = 2.0  # after the walk began, at the earliest: what was being written is there
+CENSUS_SHORT_KEPT = 20_000  # keys that lack shards, handed to repair
 _LOST = frozenset({DriveFault.NOT_FOUND, DriveFault.CORRUPT})
 _TIMES_ASKED = 3  # a drive that gave no page in time, for that page
 

@@ -21,21 +21,17 @@ from typing import Protocol
 
 from node.drives.gate import DriveGate, DriveState
 from node.errors import HoldfastError, QuorumLost
-from node.limits import (
-    COLLECT_AFTER_S,
-    COLLECT_PAGE,
-    COLLECT_PATIENCE_S,
-    COLLECT_SETTLE_S,
-    COLLECT_STRAY_S,
-    COLLECT_WAITING,
-    REPAIR_DEADLINE_S,
-)
+from node.limits import COLLECT_AFTER_S, COLLECT_SETTLE_S, COLLECT_STRAY_S, REPAIR_DEADLINE_S
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import StandingKind
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 from node.repair.heal import Healer
 from node.repair.pending import turn_of
+
+COLLECT_PAGE = 256  # tombstones of a set that a node lets go in one turn
+COLLECT_WAITING = 4096  # that were seen everywhere and have not gone yet
+COLLECT_PATIENCE_S = 3600.0  # how long the repair queue may keep them waiting
 
 Tombstone = tuple[bytes, bytes]  # key, epoch
 

@@ -19,9 +19,7 @@ from node.errors import DataCorrupt, HoldfastError, QuorumLost
 from node.limits import (
     BUFFER_WAIT_S,
     HEAL_TOGETHER,
-    HEAL_TOGETHER_BESIDE,
-    HEAL_TOGETHER_BYTES,
-    HEAL_TOGETHER_S,
+    MIB,
     REPAIR_DEADLINE_S,
     SYNC_BUDGET_S,
     TRANSFER_LIMIT_S,
@@ -38,6 +36,10 @@ from node.shards import stripes
 from node.shards.decode import StripeReader
 from node.shards.staging import Row, ShardWriters, Stripe
 from node.shards.streams import ShardSources
+
+HEAL_TOGETHER_BESIDE = 2  # while clients are served, whom a longer burst would keep waiting
+HEAL_TOGETHER_BYTES = 4 * MIB  # of their objects; larger ones are repaired one by one
+HEAL_TOGETHER_S = 5.0  # a step without answers for so long, and they are, too
 
 
 @dataclass(frozen=True, slots=True)

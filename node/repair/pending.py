@@ -14,9 +14,12 @@ from hashlib import blake2b
 
 from node.drives.gate import DriveGate, DriveState
 from node.errors import HoldfastError
-from node.limits import REPAIR_DEADLINE_S, REPAIR_PAGE, RESOLVE_TURN_S
+from node.limits import REPAIR_DEADLINE_S
 from node.protocol import drive_ops
 from node.quorum.sets import Cluster, SetView
+
+REPAIR_PAGE = 1000
+RESOLVE_TURN_S = 10.0  # what each node in the queue gets before the next one tries
 
 
 @dataclass(frozen=True, slots=True)

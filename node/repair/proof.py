@@ -12,28 +12,21 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
-from node.limits import (
-    CENSUS_PAGE,
-    PROOF_PAUSE_S,
-    PROOF_QUEUE_AGE_S,
-    PROOF_REST_FACTOR,
-    REPAIR_DEADLINE_S,
-)
+from node.limits import CENSUS_PAGE, REPAIR_DEADLINE_S
+from node.observe.log import Log
 from node.protocol import drive_ops
 from node.quorum.batches import ask_slots
 from node.quorum.sets import Cluster
 from node.repair.census import Census, CensusTaker, Short
 from node.repair.queue import Repairs
 
+PROOF_PAUSE_S = 15.0  # between two censuses that prove repair
+PROOF_REST_FACTOR = 9.0  # and so many times what the last one took: a tenth of the time at the most
+PROOF_QUEUE_AGE_S = 10.0  # repair has caught up when nothing in its queue is older
+
 
 class ProofObserver(Protocol):
     def census_failures(self, n: int) -> None: ...
-
-
-class Log(Protocol):
-    def info(self, event: str, **fields: object) -> object: ...
-
-    def warning(self, event: str, **fields: object) -> object: ...
 
 
 class Proof:

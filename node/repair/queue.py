@@ -22,16 +22,9 @@ from node.buckets.pause import PauseSwitch
 from node.buckets.registry import Buckets, write_renewed
 from node.drives.gate import DriveGate
 from node.errors import HoldfastError
-from node.limits import (
-    HEAL_TOGETHER,
-    REPAIR_AGAIN_MOST_S,
-    REPAIR_AGAIN_S,
-    REPAIR_AT_ONCE,
-    REPAIR_DEADLINE_S,
-    REPAIR_TURN_S,
-    SETBACKS_KEPT,
-)
+from node.limits import HEAL_TOGETHER, REPAIR_AT_ONCE, REPAIR_DEADLINE_S, REPAIR_TURN_S
 from node.model.conditions import Condition
+from node.observe.log import Log
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
@@ -40,6 +33,11 @@ from node.quorum.sets import Cluster, SetView
 from node.repair.heal import Healed, Healer, Lack
 from node.repair.pending import Page, Pending
 from node.runtime.ports import Clock
+
+# so long at least what could not be repaired stands behind all that was not tried,
+REPAIR_AGAIN_S = 10.0
+REPAIR_AGAIN_MOST_S = 3600.0  # and at most
+SETBACKS_KEPT = 65_536  # objects that could not be repaired, of which a node knows since when
 
 # So many of the most urgent entries are worked on before the next ones.
 _TOGETHER = REPAIR_AT_ONCE * HEAL_TOGETHER
@@ -55,10 +53,6 @@ class RepairObserver(Protocol):
     def census_failures(self, n: int) -> None:
         """Repairs of drives in reach after which shards were still missing."""
         ...
-
-
-class Log(Protocol):
-    def warning(self, event: str, **fields: object) -> object: ...
 
 
 @dataclass(slots=True, kw_only=True)

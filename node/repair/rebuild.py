@@ -25,19 +25,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Protocol
 
 from node.buckets.pace import Pace
 from node.buckets.pause import PauseSwitch
 from node.drives.gate import DriveGate, DriveState, LocalDrive
 from node.errors import HoldfastError, QuorumLost
-from node.limits import (
-    CENSUS_PAGE,
-    FILL_AT_ONCE,
-    FILL_LACKING,
-    FILL_TURN_S,
-    REPAIR_DEADLINE_S,
-)
+from node.limits import CENSUS_PAGE, FILL_LACKING, REPAIR_DEADLINE_S
+from node.observe.log import Log
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.quorum.batches import ask_slots
@@ -45,11 +39,8 @@ from node.quorum.sets import Cluster, SetView
 from node.repair import survivors
 from node.repair.heal import Healed, Healer, Lack, promises_needed
 
-
-class Log(Protocol):
-    def info(self, event: str, **fields: object) -> object: ...
-
-    def warning(self, event: str, **fields: object) -> object: ...
+FILL_AT_ONCE = 4  # keys brought to a replaced drive beside each other
+FILL_TURN_S = 50.0
 
 
 @dataclass(slots=True)

@@ -1,32 +1,28 @@
-"""Drives that have forgotten what they acknowledged are made new ones, where the others of their set can fill them.
+"""Rebuilds drives that have lost acknowledged writes, if the other drives of their erasure set allow it.
 
-Theory of operation. Such a drive never answers again (node.storage_engine.catalog.watermarks), and what it holds is
-old, not lost: as a new drive it takes back every shard file that is still right, and gets the rest from the others
-(node.repair.rebuild). Nobody needs to say so while a read quorum of drives is left: one of them knows of whatever was
-acknowledged. With fewer, somebody has to decide: perhaps the right content of a drive is at hand.
+A rolled-back drive stops responding (node.storage_engine.catalog.watermarks). Its data is stale but not lost: the
+rebuild reuses every shard file that is still valid and reconstructs the rest (node.repair.rebuild). The rebuild
+starts automatically while a read quorum of healthy drives remains, because one of them holds every acknowledged
+write. With fewer drives the operator must decide, because a current copy of the drive may exist.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Protocol
 
 from node.drives.gate import DriveGate, LocalDrive
 from node.errors import HoldfastError
 from node.limits import RENEWAL_PATIENCE_S
+from node.observe.log import Log
 from node.protocol.drive_ops import DriveFault
 from node.quorum.sets import Cluster
 from node.runtime.ports import Clock
 
-REMEDY = "put its right content back, or take it as it is with `holdfast drive accept`"
-
-
-class Log(Protocol):
-    def warning(self, event: str, **fields: object) -> object: ...
+REMEDY = "restore its current contents, or accept it as it is with `holdfast drive accept`"
 
 
 class Renewer:
-    """Of this node's drives. `turn` now and then."""
+    """Starts the rebuild of this node's rolled-back drives."""
 
     def __init__(
         self,
@@ -36,14 +32,14 @@ class Renewer:
         clock: Clock,
         log: Log,
     ) -> None:
-        """`renew(path)` takes a drive as a new one."""
+        """`renew(path)` reformats a drive as an empty replacement."""
         self._cluster = cluster
         self._gate = gate
         self._renew = renew
         self._clock = clock
         self._log = log
-        self._waits: dict[str, float] = {}  # by path: since when a drive waits
-        self.stuck: dict[str, str] = {}  # by path: why, and what helps, once it has waited for long
+        self._waits: dict[str, float] = {}  # by path: when the rebuild was first blocked
+        self.stuck: dict[str, str] = {}  # by path: reason and remedy for a long block
 
     async def turn(self) -> None:
         for drive in self._gate.local_drives():
@@ -54,20 +50,24 @@ class Renewer:
                 continue
             since = self._waits.setdefault(drive.path, self._clock.monotonic())
             if self._clock.monotonic() - since < RENEWAL_PATIENCE_S:
-                continue  # other nodes are starting, too: taking the drive as it is would be rash
+                # Other nodes may still be starting, so it is too early to advise the operator.
+                continue
             if drive.path not in self.stuck:
                 self._log.warning(
-                    "a drive that has forgotten waits", drive=drive.path, reason=why, remedy=REMEDY
+                    "rebuild of rolled-back drive blocked",
+                    drive=drive.path,
+                    reason=why,
+                    remedy=REMEDY,
                 )
-            self.stuck[drive.path] = f"It waits, since {why}: {REMEDY}"
+            self.stuck[drive.path] = f"The rebuild is blocked because {why}: {REMEDY}"
 
     async def _keeps_waiting(self, drive: LocalDrive) -> str:
-        """Makes a drive that has forgotten a new one; -> why it could not be done."""
+        """Starts the rebuild if the drive was rolled back. Returns the reason if it cannot start, else ""."""
         if drive.fault != DriveFault.FORGETFUL:
             return ""
         why = self._why_not(drive)
         if not why:
-            self._log.warning("a drive that has forgotten is made a new one", drive=drive.path)
+            self._log.warning("drive lost acknowledged writes; rebuilding it", drive=drive.path)
             try:
                 await self._renew(drive.path)
             except HoldfastError as error:
@@ -77,8 +77,8 @@ class Renewer:
     def _why_not(self, drive: LocalDrive) -> str:
         view = self._cluster.view_of_drive(drive.drive_id)
         if view is None:
-            return "it belongs to no set"
+            return "the drive belongs to no erasure set"
         sound = self._cluster.online(view) - self._cluster.filling(view)
         if len(sound) < view.read_quorum:
-            return f"only {len(sound)} drives of its set know what was acknowledged"
+            return f"only {len(sound)} drives of its erasure set hold all acknowledged writes"
         return ""

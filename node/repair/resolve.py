@@ -15,11 +15,13 @@ from typing import Protocol
 
 from node.drives.gate import DriveGate
 from node.errors import HoldfastError
-from node.limits import REPAIR_AT_ONCE, RESOLVE_AFTER_S, RESOLVE_DEADLINE_S
+from node.limits import REPAIR_AT_ONCE, RESOLVE_AFTER_S
 from node.protocol import drive_ops
 from node.quorum.sets import Cluster, SetView
 from node.repair.heal import Healer
 from node.repair.pending import Page, Pending
+
+RESOLVE_DEADLINE_S = 10.0  # of one key
 
 
 class ResolverObserver(Protocol):

@@ -20,19 +20,18 @@ import msgspec
 from node.buckets.pace import Pace
 from node.drives.gate import DriveGate, DriveState, LocalDrive
 from node.errors import DriveFailed, HoldfastError
-from node.limits import (
-    REPAIR_DEADLINE_S,
-    SCRUB_BYTES_PER_S,
-    SCRUB_CHUNK_BYTES,
-    SCRUB_EVERY_S,
-    SCRUB_MARK_S,
-    SCRUB_PAGE_KEYS,
-    SCRUB_PAGE_PAUSE_S,
-    SCRUB_TURN_S,
-)
+from node.limits import MIB, REPAIR_DEADLINE_S, SCRUB_EVERY_S
+from node.observe.log import Log
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault, ScrubState
 from node.quorum.sets import Cluster, SetView
+
+SCRUB_BYTES_PER_S = 16 * MIB  # of one drive; less while clients are served
+SCRUB_CHUNK_BYTES = 4 * MIB  # verified in one go
+SCRUB_PAGE_KEYS = 100
+SCRUB_PAGE_PAUSE_S = 0.05  # after a page of rows, however few bytes it was
+SCRUB_MARK_S = 5.0  # how often the progress is kept
+SCRUB_TURN_S = 30.0
 
 _set = msgspec.structs.replace
 
@@ -45,12 +44,6 @@ class ScrubObserver(Protocol):
     def scrub_fault(self, reason: str) -> None: ...
 
     def rotten_block(self, drive: str) -> None: ...
-
-
-class Log(Protocol):
-    def info(self, event: str, **fields: object) -> object: ...
-
-    def warning(self, event: str, **fields: object) -> object: ...
 
 
 @dataclass(slots=True)

@@ -33,6 +33,8 @@ from node.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.ports import Clock, Rng, Wire, WireConnection, WireStream
 from node.runtime.turns import after_what_waits, wake
 
+TELL_WAIT_S = 0.005  # how long a message that wants no reply waits for one to travel with
+
 CONNECT_S: dict[Lane, float] = {
     Lane.HEARTBEAT: 1.0,
     Lane.FAST: 2.0,
@@ -160,7 +162,7 @@ class Link:
             self._queue.append(message)
             if self._told is None:
                 loop = asyncio.get_running_loop()
-                self._told = loop.call_later(limits.TELL_WAIT_S, self._open_gate)
+                self._told = loop.call_later(TELL_WAIT_S, self._open_gate)
 
     def _tell_again(self) -> None:
         """Queues the one-way messages that the last session may have lost, ahead of the calls that wait."""

@@ -13,7 +13,11 @@ import sys
 from collections.abc import Callable
 from typing import NoReturn
 
-from node.limits import CHILD_LOOK_S, DRIVES_END_S, STOP_S
+from node.limits import STOP_S
+
+# for the processes of the drives to write out what they have, when the node stops
+DRIVES_END_S = 2.5
+CHILD_LOOK_S = 0.02
 
 
 class Ending:

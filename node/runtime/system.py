@@ -13,8 +13,9 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-from node.limits import FREED_MEMORY_KEPT_BYTES, MIB, PEER_MAX_MESSAGE_BYTES
+from node.limits import MIB, PEER_MAX_MESSAGE_BYTES
 
+FREED_MEMORY_KEPT_BYTES = 32 * MIB  # that the node's heap does not give back to the kernel
 T = TypeVar("T")
 
 # malloc.h

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from node.limits import BACKGROUND_TICK_S, GATHER_TURNS
+from node.limits import BACKGROUND_TICK_S
+
+GATHER_TURNS = 4  # of the event loop, that a batch of messages or verbs waits for company
 
 
 def after_what_waits(

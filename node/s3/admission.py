@@ -31,6 +31,10 @@ from node.guard.policy import S3_LANES, Lane
 from node.runtime.ports import Clock
 from node.s3.shapes import BodyKind, Operation
 
+BODY_COPIES = 3  # of a body that is taken or given in one piece: itself, its shards, on their way
+LIST_BYTES = 2 * limits.MIB  # a page of MAX_LIST_KEYS as several drives tell it
+LEND_AFTER_S = 1.0  # after a request needed lent memory, nothing is lent for so long
+NODE_BYTES_PER_S = 1 * limits.GIB  # no node moves more for all of its clients
 T = TypeVar("T")
 
 _COUNTED_S = 1.0  # permits that came free are counted over the last one or two of these
@@ -58,10 +62,10 @@ def demand(operation: Operation, body_bytes: int) -> tuple[Traffic, int]:
     if (takes_data and body_bytes > limits.MIB) or "x-amz-copy-source" in operation.headers:
         return Traffic.UPLOAD, limits.UPLOAD_BYTES
     if operation.name.startswith("List"):
-        return Traffic.LIST, limits.LIST_BYTES
+        return Traffic.LIST, LIST_BYTES
     if operation.method in ("GET", "HEAD", "OPTIONS"):
         return Traffic.READ, limits.REQUEST_BYTES
-    return Traffic.WRITE, limits.REQUEST_BYTES + limits.BODY_COPIES * body_bytes
+    return Traffic.WRITE, limits.REQUEST_BYTES + BODY_COPIES * body_bytes
 
 
 class Observer(Protocol):
@@ -207,7 +211,7 @@ class ClassQueue:
 
     def _recall(self, wanted: int) -> None:
         """What was lent comes back until so much is free, from those first who wait longest for their client."""
-        self._lends_from = self._clock.monotonic() + limits.LEND_AFTER_S
+        self._lends_from = self._clock.monotonic() + LEND_AFTER_S
         borrowers = [client for client in self.clients if client.can_return]
         for client in sorted(borrowers, key=lambda each: each.waits_since):
             if self.permits.free >= wanted:
@@ -288,7 +292,7 @@ class ClassQueue:
         left = sorted(client.left_bytes for client in self.clients)
         if not left:
             return 0.0
-        return left[min(position, len(left)) - 1] * len(left) / limits.NODE_BYTES_PER_S
+        return left[min(position, len(left)) - 1] * len(left) / NODE_BYTES_PER_S
 
     # ---- clients -----------------------------------------------------------------------------------
     def slow(self) -> list[Client]:

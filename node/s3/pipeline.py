@@ -54,6 +54,8 @@ from node.s3.responder import XML, Responder
 from node.s3.routing import Router, is_control
 from node.s3.shapes import BodyKind, Operation, Reply, Request, Services
 
+SLOW_REQUEST_S = 3.0  # beyond it a request is logged though it went well
+SLOW_BYTES_PER_S = 4 * limits.MIB  # and a transfer below this rate
 _SERVER = (b"Server", b"Holdfast")
 _SDK_CHECKSUM = "x-amz-sdk-checksum-algorithm"
 _QUIET = frozenset({304, 404, 412, 416})
@@ -395,7 +397,7 @@ class S3Pipeline:
         self._metrics.request(
             name, responder.status or 499, seconds, first - began if first else None
         )
-        slow = seconds > limits.SLOW_REQUEST_S and seconds > _usual_s(request, responder)
+        slow = seconds > SLOW_REQUEST_S and seconds > _usual_s(request, responder)
         if audit.present.get() is not None:
             if request.caller is not None:
                 audit.by(request.caller.principal.arn, request.caller.access_key)
@@ -454,7 +456,7 @@ def _length(text: bytes) -> int:
 def _usual_s(request: Request, responder: Responder) -> float:
     """How long a transfer may take before it is called slow."""
     size = max(_announced(request), responder.sent_bytes)
-    return limits.SLOW_REQUEST_S + size / limits.SLOW_BYTES_PER_S
+    return SLOW_REQUEST_S + size / SLOW_BYTES_PER_S
 
 
 def _transfer_s(size_bytes: int) -> float:

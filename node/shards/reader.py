@@ -21,20 +21,16 @@ from dataclasses import dataclass
 from erasure.frame import verified
 from erasure.stripe import StripeLayout
 from node.errors import HoldfastError
-from node.limits import (
-    DOWNLOAD_STRIPES,
-    QUICK_BYTES,
-    QUICK_BYTES_PER_S,
-    SHARD_READER_LAG_S,
-    SHARD_READER_PATIENCE_S,
-    SLOW_ROW_S,
-)
+from node.limits import MIB, SHARD_READER_LAG_S, SHARD_READER_PATIENCE_S, SLOW_ROW_S
 from node.model.objects import MemoryCredit
 from node.protocol.record import Part, Record
 from node.quorum.lookup import Found
 from node.shards.decode import ReadRepair, StripeReader
 from node.shards.streams import Frames, ShardSources
 
+DOWNLOAD_STRIPES = 3  # that a download holds while it reads ahead
+QUICK_BYTES = 4 * MIB  # until it took so much
+QUICK_BYTES_PER_S = 4 * MIB  # at this rate
 _DOUBTED_STRIPES = 8  # a row's shard that could not be had is not asked again for so many
 
 

@@ -23,13 +23,7 @@ from erasure.frame import ShardHeader
 from erasure.stripe import StripeLayout
 from node.drives.gate import DriveGate
 from node.errors import DeadlineExceeded, HoldfastError, QuorumLost, TargetFailed
-from node.limits import (
-    PEER_FRAME_BYTES,
-    SHARD_SYNC_GRACE_S,
-    SHARD_WRITER_LAG_S,
-    STRAGGLER_BOUND_S,
-    STRIPES_IN_FLIGHT,
-)
+from node.limits import PEER_FRAME_BYTES, SHARD_WRITER_LAG_S, STRAGGLER_BOUND_S, STRIPES_IN_FLIGHT
 from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.fan_out import FanOut
@@ -39,6 +33,7 @@ from node.rpc.transfer import Upload
 from node.runtime.arena import Arena, Slab
 from node.shards.receiver import ShardReceiver
 
+SHARD_SYNC_GRACE_S = 1.0  # what slower drives get to sync once a quorum of shards is durable
 _MOMENT_S = 0.0005  # less than that is not waited for
 
 

@@ -17,15 +17,7 @@ from functools import partial
 from erasure.stripe import StripeLayout
 from node.drives.gate import DriveGate
 from node.errors import HoldfastError, TargetFailed
-from node.limits import (
-    BUFFER_WAIT_S,
-    PEER_FRAME_BYTES,
-    ROWS_READ_AT_ONCE,
-    ROWS_REBUILT_AT_ONCE,
-    SHARD_READ_AHEAD,
-    STRIPES_TOGETHER,
-    TRANSFER_LIMIT_S,
-)
+from node.limits import BUFFER_WAIT_S, PEER_FRAME_BYTES, STRIPES_TOGETHER, TRANSFER_LIMIT_S
 from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.latencies import Work
@@ -35,6 +27,9 @@ from node.runtime.ports import Clock
 from node.shards.stripes import stripes_together
 from node.shards.under_way import UnderWay
 
+ROWS_READ_AT_ONCE = 16  # for clients that are read for row by row
+ROWS_REBUILT_AT_ONCE = 4  # of them
+SHARD_READ_AHEAD = 2  # stripes that a shard stream fetches before they are asked for
 _MESSAGE = struct.Struct("<IBBH")
 
 

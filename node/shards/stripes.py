@@ -12,8 +12,10 @@ from erasure import frame
 from erasure.codec import get_codec
 from erasure.errors import NotEnoughShards
 from erasure.stripe import CHECKSUM_BYTES, StripeLayout
-from node.limits import DRIVE_RUN_BYTES, STRIPES_TOGETHER
+from node.limits import MIB, STRIPES_TOGETHER
 from node.runtime.buffers import uncleared
+
+DRIVE_RUN_BYTES = 2 * MIB  # and no more of them than make so much of its shard
 
 __all__ = [
     "NotEnoughShards",

@@ -10,10 +10,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from node.limits import DATA_TOLD_AT_ONCE, READINGS_TOLD_S
+from node.limits import READINGS_TOLD_S
 from node.protocol import drive_ops
 from node.quorum.batches import ask_slots
 from node.quorum.sets import Cluster, SetView
+
+DATA_TOLD_AT_ONCE = 1024  # ids of shard files in a message
 
 
 class UnderWay:

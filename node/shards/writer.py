@@ -16,14 +16,11 @@ from node.drives.gate import DriveGate
 from node.errors import QuorumLost, Shed
 from node.guard.threads import done_in_time
 from node.limits import (
-    BUFFER_PATIENCE_S,
     BUFFER_WAIT_S,
     INLINE_SHARD_BYTES,
-    LARGE_OBJECT_BYTES,
     LARGE_STRIPE_DATA_BYTES,
-    LARGE_STRIPE_UPLOADS,
+    MIB,
     SMALL_BODY_BYTES,
-    STAGED_AT_ONCE,
     STRIPE_DATA_BYTES,
     TRANSFER_LIMIT_S,
 )
@@ -35,6 +32,13 @@ from node.runtime.arena import Arena, Share, Slab
 from node.runtime.ports import Cpu, Rng
 from node.shards import stripes
 from node.shards.staging import Row, ShardWriters, Stripe
+
+LARGE_OBJECT_BYTES = 32 * MIB
+# of a node that have large stripes at once; further ones get small stripes
+LARGE_STRIPE_UPLOADS = 4
+STAGED_AT_ONCE = 64  # bodies of whatever origin that do
+# the same for an upload: it was admitted, so it is slowed down, not refused
+BUFFER_PATIENCE_S = 60.0
 
 
 class Stored(msgspec.Struct, frozen=True, kw_only=True):

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from node.console import models
-from node.limits import HISTORY_ASK_S
 from node.observe.catalog import CALL_BOUNDS_S, REQUEST_BOUNDS_S
 from node.observe.history import HistoryPage, Step
 from node.observe.samples import quantile
@@ -17,6 +16,8 @@ from node.quorum.fan_out import FanOut
 from node.rpc.methods import Method
 from node.status.facts import Facts, ReadHistory
 from node.status.recent import check_name
+
+HISTORY_ASK_S = 1.5  # what a chart waits for the other nodes' parts
 
 if TYPE_CHECKING:
     from node.status.parts import Node

@@ -30,6 +30,7 @@ from node.objects.use_cases.parts import Parts
 from node.observe.alerts import Alerts
 from node.observe.health import Health
 from node.observe.history import History
+from node.observe.log import Log
 from node.observe.metrics import Metrics
 from node.observe.recent import Ring, TracedRequest
 from node.quorum.sets import Cluster
@@ -42,10 +43,6 @@ from node.repair.scrub import Scrubber
 from node.rpc.client import Peers
 from node.runtime.ports import Clock
 from node.runtime.shutdown import Ending
-
-
-class Log(Protocol):
-    def warning(self, event: str, **fields: object) -> object: ...
 
 
 class Trust(Protocol):

@@ -11,23 +11,23 @@ import time
 import msgspec
 
 from node.config.reserve import Reserve
-from node.limits import DRIVE_FULL_S, DRIVE_MESSAGE_BYTES, DRIVE_TIGHT_FRACTION
+from node.limits import DRIVE_MESSAGE_BYTES
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine.faults import DriveError, of_os_error
 
+DRIVE_FULL_S = 60.0  # a drive that refused data for want of room is shown as full for so long
+DRIVE_TIGHT_FRACTION = 0.05  # with less room than this above the reserve, it goes at once
 FORMAT_NAME = "format.json"
 FORMAT_TEMPORARY = "format.json.new"
 IDENTITY_NAME = "identity"
 CHECK_NAME = "check"
 SPENT = "spent"  # in RETIRED: the drive was filled since
 CATALOG, SHARDS, QUARANTINE = "catalog", "shards", "quarantine"
-RETIRED = (
-    "retired"  # what lay here before the drive was made a new one; whole shard files are taken back
-)
-FORMAT_VERSION = (
-    2  # node.drives.format.VERSION, the newest; a drive process knows nothing of that module
-)
+# what lay here before the drive was made a new one; whole shard files are taken back
+RETIRED = "retired"
+# node.drives.format.VERSION, the newest; a drive process knows nothing of that module
+FORMAT_VERSION = 2
 _OWN_FILES = frozenset({FORMAT_TEMPORARY, CHECK_NAME, RETIRED})
 _OWN_DIRECTORIES = frozenset({CATALOG, SHARDS, QUARANTINE})
 _CHECK_BYTES = 4096

@@ -34,6 +34,12 @@ from node.storage_engine.shards.files import Files
 from node.storage_engine.shards.remains import Remains
 from node.storage_engine.witness import Witness
 
+# files synced so long before a failed sync are read again: since the last good check
+DRIVE_DOUBT_S = 3.0
+DRIVE_RETIRED_KEEP_S = (
+    7 * 86400.0
+)  # what lay on a drive before it was made a new one, once that is filled
+
 # What a drive answers before the node has heard how far it had come.
 _BEFORE_IT_VOTES = (
     drive_ops.Remember,
@@ -298,7 +304,7 @@ class Store:
         self._next_housekeeping = now + limits.DRIVE_HOUSEKEEPING_S
         for data_id in self.files.idle(limits.DRIVE_STAGE_IDLE_S):
             self.files.drop(data_id, lambda _: None)
-        layout.drop_retired(self._options.path, time.time() - limits.DRIVE_RETIRED_KEEP_S)
+        layout.drop_retired(self._options.path, time.time() - DRIVE_RETIRED_KEEP_S)
         old = time.time() - limits.DRIVE_STAGED_KEEP_S
         for data_id, staged in list(self.catalog.staged.items()):
             if staged.since_s < old:
@@ -406,7 +412,7 @@ class Store:
 
     def _recheck(self) -> None:
         """Before the first answer after a failed sync (node.storage_engine.recheck)."""
-        files = filter(self._owned, self._witness.files_in_doubt(limits.DRIVE_DOUBT_S))
+        files = filter(self._owned, self._witness.files_in_doubt(DRIVE_DOUBT_S))
         path_of = partial(layout.shard_file, self._options.path)
         failed = recheck.set_aside(self._options.path, files, path_of)
         self.catalog.scrub_anew()

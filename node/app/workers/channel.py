@@ -17,8 +17,10 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
 
 from node.errors import TargetFailed
-from node.limits import CREW_MESSAGES_BYTES
+from node.limits import MIB
 from node.rpc.errors import decode_error, encode_error
+
+CREW_MESSAGES_BYTES = 64 * MIB  # between a node's own process and a worker, not taken yet
 
 Answer = bytes | Awaitable[bytes]
 Handler = Callable[[bytes], Answer]

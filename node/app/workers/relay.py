@@ -19,8 +19,9 @@ from node.app.workers.letters import (
 from node.errors import HoldfastError, Shed
 from node.guard.bulkhead import Bulkhead
 from node.http.asgi import STALLED, TLS, Message, Receive, Scope, Send, bounded
-from node.limits import FORMS_AT_ONCE, FORMS_WAITING, RELAY_S
+from node.limits import FORMS_AT_ONCE, FORMS_WAITING
 
+RELAY_S = 60.0  # for what the node's own process answers in a worker's place
 _UNAVAILABLE = b"the node is busy, or stopping"
 _REFUSED = Answered(
     503,

@@ -32,15 +32,7 @@ from node.drives.boot import Finding
 from node.drives.format import Format, encode_format
 from node.errors import HoldfastError
 from node.identity.replica import VERSION_NAME
-from node.limits import (
-    BUCKET_NEWS_S,
-    LOCK_ATTEMPT_S,
-    LOCK_TABLE_ENTRIES,
-    WORKER_AGAIN_MOST_S,
-    WORKER_AGAIN_S,
-    WORKER_SILENT_S,
-    WORKER_TICK_S,
-)
+from node.limits import BUCKET_NEWS_S, LOCK_ATTEMPT_S, LOCK_TABLE_ENTRIES, WORKER_SILENT_S
 from node.observe.log import get_logger, recent
 from node.observe.shares import Taker
 from node.quorum import messages
@@ -52,6 +44,9 @@ from node.s3.app import S3App
 from node.status import parts
 from node.storage_engine.door import CALLERS
 
+WORKER_TICK_S = 0.1  # how often a node with workers tells them what it heard,
+WORKER_AGAIN_S = 0.1  # before another worker takes the place of one that ended,
+WORKER_AGAIN_MOST_S = 10.0  # and while they keep ending
 NOBODY = 1 << 62  # what workers go by where there are none: newer than everything
 _LATE_S = 1.0  # a tick so late is this process's own standstill
 _LONG_PAUSE_S = 1.0  # longer than clients should wait for the next worker of a place

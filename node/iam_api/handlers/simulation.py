@@ -7,11 +7,12 @@ from collections.abc import Mapping, Sequence
 from iam.document import PolicyKind
 from iam.evaluate import CompiledPolicy, Decision, Request, evaluate, load
 from iam.model import Directory, Group, Holder, iam_arn, principal_id
-from node import limits
 from node.iam_api import answers
 from node.iam_api.answers import Element
 from node.iam_api.errors import Refused
 from node.iam_api.shapes import Call
+
+SIMULATED_REQUESTS = 500  # decisions of one simulation
 
 
 async def custom(call: Call) -> Element:
@@ -59,8 +60,8 @@ def _simulated(
 ) -> Element:
     actions: Sequence[str] = call["ActionNames"]
     resources: Sequence[str] = call.get("ResourceArns") or ("*",)
-    if len(actions) * len(resources) > limits.SIMULATED_REQUESTS:
-        raise Refused("InvalidInput", f"ask for {limits.SIMULATED_REQUESTS} decisions at the most")
+    if len(actions) * len(resources) > SIMULATED_REQUESTS:
+        raise Refused("InvalidInput", f"ask for {SIMULATED_REQUESTS} decisions at the most")
     every = [*policies, *(load(text) for text in call.get("PolicyInputList") or ())]
     if call.get("ResourcePolicy"):
         every.append(load(call["ResourcePolicy"], PolicyKind.RESOURCE))

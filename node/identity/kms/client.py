@@ -15,17 +15,14 @@ import msgspec
 from iam.secrets import KEY_BYTES
 from node.config import text_files
 from node.errors import CodedError, DataCorrupt, HoldfastError, Unavailable, VaultUnavailable
-from node.limits import (
-    TRANSIT_ANSWER_BYTES,
-    TRANSIT_ANSWER_S,
-    TRANSIT_AT_ONCE,
-    TRANSIT_REDIRECTS,
-    TRANSIT_REST_S,
-)
+from node.limits import KIB, TRANSIT_REDIRECTS, TRANSIT_REST_S
 from node.model.encryption import VAULT_PREFIX
 from node.runtime.http import Answer
 from node.runtime.ports import Clock, Cpu
 
+TRANSIT_ANSWER_S = 3.0
+TRANSIT_ANSWER_BYTES = 64 * KIB
+TRANSIT_AT_ONCE = 8
 T = TypeVar("T")
 
 # Vault's own pattern for key names, so no name leads to another path of its API.

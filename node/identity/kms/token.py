@@ -10,14 +10,12 @@ from typing import Protocol
 
 from node.errors import VaultUnavailable
 from node.identity.kms.client import Denied, Lease, TokenRejected, TransitClient
-from node.limits import (
-    TRANSIT_REST_S,
-    VAULT_TOKEN_CHECK_S,
-    VAULT_TOKEN_WARN_LEAST_S,
-    VAULT_TOKEN_WARN_MOST_S,
-)
+from node.limits import TRANSIT_REST_S, VAULT_TOKEN_CHECK_S
+from node.observe.log import Log
 from node.runtime.ports import Clock
 
+VAULT_TOKEN_WARN_LEAST_S = 600.0  # bounds on how long before its expiry a token is reported
+VAULT_TOKEN_WARN_MOST_S = 7 * 86_400.0
 _RENEW_BELOW = 2 / 3  # of the token's lifetime
 _WARN_BELOW = 1 / 4
 _CHECKS_PER_LIFETIME = 6
@@ -25,12 +23,6 @@ _CHECKS_PER_LIFETIME = 6
 
 class Observer(Protocol):
     def vault_state(self, *, unavailable: bool, expiring: bool, expiry_s: float) -> None: ...
-
-
-class Log(Protocol):
-    def info(self, event: str, **fields: object) -> object: ...
-
-    def warning(self, event: str, **fields: object) -> object: ...
 
 
 class TokenKeeper:

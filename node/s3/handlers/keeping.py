@@ -7,7 +7,6 @@ from contextlib import suppress
 from urllib.parse import quote
 
 from iam.errors import AuthError
-from node import limits
 from node.errors import ClientError, Unavailable
 from node.model.buckets import BucketInfo
 from node.model.lifecycle_rules import LIFECYCLE, expiry, rules_of
@@ -19,6 +18,8 @@ from node.s3.messages import codec
 from node.s3.messages.codec import Headers
 from node.s3.shapes import Request
 
+HEADERS_PATIENCE_S = 1.0  # for what an answer says beside the object itself
+
 
 async def keeping_headers(request: Request, record: Record, *, read: bool = False) -> Headers:
     """For an answer about this version. `read`: by GET and HEAD, who are told of the null version, its protection and
@@ -28,7 +29,7 @@ async def keeping_headers(request: Request, record: Record, *, read: bool = Fals
     """
     found: Headers = []
     clock = request.services.clock
-    until = min(request.deadline, clock.monotonic() + limits.HEADERS_PATIENCE_S)
+    until = min(request.deadline, clock.monotonic() + HEADERS_PATIENCE_S)
     with suppress(Unavailable, ClientError, TimeoutError):
         info = request.known or await request.store.known_bucket(request.bucket, deadline=until)
         request.known = info

@@ -6,7 +6,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from node import limits
 from node.errors import CodedError
 from node.model.objects import Aspect
 from node.model.protection import (
@@ -26,6 +25,7 @@ from node.s3.messages.documents import malformed
 from node.s3.replies import version_asked
 from node.s3.shapes import Reply, Request, xml_reply
 
+MAX_RETENTION_YEARS = 100  # of a bucket's object lock
 CONFIGURATION_GRAMMAR = {
     "ObjectLockConfiguration": "ObjectLockEnabled? Rule?",
     "Rule": "DefaultRetention?",
@@ -93,7 +93,7 @@ async def put_configuration(request: Request) -> Reply:
 
 
 def _period(unit: str, text: str) -> int:
-    most = limits.MAX_RETENTION_YEARS * (365 if unit == "Days" else 1)
+    most = MAX_RETENTION_YEARS * (365 if unit == "Days" else 1)
     try:
         return codec.integer(text.strip(), unit, 1, most)
     except CodedError as error:

@@ -16,6 +16,8 @@ from node.model.checksums import ALGORITHMS
 from node.model.listings import CompletedPart
 from node.s3.messages import codec
 
+MAX_XML_ELEMENTS = 65_536
+MAX_XML_DEPTH = 16
 _BLANKS = b" \t\r\n"
 _UTF_8 = re.compile(
     rb"""\s*<\?xml[^>]{1,80}encoding=["']utf8["']""", re.IGNORECASE
@@ -38,7 +40,7 @@ class _CappedBuilder(TreeBuilder):
     def start(self, tag: str, attrs: dict[str, str], /) -> Element:
         self._count += 1
         self._depth += 1
-        if self._count > limits.MAX_XML_ELEMENTS or self._depth > limits.MAX_XML_DEPTH:
+        if self._count > MAX_XML_ELEMENTS or self._depth > MAX_XML_DEPTH:
             raise _TooLarge
         return super().start(tag, attrs)
 

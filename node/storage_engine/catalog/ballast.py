@@ -13,10 +13,13 @@ import os
 from collections.abc import Callable
 from typing import TypeVar
 
-from node.limits import DRIVE_BALLAST_BYTES, MIB
+from node.limits import MIB
 from node.storage_engine.faults import DriveError
 from node.storage_engine.layout import Space
 
+DRIVE_BALLAST_BYTES = (
+    64 * MIB
+)  # beside the catalog, that it gets back when others have filled the drive
 T = TypeVar("T")
 
 NAME = "ballast"  # RocksDB passes over names that are none of its own

@@ -15,7 +15,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from operator import attrgetter
 
-from node.limits import DRIVE_REGISTERS_KEPT
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
@@ -25,6 +24,8 @@ from node.storage_engine.catalog import rows
 from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.catalog.tallies import Tallies
 from node.storage_engine.faults import DriveError
+
+DRIVE_REGISTERS_KEPT = 1024  # that a drive keeps decoded, since the next verb will be about them
 
 # What happens to shard files: (data id, new row, staged used up).
 References = list[tuple[bytes, rows.DataRow | None, bool]]

@@ -18,6 +18,11 @@ from node import limits
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine.faults import DriveError
 
+DRIVE_MEMTABLE_BYTES = 4 * limits.MIB  # of the catalog's rows; three at the most
+DRIVE_SHARD_MEMTABLE_BYTES = 8 * limits.MIB  # of inline shards that have rows of their own
+DRIVE_BLOCK_CACHE_BYTES = 4 * limits.MIB
+DRIVE_NEW_FILES = 10  # written-out memtables of a catalog before they are joined with the rest
+DRIVE_CATALOG_FILES = 128  # files the catalog keeps open
 SHARDS = "shards"
 
 
@@ -33,7 +38,7 @@ class Engine:
         self.damage = (
             ""  # a part of the database that could not be read: rows are lost, nobody knows which
         )
-        cache = rocksdict.Cache(limits.DRIVE_BLOCK_CACHE_BYTES)
+        cache = rocksdict.Cache(DRIVE_BLOCK_CACHE_BYTES)
         try:
             self._db = rocksdict.Rdict(
                 path, options_of(cache, blobs=False), {SHARDS: options_of(cache, blobs=True)}
@@ -194,21 +199,19 @@ def options_of(cache: rocksdict.Cache, *, blobs: bool) -> rocksdict.Options:
     options.create_missing_column_families(True)
     # A torn tail is what a power-off leaves; what was synced lies before it.
     options.set_wal_recovery_mode(rocksdict.DBRecoveryMode.point_in_time())
-    options.set_write_buffer_size(
-        limits.DRIVE_SHARD_MEMTABLE_BYTES if blobs else limits.DRIVE_MEMTABLE_BYTES
-    )
+    options.set_write_buffer_size(DRIVE_SHARD_MEMTABLE_BYTES if blobs else DRIVE_MEMTABLE_BYTES)
     options.set_max_write_buffer_number(3)
     if not blobs:  # a filter: most keys that are written are not in it
         options.set_memtable_prefix_bloom_ratio(0.02)
         options.set_memtable_whole_key_filtering(True)
-    options.set_max_total_wal_size(4 * limits.DRIVE_SHARD_MEMTABLE_BYTES)
+    options.set_max_total_wal_size(4 * DRIVE_SHARD_MEMTABLE_BYTES)
     options.set_max_background_jobs(2)
     # Files of new rows lie across all keys, so joining them writes the whole catalog again: rather seldom. What they
     # cost a read is a look at a filter each.
-    options.set_level_zero_file_num_compaction_trigger(limits.DRIVE_NEW_FILES)
-    options.set_level_zero_slowdown_writes_trigger(4 * limits.DRIVE_NEW_FILES)
-    options.set_level_zero_stop_writes_trigger(6 * limits.DRIVE_NEW_FILES)
-    options.set_max_open_files(limits.DRIVE_CATALOG_FILES)
+    options.set_level_zero_file_num_compaction_trigger(DRIVE_NEW_FILES)
+    options.set_level_zero_slowdown_writes_trigger(4 * DRIVE_NEW_FILES)
+    options.set_level_zero_stop_writes_trigger(6 * DRIVE_NEW_FILES)
+    options.set_max_open_files(DRIVE_CATALOG_FILES)
     options.set_keep_log_file_num(2)
     options.set_max_log_file_size(limits.MIB)
     options.set_level_compaction_dynamic_level_bytes(True)

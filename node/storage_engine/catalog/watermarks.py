@@ -19,7 +19,6 @@ from collections.abc import Iterable
 
 import msgspec
 
-from node.limits import DRIVE_OPENINGS_KEPT
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault, Watermark
 from node.protocol.watermarks import Watermarks
@@ -29,6 +28,7 @@ from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.faults import DriveError
 from node.storage_engine.witness import Witness
 
+DRIVE_OPENINGS_KEPT = 1000  # of each drive: what others remember of earlier ones says nothing
 ROW_OPENINGS = rows.META + b"openings"
 ROW_WATERMARKS = rows.META + b"watermarks"
 

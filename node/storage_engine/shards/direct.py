@@ -15,8 +15,10 @@ import errno
 import mmap
 import os
 
-from node.limits import DRIVE_ALLOCATE_AHEAD_BYTES
+from node.limits import MIB
 from node.storage_engine.shards.vectors import write_all
+
+DRIVE_ALLOCATE_AHEAD_BYTES = 16 * MIB  # into room that is taken so far ahead
 
 # Others take the flag and copy all the same (tmpfs), or make other promises with it (NFS, ZFS, Btrfs).
 _EXT4, _XFS = 0xEF53, 0x58465342

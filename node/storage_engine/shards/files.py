@@ -33,6 +33,7 @@ from node.storage_engine.shards.direct import DirectFile
 from node.storage_engine.shards.vectors import read_all, write_all
 from node.storage_engine.shards.writeback import start_writing
 
+DRIVE_FRAME_HERE_S = 0.002  # nor is a read or a write of a shard file
 REBUILD_SUFFIX = ".new"
 _WEIGHT = 1 / 16  # of one frame in the smoothed time
 _NO_ARENA = memoryview(b"")
@@ -100,12 +101,12 @@ class _Timing:
     """How long reads or writes of frames take lately."""
 
     def __init__(self) -> None:
-        self._smoothed_s = 2 * limits.DRIVE_FRAME_HERE_S  # nothing is known yet
+        self._smoothed_s = 2 * DRIVE_FRAME_HERE_S  # nothing is known yet
         self.is_quick = False
 
     def note(self, began: float) -> None:
         self._smoothed_s += (time.monotonic() - began - self._smoothed_s) * _WEIGHT
-        self.is_quick = self._smoothed_s < limits.DRIVE_FRAME_HERE_S
+        self.is_quick = self._smoothed_s < DRIVE_FRAME_HERE_S
 
 
 class Files:

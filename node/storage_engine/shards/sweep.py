@@ -12,9 +12,10 @@ import shutil
 import stat
 from collections.abc import Callable
 
-from node.limits import DRIVE_QUARANTINE_KEEP_S
 from node.storage_engine import layout
 from node.storage_engine.shards.files import REBUILD_SUFFIX
+
+DRIVE_QUARANTINE_KEEP_S = 24 * 3600.0
 
 
 def sweep(path: str, owned: Callable[[bytes], bool], rebuilding: Callable[[bytes], bool]) -> int:
