@@ -506,7 +506,7 @@ class Engine:
         """What others wait for as soon as the drives are known."""
 
         async def vouch(_deadline: float) -> None:
-            await self.vouching.turn()
+            await self.vouching.run_once()
 
         due = self.vouching.is_due
         self.runner.start(Job(name="vouch", pause_s=WATERMARK_LOOK_S, work=vouch, is_due=due))

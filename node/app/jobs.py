@@ -51,20 +51,20 @@ def jobs(node: Host, engine: Engine, conversion: Conversion) -> tuple[Job, ...]:
         await engine.repairs.round()
 
     async def fill() -> None:
-        await engine.renewer.turn()
+        await engine.renewer.run_once()
         if pause.known:
-            await engine.rebuilder.turn()
+            await engine.rebuilder.run_once()
 
     async def move() -> None:
         if pause.known:
-            await engine.mover.turn()
+            await engine.mover.run_once()
 
     async def usage(deadline: float) -> None:
         total = await engine.usages.refresh(deadline=deadline)
         if total is not None:
             objects = total.objects + total.older_versions
             node.metrics.holds(objects, total.size_bytes + total.older_bytes)
-        await engine.recounter.turn()
+        await engine.recounter.run_once()
 
     async def smart() -> None:
         for drive in node.gate.local_drives():
@@ -87,25 +87,25 @@ def jobs(node: Host, engine: Engine, conversion: Conversion) -> tuple[Job, ...]:
 
     async def gauges() -> None:
         engine.gauge()
-        node.history.turn()
-        node.alerts.turn(node.facts.time_elsewhere)
+        node.history.run_once()
+        node.alerts.run_once(node.facts.time_elsewhere)
 
     return (
         # the cluster itself
         job("gauges", GAUGES_PAUSE_S, gauges),
         Job("peer_facts", PEER_FACTS_S, node.facts.poll, node.facts.is_due),
         job("drive_review", FORMING_REPORT_S, node.forming.review),
-        job("pools", POOLS_STEP_S, engine.pools.turn, engine.pools.is_due),
+        job("pools", POOLS_STEP_S, engine.pools.run_once, engine.pools.is_due),
         job("smart", SMART_INTERVAL_S, smart),
-        *([job("vault_token", VAULT_TOKEN_READ_S, token.turn)] if token else []),
+        *([job("vault_token", VAULT_TOKEN_READ_S, token.run_once)] if token else []),
         # repair
         Job("pause", PAUSE_REFRESH_S, lambda deadline: pause.refresh(deadline=deadline)),
         job("heal", REPAIR_INTERVAL_S, heal),
         job("settle", RESOLVE_INTERVAL_S, engine.resolver.round),
-        job("collect", COLLECT_INTERVAL_S, engine.collector.turn),
+        job("collect", COLLECT_INTERVAL_S, engine.collector.run_once),
         job("fill", FILL_PAUSE_S, fill),
-        job("census", CENSUS_PAUSE_S, lambda: engine.proof.turn(now() + CENSUS_TURN_S)),
-        job("scrub", SCRUB_INTERVAL_S, engine.scrubber.turn),
+        job("census", CENSUS_PAUSE_S, lambda: engine.proof.run_once(now() + CENSUS_TURN_S)),
+        job("scrub", SCRUB_INTERVAL_S, engine.scrubber.run_once),
         job("move", MOVE_PAUSE_S, move),
         Job(
             "upload_sweep",
@@ -114,19 +114,21 @@ def jobs(node: Host, engine: Engine, conversion: Conversion) -> tuple[Job, ...]:
         ),
         # what buckets ask for
         Job("usage", USAGE_REFRESH_S, usage),
-        job("lifecycle", LIFECYCLE_PAUSE_S, engine.lifecycle.turn, once_serving()),
-        job("cold", LIFECYCLE_PAUSE_S, engine.cold.turn, once_serving()),
-        job("inventory", INVENTORY_PAUSE_S, engine.inventories.turn, once_serving()),
-        job("events", EVENTS_PAUSE_S, engine.delivery.turn, once_serving(engine.delivery.is_due)),
+        job("lifecycle", LIFECYCLE_PAUSE_S, engine.lifecycle.run_once, once_serving()),
+        job("cold", LIFECYCLE_PAUSE_S, engine.cold.run_once, once_serving()),
+        job("inventory", INVENTORY_PAUSE_S, engine.inventories.run_once, once_serving()),
+        job(
+            "events", EVENTS_PAUSE_S, engine.delivery.run_once, once_serving(engine.delivery.is_due)
+        ),
         job(
             "replication",
             EVENTS_PAUSE_S,
-            engine.replication.turn,
+            engine.replication.run_once,
             once_serving(engine.replication.is_due),
         ),
-        job("resync", RESYNC_PAUSE_S, engine.resync.turn, once_serving()),
-        job("migrate", MIGRATION_PAUSE_S, engine.migration.worker.turn),
-        Job("identity_refresh", KEY_USE_PAUSE_S, conversion.turn, conversion.is_due),
+        job("resync", RESYNC_PAUSE_S, engine.resync.run_once, once_serving()),
+        job("migrate", MIGRATION_PAUSE_S, engine.migration.worker.run_once),
+        Job("identity_refresh", KEY_USE_PAUSE_S, conversion.run_once, conversion.is_due),
         *jobs_of_clients(engine),
     )
 

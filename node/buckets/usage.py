@@ -125,7 +125,7 @@ class Recounter:
         self._observer = observer
         self._log = log
 
-    async def turn(self) -> None:
+    async def run_once(self) -> None:
         until = self._clock.monotonic() + RECOUNT_TURN_S
         for drive in self._gate.local_drives():
             if not self._is_due(drive):

@@ -5,7 +5,7 @@ stores it on this node; from there it spreads by itself: heartbeats tell of revi
 asks (node.app.compose). Commands exclude each other by a lock, and look at every node first.
 
 A pool joins in two steps. The first names its nodes, so that they start; the second gives it its share of
-the keys, and is made by whichever node sees first that all of them serve (`turn`; all would make the same one).
+the keys, and is made by whichever node sees first that all of them serve (`run_once`; all would make the same one).
 From then on objects move (node.object_jobs.rebalance), until that job ends the change (Forming.end_of_move).
 
 The drives of a pool that joins are written before all that, as `forming`. If power fails before the revision
@@ -65,7 +65,7 @@ class Members(Protocol):
 
 
 class Pools:
-    """The commands, and the steps that follow from them (`turn`)."""
+    """The commands, and the steps that follow from them (`run_once`)."""
 
     def __init__(
         self,
@@ -176,7 +176,7 @@ class Pools:
         cluster = self._forming.cluster
         return bool(self.awaited) or (cluster is not None and cluster.coming_weights is not None)
 
-    async def turn(self) -> None:
+    async def run_once(self) -> None:
         """A job: a new pool gets its share as soon as all nodes know it and serve."""
         cluster = self._forming.cluster
         if cluster is None or cluster.coming_weights is None:

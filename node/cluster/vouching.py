@@ -86,7 +86,7 @@ _decoder = msgspec.msgpack.Decoder(Tell)
 
 
 class Vouching:
-    """One node's part. `adopt` once the cluster is known, then `turn` whenever it is due."""
+    """One node's part. `adopt` once the cluster is known, then `run_once` whenever it is due."""
 
     def __init__(self, me: str, gate: Gate, peers: Calls, members: Members, clock: Clock) -> None:
         self._me = me
@@ -117,7 +117,7 @@ class Vouching:
         """At once while drives wait, else every WATERMARK_TURN_S."""
         return bool(self._waiting) or self._clock.monotonic() >= self._next_at
 
-    async def turn(self) -> None:
+    async def run_once(self) -> None:
         """Hears this node's drives and the other nodes, and lets drives answer that they vouch for."""
         self._next_at = self._clock.monotonic() + WATERMARK_TURN_S
         drives = [

@@ -99,7 +99,7 @@ class Worker:
         self._looks_at = 0.0
         self._asks_at.clear()
 
-    async def turn(self) -> None:
+    async def run_once(self) -> None:
         """Begins ranges for MIGRATION_TURN_S at the most. Where there are none it looks now and then."""
         now = self._clock.monotonic()
         if now < self._looks_at:

@@ -194,7 +194,7 @@ class ColdStorage:
         return open_local
 
     # ---- what lies there ------------------------------------------------------------------------
-    async def turn(self) -> None:
+    async def run_once(self) -> None:
         """The node in charge checks the targets every few minutes, and sweeps them at least once a day."""
         now = self._clock.monotonic()
         if now < self._looks_at or not self._cluster.is_in_charge():

@@ -157,7 +157,7 @@ class Delivery:
             return False
         return self._clock.monotonic() >= self._rests_until
 
-    async def turn(self) -> None:
+    async def run_once(self) -> None:
         """One look, and EVENTS_TURN_S of sending at the most."""
         if not self.is_due():
             return

@@ -155,7 +155,7 @@ class Inventories:
         self._put_off: dict[str, tuple[float, str]] = {}  # reports: until when, and why
         self.problem = ""
 
-    async def turn(self) -> None:
+    async def run_once(self) -> None:
         """Works for INVENTORY_TURN_S at the most. Where there is nothing to do, it looks every INVENTORY_LOOK_S."""
         if not self._cluster.is_in_charge():
             self._put_off.clear()

@@ -133,7 +133,7 @@ class Lifecycle:
         self._cold_problem = ""
         self.status = LifecycleStatus()
 
-    async def turn(self) -> None:
+    async def run_once(self) -> None:
         """Works for LIFECYCLE_TURN_S at the most. Where there is nothing to do, it looks every LIFECYCLE_LOOK_S."""
         status, there = self.status, self._cold.status
         if not self._cluster.is_in_charge():

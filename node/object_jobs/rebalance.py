@@ -130,7 +130,7 @@ class Rebalancer:
         self._uploads: dict[str, tuple[str, str]] = {}  # upload id -> (bucket, key)
         self.status = MoveStatus()
 
-    async def turn(self) -> None:
+    async def run_once(self) -> None:
         """Works for MOVE_TURN_S at the most."""
         cluster = self._cluster
         if not cluster.moving:

@@ -62,7 +62,7 @@ class Resync:
     def _deadline(self) -> float:
         return self._clock.monotonic() + REPLICATION_OPEN_S
 
-    async def turn(self) -> None:
+    async def run_once(self) -> None:
         """Works for REPLICATION_WALK_TURN_S at the most. Where nothing is to be done it looks now and then."""
         now = self._clock.monotonic()
         if now < self._looks_at:

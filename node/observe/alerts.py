@@ -270,7 +270,7 @@ class Alerts:
         self._judge = Judge(instance)
         self._looked_at = float("-inf")
 
-    def turn(self, time: Callable[[], float]) -> None:
+    def run_once(self, time: Callable[[], float]) -> None:
         """To be called often. `time`: what the clocks of the other nodes say."""
         now = self._clock.monotonic()
         if now - self._looked_at < ALERT_LOOK_S:

@@ -86,7 +86,7 @@ class _Track:
         self._began = 0.0
         self._before: _Totals | None = None
 
-    def turn(self, now: float, now_s: float, totals: Callable[[], _Totals]) -> None:
+    def run_once(self, now: float, now_s: float, totals: Callable[[], _Totals]) -> None:
         number = int(now_s // self.step_s)
         if number == self._number:
             return
@@ -120,11 +120,11 @@ class History:
         self._fine = _Track(HISTORY_FINE_S, HISTORY_MINUTES * 60 // HISTORY_FINE_S)
         self._coarse = _Track(HISTORY_COARSE_S, HISTORY_HOURS * 3600 // HISTORY_COARSE_S)
 
-    def turn(self) -> None:
+    def run_once(self) -> None:
         """To be called several times in a fine step."""
         now, now_s = self._clock.monotonic(), self._clock.now()
         for track in (self._fine, self._coarse):
-            track.turn(now, now_s, lambda: _totals(self._metrics))
+            track.run_once(now, now_s, lambda: _totals(self._metrics))
 
     def page(self, *, coarse: bool) -> HistoryPage:
         track = self._coarse if coarse else self._fine

@@ -144,7 +144,7 @@ class Walk:
 
 
 class CensusTaker:
-    """Counts: at once for whoever waits (`take`), or in the background, in turns (`request`, `turn`)."""
+    """Counts: at once for whoever waits (`take`), or in the background, in turns (`request`, `run_once`)."""
 
     def __init__(self, cluster: Cluster, gate: DriveGate, pace: Pace) -> None:
         self._cluster = cluster
@@ -176,7 +176,7 @@ class CensusTaker:
     def running(self) -> bool:
         return self._wanted or self.walk is not None
 
-    async def turn(self, until: float) -> Census | None:
+    async def run_once(self, until: float) -> Census | None:
         """Goes on with the background census up to `until`; -> it, when it has just been finished."""
         if self.walk is None:
             if not self._wanted:

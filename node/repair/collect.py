@@ -82,7 +82,7 @@ class Collector:
         self._turns: dict[int, _Turn] = {}
         self.collected = 0
 
-    async def turn(self) -> None:
+    async def run_once(self) -> None:
         """One burst for each set at the most."""
         now = self._clock.monotonic()
         if not self._busy():

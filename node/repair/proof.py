@@ -54,13 +54,13 @@ class Proof:
         self._repaired = 0
         self._not_before = 0.0
 
-    async def turn(self, until: float) -> None:
+    async def run_once(self, until: float) -> None:
         """Requests a census when one is due, and goes on with the one under way."""
         self._look_around()
         if self._wanted and self._may_count():
             self._wanted = False
             self._census.request()
-        census = await self._census.turn(until)
+        census = await self._census.run_once(until)
         if census is not None:
             await self._judge(census)
 

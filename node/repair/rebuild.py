@@ -79,7 +79,7 @@ class Rebuilder:
         self.walks: dict[bytes, Walk] = {}
         self._filled: set[bytes] = set()  # what the next drive check will say, too
 
-    async def turn(self) -> None:
+    async def run_once(self) -> None:
         """Works on every drive that is being filled, FILL_TURN_S in all at the most."""
         until = self._clock.monotonic() + FILL_TURN_S
         for drive in self._gate.local_drives():

@@ -41,7 +41,7 @@ class Renewer:
         self._waits: dict[str, float] = {}  # by path: when the rebuild was first blocked
         self.stuck: dict[str, str] = {}  # by path: reason and remedy for a long block
 
-    async def turn(self) -> None:
+    async def run_once(self) -> None:
         for drive in self._gate.local_drives():
             why = await self._keeps_waiting(drive)
             if not why:

@@ -87,7 +87,7 @@ class Scrubber:
         """Every drive of this node is read now, from its beginning."""
         self._asked = {drive.drive_id for drive in self._gate.local_drives() if drive.drive_id}
 
-    async def turn(self) -> None:
+    async def run_once(self) -> None:
         """Works on every drive whose pass is due or under way, SCRUB_TURN_S at the most."""
         now = self._clock.monotonic()
         passes = []

@@ -56,7 +56,7 @@ def until(node: OneNode, condition: Callable[[], bool]) -> None:
     while not condition():
         assert time.monotonic() < end
         lifecycle = node.cluster.node(1).engine.lifecycle
-        node.face.in_loop(lifecycle.turn())
+        node.face.in_loop(lifecycle.run_once())
 
 
 def test_parts_and_encryption_stay_what_they_are(node: OneNode) -> None:

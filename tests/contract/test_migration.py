@@ -98,7 +98,7 @@ class Operator:
         end = time.monotonic() + 60
         while True:
             assert time.monotonic() < end
-            self.do(self.engine.migration.worker.turn())
+            self.do(self.engine.migration.worker.run_once())
             found = self.do(self.api.migration(bucket, deadline=self.by()))
             assert not found.waits
             if found.reports.get(task) != before:
@@ -106,7 +106,7 @@ class Operator:
 
     def finish(self, bucket: str) -> None:
         self.do(self.api.finish(bucket, False, deadline=self.by()))
-        self.do(self.engine.migration.worker.turn())
+        self.do(self.engine.migration.worker.run_once())
 
 
 @pytest.fixture(autouse=True)
@@ -278,7 +278,7 @@ def test_a_faulty_copy_is_rewritten_after_the_migration_has_ended(
             )
         )
     operator.do(operator.api.finish(bucket, True, deadline=operator.by()))
-    operator.do(operator.engine.migration.worker.turn())
+    operator.do(operator.engine.migration.worker.run_once())
 
     def recheck() -> None:
         source = MigrationTask(target="old")

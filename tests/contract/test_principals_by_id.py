@@ -113,7 +113,7 @@ def test_what_nobody_reads_is_converted_soon_after_a_start(
         policy = {"policy": reading(bucket, ANN)}
         await world.store.configure_bucket(bucket, lambda s: s.update(policy), deadline=deadline)
         assert conversion.is_due()
-        await conversion.turn(deadline)
+        await conversion.run_once(deadline)
 
     world.in_loop(upgrade())
     assert not conversion.is_due()

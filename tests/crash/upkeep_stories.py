@@ -155,7 +155,7 @@ async def _replace_a_drive(world: CrashWorld) -> None:
 async def _fill(world: CrashWorld) -> None:
     node = world.node(COORDINATOR)
     for _ in range(15):  # a turn that fails is followed by another one
-        await world.on(COORDINATOR, lambda o, d: node.engine.rebuilder.turn())
+        await world.on(COORDINATOR, lambda o, d: node.engine.rebuilder.run_once())
         if not node.drives[1].catalog.filling:
             return
         await asyncio.sleep(3.0)
@@ -183,7 +183,7 @@ async def _delete_and_wait(world: CrashWorld) -> None:
 
 async def _collect(world: CrashWorld, at: int = COORDINATOR) -> None:
     with contextlib.suppress(Unavailable):  # a job: the next turn goes on from there
-        await world.on(at, lambda o, d: world.node(at).engine.collector.turn())
+        await world.on(at, lambda o, d: world.node(at).engine.collector.run_once())
 
 
 async def _collected(world: CrashWorld) -> None:

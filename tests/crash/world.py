@@ -214,7 +214,7 @@ class CrashWorld(ClusterWorld):
             for node in self.up():
                 await self.spawn(node.life, node.engine.resolver.round())
                 await self.spawn(node.life, node.engine.repairs.round())
-                await self.spawn(node.life, node.engine.rebuilder.turn())
+                await self.spawn(node.life, node.engine.rebuilder.run_once())
             if not any(self.pending()) and not self.filling():
                 return
             await asyncio.sleep(2.0)

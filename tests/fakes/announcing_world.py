@@ -18,9 +18,9 @@ from tests.fakes.cluster_world import ClusterWorld, Dark
 
 
 class AnnouncingWorld(ClusterWorld):
-    """`turn`: of the job that tells the others."""
+    """`run_once`: of the job that tells the others."""
 
-    def turn(self, engine: Engine) -> Awaitable[None]:
+    def run_once(self, engine: Engine) -> Awaitable[None]:
         raise NotImplementedError
 
     async def make(self, name: str, **settings: str) -> None:
@@ -49,7 +49,7 @@ class AnnouncingWorld(ClusterWorld):
     async def turns(self, count: int = 3) -> None:
         for _ in range(count):
             for node in self.up():
-                await self.spawn(node.life, self.turn(node.engine))
+                await self.spawn(node.life, self.run_once(node.engine))
             await asyncio.sleep(limits.EVENTS_PAUSE_S)
 
     async def lose_power_at(self, moment: int, work: Callable[[], Awaitable[None]]) -> None:
@@ -68,7 +68,7 @@ class AnnouncingWorld(ClusterWorld):
         async def deliver() -> None:
             for _ in range(4):
                 node = self.node(1)
-                await asyncio.wait({self.spawn(node.life, self.turn(node.engine))})
+                await asyncio.wait({self.spawn(node.life, self.run_once(node.engine))})
                 await asyncio.sleep(0.05)
 
         self.on_send = sent

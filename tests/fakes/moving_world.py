@@ -50,7 +50,7 @@ class Moving(Mirrored):
         while not until(job := await self.job(self.first_up())):
             assert self.clock.monotonic() < end, job
             turns = [
-                self.spawn(node.life, node.engine.migration.worker.turn()) for node in self.up()
+                self.spawn(node.life, node.engine.migration.worker.run_once()) for node in self.up()
             ]
             await asyncio.wait(turns)
             for turn in turns:
@@ -84,7 +84,7 @@ class Moving(Mirrored):
         while await job_store.buckets(deadline=end):
             assert self.clock.monotonic() < end
             for node in self.up():
-                await asyncio.wait({self.spawn(node.life, node.engine.migration.worker.turn())})
+                await asyncio.wait({self.spawn(node.life, node.engine.migration.worker.run_once())})
             await asyncio.sleep(limits.MIGRATION_LOOK_S)
 
     def first_up(self) -> int:

@@ -63,7 +63,7 @@ class Process:
 
     async def check_token(self):
         self.clock.time += VAULT_TOKEN_CHECK_S
-        await self.keeper.turn()
+        await self.keeper.run_once()
         return self.keeper.notice
 
     def metric(self, name, **labels):

@@ -158,7 +158,7 @@ class PoolWorld:
             await asyncio.sleep(0)
         for node in self.living():
             if node.forming.cluster is not None:
-                await node.pools.turn()
+                await node.pools.run_once()
 
     async def until(self, change: str) -> None:
         """`change`: as models.Pools has it."""

@@ -51,7 +51,7 @@ class Archiving(Mirrored):
         """Of both jobs, at every node that is up."""
         for _ in range(turns):
             for node in self.up():
-                for turn in (node.engine.lifecycle.turn, node.engine.cold.turn):
+                for turn in (node.engine.lifecycle.run_once, node.engine.cold.run_once):
                     await asyncio.wait({self.spawn(node.life, turn())})
             await asyncio.sleep(DAY_S / 15)
 
@@ -126,7 +126,7 @@ def test_a_node_that_loses_power_over_it_loses_nothing_and_leaves_nothing(moment
         await world.begin()
         await world.write("k", LARGE)
         await world.midnight()
-        await world.cut_short(1, moment, world.node(1).engine.lifecycle.turn())
+        await world.cut_short(1, moment, world.node(1).engine.lifecycle.run_once())
         assert not world.node(1).life.alive, "it was done before"
         assert await world.get("k", at=2) == LARGE
         await world.power_on(1)
@@ -184,7 +184,9 @@ def test_a_record_that_only_dark_drives_have_names_nothing_that_was_deleted(node
         await world.begin()
         await world.write("k", LARGE)
         await world.midnight()
-        await asyncio.wait({world.spawn(world.node(1).life, world.node(1).engine.lifecycle.turn())})
+        await asyncio.wait(
+            {world.spawn(world.node(1).life, world.node(1).engine.lifecycle.run_once())}
+        )
         assert world.told
         world.lose = lambda sender, target, what: False
         await world.notice()
@@ -325,7 +327,7 @@ def test_an_object_that_is_overwritten_while_its_restored_copy_expires_keeps_its
         await world.on(1, lambda o, d: o.restore("bucket", "k", "null", until_s, deadline=d))
         await world.midnight()
         world.armed = True
-        await world.spawn(world.node(1).life, world.node(1).engine.cold.turn())
+        await world.spawn(world.node(1).life, world.node(1).engine.cold.run_once())
         assert not world.armed
         assert await world.get("k") == LARGE[::-1]
 

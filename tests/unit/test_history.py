@@ -38,14 +38,14 @@ def clock() -> Clock:
 def test_a_step_has_what_happened_in_it(clock: Clock) -> None:
     metrics = Metrics()
     past = History(metrics, clock)  # type: ignore[arg-type]
-    past.turn()
+    past.run_once()
     metrics.request("GetObject", 200, 0.2, 0.004)
     metrics.request("PutObject", 503, 0.02)
     metrics.received(70)
     metrics.sent(30)
     metrics.drive_sync("/d", 0.002)
     clock.at = HISTORY_FINE_S
-    past.turn()
+    past.run_once()
     metrics.request("GetObject", 200, 0.2)
     (step,) = past.page(coarse=False).steps
     assert (step.at_s, step.seconds) == (BEGAN_S, HISTORY_FINE_S)
@@ -57,18 +57,18 @@ def test_a_step_has_what_happened_in_it(clock: Clock) -> None:
 def test_it_is_bounded_and_leaves_out_what_was_not_seen(clock: Clock) -> None:
     past = History(Metrics(), clock)  # type: ignore[arg-type]
     for _ in range(HISTORY_HOURS * 3600 // 5 + 1000):
-        past.turn()
+        past.run_once()
         clock.at += 5
     assert len(past.page(coarse=False).steps) == HISTORY_MINUTES * 60 // HISTORY_FINE_S
     assert len(past.page(coarse=True).steps) == HISTORY_HOURS * 3600 // HISTORY_COARSE_S
     clock.at += 10 * HISTORY_FINE_S  # the node stood still
-    past.turn()
+    past.run_once()
     last, newest = past.page(coarse=False).steps[-2:]
     assert newest.at_s - last.at_s == HISTORY_FINE_S and newest.seconds > 10 * HISTORY_FINE_S
     clock.ahead_s = -60.0  # and its clock was set back
     for _ in range(4):
         clock.at += HISTORY_FINE_S
-        past.turn()
+        past.run_once()
     times = [step.at_s for step in past.page(coarse=False).steps]
     assert times == sorted(set(times))
 

@@ -24,7 +24,7 @@ async def turn(world: ClusterWorld, *numbers: int) -> None:
 
     async def one(node: FakeNode) -> None:
         with contextlib.suppress(QuorumLost):
-            await node.engine.collector.turn()
+            await node.engine.collector.run_once()
 
     tasks = [world.spawn(node.life, one(node)) for node in nodes]
     for outcome in await asyncio.gather(*tasks, return_exceptions=True):

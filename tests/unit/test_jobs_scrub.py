@@ -35,7 +35,7 @@ async def due(world: ClusterWorld) -> None:
 async def scrub(world: ClusterWorld, *numbers: int) -> None:
     nodes = [world.node(number) for number in numbers] or world.up()
     for node in nodes:
-        await world.spawn(node.life, node.engine.scrubber.turn())
+        await world.spawn(node.life, node.engine.scrubber.run_once())
 
 
 def finds(world: ClusterWorld) -> Counter[str]:

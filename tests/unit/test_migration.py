@@ -70,7 +70,7 @@ def test_nothing_is_lost_or_doubled_when_nodes_lose_power() -> None:
         await world.remove("k1", of=SOURCE)
         await world.begin(versioning="Enabled")
         for moment in (40, 160):
-            turn = world.node(1).engine.migration.worker.turn()
+            turn = world.node(1).engine.migration.worker.run_once()
             await world.cut_short(1, moment, turn)
             assert not world.node(1).life.alive, "it was done before"
             await world.power_on(1)
@@ -226,7 +226,7 @@ def test_a_way_back_that_is_cut_short_is_gone_again_to_the_end() -> None:
         await book.change(HERE, lambda job: asked(job, Task.BACK), deadline=1e9)
         for moment in (30, 90):
             await asyncio.sleep(limits.MIGRATION_LOOK_S)
-            await world.cut_short(1, moment, world.node(1).engine.migration.worker.turn())
+            await world.cut_short(1, moment, world.node(1).engine.migration.worker.run_once())
             assert not world.node(1).life.alive, "it was done before"
             await world.power_on(1)
         job = await world.work(lambda job: Task.BACK in job.reports)
@@ -308,7 +308,9 @@ def test_a_start_that_was_cut_short_leaves_nothing_and_hides_nothing() -> None:
         while "never-made" in await book.buckets(deadline=1e9):
             assert world.clock.monotonic() < end
             for node in world.up():
-                await asyncio.wait({world.spawn(node.life, node.engine.migration.worker.turn())})
+                await asyncio.wait(
+                    {world.spawn(node.life, node.engine.migration.worker.run_once())}
+                )
             await asyncio.sleep(limits.MIGRATION_LOOK_S)
 
     run(story)

@@ -19,7 +19,7 @@ def test_a_job_that_found_no_quorum_soon_stops_saying_so() -> None:
 
         async def problems() -> list[str]:
             for job in (cold, lifecycle, inventories):
-                await world.spawn(node.life, job.turn())
+                await world.spawn(node.life, job.run_once())
             return [cold.status.problem, lifecycle.status.problem, inventories.problem]
 
         assert await problems() == ["", "", ""]

@@ -36,8 +36,8 @@ class Hooked(AnnouncingWorld):
         self.told: list[dict[str, Any]] = []
         self.answer: Callable[[dict[str, Any]], int] = lambda event: 200
 
-    def turn(self, engine: Engine) -> Awaitable[None]:
-        return engine.delivery.turn()
+    def run_once(self, engine: Engine) -> Awaitable[None]:
+        return engine.delivery.run_once()
 
     async def post(self, sender: str, url: str, data: bytes) -> int:
         assert url == "http://hook/"
@@ -145,7 +145,7 @@ def test_writes_one_after_another_at_changing_nodes_are_told_in_that_order(
 
         async def deliver() -> None:
             while not done.is_set():
-                await world.spawn(world.node(1).life, delivery.turn())
+                await world.spawn(world.node(1).life, delivery.run_once())
 
         delivering = asyncio.ensure_future(deliver())
         for n in range(60):
@@ -261,7 +261,7 @@ def test_a_cluster_without_webhooks_is_not_searched_for_events_all_the_time() ->
 
         world.node(1).engine.parts.lister.entries = look
         for _ in range(100):
-            await delivery.turn()
+            await delivery.run_once()
             await asyncio.sleep(1)
         assert len(looks) == 2
 

@@ -71,7 +71,7 @@ async def work(world: ClusterWorld, turns: int = 1) -> None:
     """Turns at every node, and time until the next look."""
     for _ in range(turns):
         for node in world.up():
-            await world.spawn(node.life, node.engine.inventories.turn())
+            await world.spawn(node.life, node.engine.inventories.run_once())
         await asyncio.sleep(DAY_S / 19)
 
 
@@ -257,7 +257,7 @@ def test_another_node_finishes_what_one_that_lost_power_began(
         keys = [f"k{number:02d}" for number in range(14)]
         for key in keys:
             await world.put(key, b"1")
-        await world.cut_short(1, messages, world.node(1).engine.inventories.turn())
+        await world.cut_short(1, messages, world.node(1).engine.inventories.run_once())
         await work(world, turns=2)
         found = await reports(world)
         assert [keys_of(report) for report in found] == [keys] * len(found) and found
@@ -286,7 +286,7 @@ def test_a_long_report_takes_several_turns_and_lets_others_in_between(
             await world.put(key, b"1")
         node, order = world.node(1), []
         for _ in range(30):
-            await world.spawn(node.life, node.engine.inventories.turn())
+            await world.spawn(node.life, node.engine.inventories.run_once())
             order += [
                 r["sourceBucket"] for r in await reports(world) if r["sourceBucket"] not in order
             ]
@@ -314,10 +314,10 @@ def test_a_report_that_nobody_wants_any_more_leaves_nothing(
         for number in range(30):
             await world.put(f"k{number:02d}", b"1")
         node = world.node(1)
-        await world.spawn(node.life, node.engine.inventories.turn())
+        await world.spawn(node.life, node.engine.inventories.run_once())
         assert await world.keys(bucket="reports")
         await configure(world, "")
-        await world.spawn(node.life, node.engine.inventories.turn())
+        await world.spawn(node.life, node.engine.inventories.run_once())
         left = await world.on(1, lambda o, d: o.list_versions("reports", deadline=d))
         assert left.versions == ()
 
@@ -340,9 +340,9 @@ def test_two_nodes_that_think_they_are_in_charge_harm_nothing() -> None:
             return await deliver(*what)
 
         slow.objects.deliver = late  # type: ignore[method-assign]
-        first = world.spawn(slow.life, slow.engine.inventories.turn())
+        first = world.spawn(slow.life, slow.engine.inventories.run_once())
         await asyncio.sleep(1)
-        await world.spawn(world.node(2).life, world.node(2).engine.inventories.turn())
+        await world.spawn(world.node(2).life, world.node(2).engine.inventories.run_once())
         [report] = await reports(world)
         await first
         assert await reports(world) == [report] and keys_of(report) == ["k"]

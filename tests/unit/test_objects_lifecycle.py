@@ -45,7 +45,7 @@ async def work(world: ClusterWorld, turns: int = 3) -> int:
     """Turns at every node; -> how many things expired by now."""
     for _ in range(turns):
         for node in world.up():
-            await world.spawn(node.life, node.engine.lifecycle.turn())
+            await world.spawn(node.life, node.engine.lifecycle.run_once())
         await asyncio.sleep(DAY_S / 19)
     return sum(node.engine.lifecycle.status.expired for node in world.up())
 
@@ -186,7 +186,7 @@ def test_another_node_goes_on_where_one_lost_power_and_none_works_while_a_drive_
             await world.put(f"k{number}", b"1")
         await midnight(world)
         await midnight(world)
-        await world.cut_short(1, 60, world.node(1).engine.lifecycle.turn())
+        await world.cut_short(1, 60, world.node(1).engine.lifecycle.run_once())
         there = await world.keys(at=2)
         assert there, "the power went before the end"
         assert await work(world) == 0

@@ -55,7 +55,7 @@ async def move(world: ClusterWorld, bound_s: float = 900.0) -> None:
         while world.former_weights is not None:
             for node in world.up():
                 await world.spawn(node.life, node.engine.resolver.round())
-                await world.spawn(node.life, node.engine.mover.turn())
+                await world.spawn(node.life, node.engine.mover.run_once())
                 world.in_life(node.life, node.engine.gauge)
             await asyncio.sleep(MOVE_GRACE_S / 4)
 
@@ -232,7 +232,7 @@ def test_a_power_off_in_the_middle_of_the_moving_loses_nothing() -> None:
         data = await fill(world)
         world.place(1, 3)
         mover = world.node(1)
-        turn = world.spawn(mover.life, mover.engine.mover.turn())
+        turn = world.spawn(mover.life, mover.engine.mover.run_once())
         await asyncio.sleep(0.05)
         world.power_off(1)
         await asyncio.gather(turn, return_exceptions=True)
@@ -253,7 +253,7 @@ def test_a_delete_is_not_undone_by_the_copy_that_lay_elsewhere() -> None:
         await world.delete("k1")
         for _ in range(8):  # what collects tombstones must leave this one
             for node in world.up():
-                await world.spawn(node.life, node.engine.collector.turn())
+                await world.spawn(node.life, node.engine.collector.run_once())
             await asyncio.sleep(40.0)
         assert "k1" not in await world.keys()
         with pytest.raises(Exception, match="does not exist"):
@@ -355,7 +355,7 @@ def test_what_clients_were_told_has_one_order_through_a_change(seed: int) -> Non
         victim = clients.rng.randrange(1, 5)
         for turn in range(12):
             for node in world.up():
-                world.spawn(node.life, node.engine.mover.turn())
+                world.spawn(node.life, node.engine.mover.run_once())
                 world.in_life(node.life, node.engine.gauge)
             await asyncio.sleep(clients.rng.uniform(1.0, 12.0))
             if turn == 4:

@@ -27,7 +27,7 @@ async def at(world: ClusterWorld, number: int, work: Coroutine[Any, Any, Any]) -
 async def background_census(world: ClusterWorld, number: int = 1) -> Census:
     taker = world.node(number).engine.census
     taker.request()
-    done = await at(world, number, taker.turn(world.clock.monotonic() + 60))
+    done = await at(world, number, taker.run_once(world.clock.monotonic() + 60))
     assert isinstance(done, Census)
     return done
 
@@ -101,11 +101,11 @@ def test_a_dark_node_is_never_counted_as_whole() -> None:
         taker = world.node(1).engine.census
         taker.request()
         with pytest.raises(HoldfastError):
-            await at(world, 1, taker.turn(world.clock.monotonic() + 60))
+            await at(world, 1, taker.run_once(world.clock.monotonic() + 60))
         assert taker.problem and taker.running
         for number in (2, 3, 4):
             await world.power_on(number)
-        done = await at(world, 1, taker.turn(world.clock.monotonic() + 60))
+        done = await at(world, 1, taker.run_once(world.clock.monotonic() + 60))
         assert done is not None and not taker.problem, "it goes on where it was"
 
     simulate(story)
@@ -140,7 +140,7 @@ async def prove(world: ClusterWorld, turns: int) -> Census | None:
         for node in world.up():
             await world.spawn(node.life, node.engine.repairs.round())
             until = world.clock.monotonic() + 30
-            await world.spawn(node.life, node.engine.proof.turn(until))
+            await world.spawn(node.life, node.engine.proof.run_once(until))
         await asyncio.sleep(5.0)
     return world.node(1).engine.census.last
 

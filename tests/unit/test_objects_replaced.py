@@ -31,7 +31,7 @@ async def replace(world: ClusterWorld) -> Disk:
 async def fill(world: ClusterWorld, turns: int = 1) -> None:
     node = world.node(NODE)
     for _ in range(turns):
-        await world.spawn(node.life, node.engine.rebuilder.turn())
+        await world.spawn(node.life, node.engine.rebuilder.run_once())
         await asyncio.sleep(3.0)
 
 

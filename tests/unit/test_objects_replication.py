@@ -63,8 +63,8 @@ class Mirrored(AnnouncingWorld):
         self.apps: dict[Any, Any] = {}  # by the node that answers
         self.fault: Callable[[str, str], Answer | None] = lambda method, url: None
 
-    def turn(self, engine: Engine) -> Awaitable[None]:
-        return engine.replication.turn()
+    def run_once(self, engine: Engine) -> Awaitable[None]:
+        return engine.replication.run_once()
 
     async def request(
         self,
@@ -307,7 +307,7 @@ def test_an_endpoint_that_is_down_gets_everything_when_it_is_back() -> None:
 async def walked(world: Mirrored, name: str = "here") -> Walk:
     for _ in range(6):
         for node in world.up():
-            await world.spawn(node.life, node.engine.resync.turn())
+            await world.spawn(node.life, node.engine.resync.run_once())
         await world.turns()
         await asyncio.sleep(limits.REPLICATION_LOOK_S)
     node = world.up()[-1]

@@ -34,7 +34,7 @@ async def replace(world: ClusterWorld, count: int) -> None:
 async def fill(world: ClusterWorld, turns: int = 2) -> None:
     for _ in range(turns):
         for node in world.up():
-            await world.spawn(node.life, node.engine.rebuilder.turn())
+            await world.spawn(node.life, node.engine.rebuilder.run_once())
         await asyncio.sleep(3.5)  # the drives are checked
         for node in world.up():
             world.in_life(node.life, node.engine.gauge)

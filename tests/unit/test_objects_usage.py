@@ -141,7 +141,7 @@ def test_drives_that_do_not_know_are_left_out_and_count_anew() -> None:
         failing = drives[0].disk
         failing.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Recount) else None
         for node in world.up():
-            await world.spawn(node.life, node.engine.recounter.turn())
+            await world.spawn(node.life, node.engine.recounter.run_once())
         assert await usage(world) == BucketUsage(objects=1, size_bytes=5)
         assert [bool(drive.catalog.tallies.counted_s) for drive in drives] == [False] + [True] * 15
 
@@ -159,12 +159,12 @@ def test_a_drive_that_counted_wrongly_mends_itself_and_says_so() -> None:
         mended: list[int] = []
         node.metrics.tallies_mended = mended.append
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
-        await world.spawn(node.life, node.engine.recounter.turn())
+        await world.spawn(node.life, node.engine.recounter.run_once())
         assert not mended  # none is due
         for drive in node.drives:
             drive.catalog.tallies.counted_s -= RECOUNT_EVERY_S
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
-        await world.spawn(node.life, node.engine.recounter.turn())
+        await world.spawn(node.life, node.engine.recounter.run_once())
         assert sorted(mended) == [0, 0, 0, 1]
         assert tallies.tell(drive_ops.Tallies(("bucket",)))[0] == drive_ops.Tallied(
             (drive_ops.Tally(1, 5),)

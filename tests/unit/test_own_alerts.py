@@ -113,10 +113,10 @@ def test_a_node_reads_its_own_metrics() -> None:
     alerts = Alerts("node1:9002", metrics, clock)  # type: ignore[arg-type]
     metrics.drive_state("/data/disk1", 0)
     metrics.drive_state("/data/disk2", 7)
-    alerts.turn(clock.now)
+    alerts.run_once(clock.now)
     assert not alerts.active and [alert.name for alert in alerts.pending] == ["DriveOffline"]
     for _ in range(6):
-        alerts.turn(clock.now)
+        alerts.run_once(clock.now)
         clock.now_s += 15
     assert not alerts.pending
     (found,) = alerts.active
@@ -126,7 +126,7 @@ def test_a_node_reads_its_own_metrics() -> None:
     )
     assert found.since_s == 1_700_000_000.0
     metrics.drive_state("/data/disk2", 0)
-    alerts.turn(clock.now)
+    alerts.run_once(clock.now)
     assert alerts.active == ()
 
 
@@ -134,7 +134,7 @@ def test_a_wrong_clock_is_seen_by_those_of_the_others() -> None:
     clock = Clock()
     alerts = Alerts("node1:9002", Metrics(clock=clock), clock)  # type: ignore[arg-type]
     for _ in range(22):
-        alerts.turn(lambda: clock.now_s + 60)
+        alerts.run_once(lambda: clock.now_s + 60)
         clock.now_s += 15
     assert [alert.name for alert in alerts.active] == ["ClockSkew"]
 

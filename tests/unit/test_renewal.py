@@ -33,15 +33,15 @@ def test_a_drive_that_waits_is_named_only_when_the_others_had_their_time():
     async def story():
         clock = LoopClock()
         renewer = Renewer(cluster, gate, renew, clock, Log())
-        await renewer.turn()
+        await renewer.run_once()
         assert not renewer.stuck and not renewed
         await clock.sleep(RENEWAL_PATIENCE_S)
-        await renewer.turn()
+        await renewer.run_once()
         assert list(renewer.stuck) == ["/a"]
         assert "only 3 drives" in renewer.stuck["/a"]
         assert "`holdfast drive accept`" in renewer.stuck["/a"]
         online.add(4)
-        await renewer.turn()
+        await renewer.run_once()
         assert not renewer.stuck and renewed == ["/a"]
 
     run_virtual(story())

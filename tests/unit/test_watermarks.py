@@ -114,7 +114,7 @@ class World:
     async def turns(self, marks: Vouching) -> None:
         while True:
             if marks.is_due():
-                await marks.turn()
+                await marks.run_once()
             await asyncio.sleep(WATERMARK_LOOK_S)
 
     async def call(self, asking: Node, to: str, payload: bytes) -> bytes:

@@ -39,7 +39,7 @@ class TokenKeeper:
         self._due = self._expiry_s = 0.0
         self._event = ""
 
-    async def turn(self) -> None:
+    async def run_once(self) -> None:
         """Checks the token when that is due, and as soon as the file holds another one."""
         try:
             token = await self._client.token()

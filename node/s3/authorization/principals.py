@@ -77,7 +77,7 @@ class Conversion:
     def is_due(self) -> bool:
         return not self._done
 
-    async def turn(self, deadline: float) -> None:
+    async def run_once(self, deadline: float) -> None:
         """Again, until every bucket could be looked at."""
         for info in await self._store.list_buckets(deadline=deadline):
             if POLICY not in info.settings or known(info) is not None:
