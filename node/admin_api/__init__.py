@@ -1,0 +1,1 @@
+"""The admin API (/admin/v1): routes, JSON models, and the authentication that it shares with the console."""
