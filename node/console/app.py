@@ -12,19 +12,19 @@ from fastapi.responses import JSONResponse, Response
 from starlette.exceptions import HTTPException
 
 from iam.errors import IamError
-from node.console.access import Access
-from node.console.admin import api
+from node.admin_api.access import Access
+from node.admin_api.errors import Fault, NotLoggedIn, translate
+from node.admin_api.ports import ClusterView, Judge, Metrics, Migrations, Store
+from node.admin_api.revoked_sessions import Endings
+from node.admin_api.routes import router as api
+from node.admin_api.s3_port import Storage
+from node.admin_api.services import Identity, Services, Settings
 from node.console.data import data_router
 from node.console.edge import Edge
-from node.console.endings import Endings
-from node.console.errors import Fault, NotLoggedIn, translate
 from node.console.links import add_links
 from node.console.operations import add_operations
 from node.console.pages import bucket_pages, cluster_pages, identity_pages
 from node.console.pages.frame import PageModule, Pages, is_page, page_router, to_login
-from node.console.ports import ClusterView, Judge, Metrics, Migrations, Store
-from node.console.services import Identity, Services, Settings
-from node.console.storage import Storage
 from node.errors import HoldfastError
 from node.guard.guard import Guard
 from node.http.asgi import Receive, Scope, Send

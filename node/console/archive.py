@@ -11,7 +11,7 @@ from fastapi.responses import Response
 
 from iam.errors import AuthError
 from node import limits
-from node.console.errors import translate
+from node.admin_api.errors import translate
 from node.console.transfer import disposition, transfer_s
 from node.errors import ClientError, CodedError, DeadlineExceeded
 from node.http.asgi import Receive, Scope, Send

@@ -7,11 +7,11 @@ from typing import Any
 from fastapi import APIRouter, Depends, Request
 from fastapi.responses import JSONResponse, Response
 
-from node.console import models
-from node.console.access import Access
-from node.console.admin.api import cluster_facts
+from node.admin_api import models
+from node.admin_api.access import Access
+from node.admin_api.routes.router import cluster_facts
+from node.admin_api.services import Services
 from node.console.objects import add_bucket_routes, add_object_routes
-from node.console.services import Services
 
 _FAULTS: dict[int | str, dict[str, Any]] = {
     status: {"model": models.Fault} for status in (400, 401, 403, 404, 409, 429, 503)

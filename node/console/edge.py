@@ -12,9 +12,9 @@ from typing import Any
 import msgspec
 
 from node import limits
-from node.console.errors import Fault, translate
-from node.console.ports import Metrics
-from node.console.services import DEADLINE
+from node.admin_api.errors import Fault, translate
+from node.admin_api.ports import Metrics
+from node.admin_api.services import DEADLINE
 from node.errors import CodedError, Shed
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN

@@ -13,8 +13,8 @@ from fastapi import APIRouter, Request
 from pydantic import BaseModel, ConfigDict, Field
 
 from iam.sigv4 import presign
-from node.console.access import Access
-from node.console.services import Services, deadline_of
+from node.admin_api.access import Access
+from node.admin_api.services import Services, deadline_of
 from node.console.transfer import disposition
 from node.errors import CodedError
 

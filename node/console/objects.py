@@ -14,11 +14,11 @@ from pydantic import BaseModel, Json
 from iam.errors import AuthError
 from iam.model import owner_shown
 from node import limits
-from node.console import models
-from node.console.access import Access, Visitor
-from node.console.admin.buckets import bucket_of, seen
+from node.admin_api import models
+from node.admin_api.access import Access, Visitor
+from node.admin_api.routes.buckets import bucket_of, seen
+from node.admin_api.services import Services, deadline_of
 from node.console.archive import Archive, check_readable, names_in_archive
-from node.console.services import Services, deadline_of
 from node.console.transfer import Download, announced_size, transfer_s
 from node.errors import CodedError
 from node.model.objects import MetadataEdit, Reading

@@ -11,8 +11,8 @@ from email.header import decode_header, make_header
 from fastapi import APIRouter, Request
 from fastapi.responses import JSONResponse, Response
 
-from node.console.access import Access
-from node.console.services import Services, deadline_of
+from node.admin_api.access import Access
+from node.admin_api.services import Services, deadline_of
 
 _HEADERS = frozenset({"content-disposition", "content-language", "cache-control", "expires"})
 # Settings that S3 returns beside a document, and resets if the next PUT does not repeat them.

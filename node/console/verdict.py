@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from node.console.models import Cluster, Node, Set
+from node.admin_api.models import Cluster, Node, Set
 from node.limits import RESOLVE_AFTER_S
 
 STALE_S = 10.0  # facts older than this are marked with their age

@@ -1,4 +1,4 @@
-"""What operators ask of buckets that migrate (node.console.ports.Migrations): plan, begin, watch, compare, end."""
+"""What operators ask of buckets that migrate (node.admin_api.ports.Migrations): plan, begin, watch, compare, end."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from dataclasses import dataclass
 import msgspec
 
 from iam.errors import AuthError, NodesTooOld
+from node.admin_api import models
+from node.admin_api.models.migrations import MigrationLoss, MigrationTask, MigrationTotals
 from node.buckets.documents import DocumentConflict
 from node.config.levels import MIGRATIONS, RECHECKS
-from node.console import models
-from node.console.models.migrations import MigrationLoss, MigrationTask, MigrationTotals
 from node.errors import (
     BucketAlreadyExists,
     ClientError,

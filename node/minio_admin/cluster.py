@@ -7,8 +7,8 @@ from typing import Any
 
 import msgspec
 
+from node.admin_api import models
 from node.buckets.quota import quota_of, set_quota
-from node.console import models
 from node.errors import Unavailable
 from node.minio_admin.shapes import Call, Refused, time
 from node.model.buckets import BucketInfo, BucketUsage, Quota

@@ -11,8 +11,8 @@ from contextlib import suppress
 from typing import Any
 
 from node import limits
-from node.console.models import Standing
-from node.console.ports import ClusterView
+from node.admin_api.models import Standing
+from node.admin_api.ports import ClusterView
 from node.errors import CodedError, HoldfastError
 from node.runtime.ports import Clock
 

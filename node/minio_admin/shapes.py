@@ -11,8 +11,8 @@ import msgspec
 
 from iam.errors import AuthError
 from iam.model import AccessKey, Directory
-from node.console.ports import Allowed as Judged
-from node.console.ports import ClusterView, Judge, Store
+from node.admin_api.ports import Allowed as Judged
+from node.admin_api.ports import ClusterView, Judge, Store
 from node.errors import CodedError
 from node.http.asgi import Scope
 from node.identity.callers import Caller

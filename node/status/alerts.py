@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from node.console import models
+from node.admin_api import models
 from node.observe.alerts import Alert
 from node.status.facts import NodeFacts
 

@@ -1,4 +1,4 @@
-"""The cluster as this node shows it (node.console.ports.ClusterView): membership, own drives, peers' facts."""
+"""The cluster as this node shows it (node.admin_api.ports.ClusterView): membership, own drives, peers' facts."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from locks.messages import ForceRelease, Reply
+from node.admin_api import models
 from node.cluster.pools import LEVEL
 from node.config.levels import OLDEST
-from node.console import models
 from node.errors import Unavailable
 from node.limits import ADMIN_PAGE, LOCK_ATTEMPT_S
 from node.model.buckets import BucketUsage

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
+from node.admin_api import models
 from node.config import levels
-from node.console import models
 from node.errors import ClientError, VaultUnavailable
 from node.model.encryption import VAULT_PREFIX
 from node.object_jobs.rewrap import Position, Rewrapper

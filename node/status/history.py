@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from node.console import models
+from node.admin_api import models
 from node.observe.catalog import CALL_BOUNDS_S, REQUEST_BOUNDS_S
 from node.observe.history import HistoryPage, Step
 from node.observe.samples import quantile

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
+from node.admin_api import models
 from node.cluster.membership import Status
 from node.config.volumes import site_names
-from node.console import models
 from node.guard.breaker import BreakerState
 from node.quorum.sets import DRIVES_ONLINE, Cluster
 from node.status.facts import DriveFacts, NodeFacts

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from node.admin_api import models
 from node.cluster.topology import parity_for
 from node.config.settings import ListedPool
-from node.console import models
 from node.drives.format import Format, Pool
 from node.status.facts import DriveFacts, NodeFacts
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from node.console import models
+from node.admin_api import models
 from node.errors import ClientError, Unavailable
 from node.status import diagnosis
 from node.status.diagnosis import Diagnose, Diagnosis

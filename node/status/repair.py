@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from node.console import models
+from node.admin_api import models
 from node.status.facts import CensusFacts, FillFacts, NodeFacts
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.console import models
+from node.admin_api import models
 from node.errors import CodedError
 from node.model.replication import LATE, REPLICATION, rules_of
 

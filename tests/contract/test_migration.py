@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 
 from iam.errors import NodesTooOld
+from node.admin_api import models
+from node.admin_api.models.migrations import MigrationTask
 from node.buckets.quota import quota_of
 from node.config.options import Remote, Secret
-from node.console import models
-from node.console.models.migrations import MigrationTask
 from node.errors import CodedError
 from node.migration.job import Task
 from node.migration.migrations import Migrations

@@ -12,7 +12,7 @@ import structlog
 
 from iam.sigv4 import encode_pairs, sign_headers
 from node import limits
-from node.console import models
+from node.admin_api import models
 from node.console.app import create_console
 from node.errors import CodedError
 from node.guard.guard import Guard
@@ -113,7 +113,7 @@ def one_dark() -> models.Cluster:
 
 @dataclass
 class FakeView:
-    """node.console.ports.ClusterView."""
+    """node.admin_api.ports.ClusterView."""
 
     facts: models.Cluster = field(default_factory=healthy)
     held: dict[str, models.Lock] = field(default_factory=dict)
@@ -256,7 +256,7 @@ class FakeView:
 
 @dataclass
 class FakeMigrations:
-    """node.console.ports.Migrations. `asked`: what, of which bucket."""
+    """node.admin_api.ports.Migrations. `asked`: what, of which bucket."""
 
     asked: list[tuple[str, str]] = field(default_factory=list)
 

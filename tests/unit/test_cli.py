@@ -21,12 +21,12 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials as BotoCredentials
 from typer.testing import CliRunner
 
+from node.admin_api import models
 from node.cli.admin import split_drive
 from node.cli.app import app
 from node.cli.client import RequestFailed, access_from, console_of
 from node.cli.examples import EXAMPLES
 from node.config.settings import WrongConfig
-from node.console import models
 from node.errors import ConfigError
 from node.runtime.shutdown import Ending
 

@@ -14,7 +14,7 @@ import httpx
 import pytest
 
 from node import limits
-from node.console import models
+from node.admin_api import models
 from node.console.edge import row_of
 from node.errors import QuorumLost
 from node.guard.policy import ADMIN

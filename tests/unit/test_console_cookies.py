@@ -6,7 +6,7 @@ import httpx
 import pytest
 
 from iam.session import MAX_TOKEN_BYTES
-from node.console import endings, session
+from node.admin_api import revoked_sessions, session
 from tests.fakes.console_world import HOST, Console
 from tests.unit.identity_world import ROOT_PASSWORD, ROOT_USER
 from tests.unit.identity_world import World as Identities
@@ -53,7 +53,7 @@ async def test_a_copied_cookie_ends_with_its_session_on_every_node() -> None:
         copies.append(copy)
         assert (await copy.get("/api/buckets")).status_code == 200
     assert (await client.post("/api/logout")).status_code == 204
-    there.clock.shift_s += endings.KNOWN_S
+    there.clock.shift_s += revoked_sessions.KNOWN_S
     for copy in copies:
         assert (await copy.get("/api/buckets")).status_code == 401
     assert (await kept.get("/api/buckets")).status_code == 200  # another session of the same key
@@ -62,7 +62,7 @@ async def test_a_copied_cookie_ends_with_its_session_on_every_node() -> None:
 async def test_no_session_comes_back_when_more_end_than_are_remembered(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(endings, "SESSIONS", 3)
+    monkeypatch.setattr(revoked_sessions, "SESSIONS", 3)
     console, copies = Console(), []
     for _ in range(6):
         client = await console.logged_in()

@@ -13,7 +13,7 @@ import httpx
 import pytest
 from fastapi.routing import APIRoute
 
-from node.console import ports
+from node.admin_api import ports
 from tests.fakes.console_world import Console
 
 ADMIN_V1 = "/admin/v1"

@@ -7,7 +7,7 @@ import base64
 import pytest
 
 from node import limits
-from node.console.session import LoginBrake, issue, prove, read, source_of
+from node.admin_api.session import LoginBrake, issue, prove, read, source_of
 from tests.fakes.footprint import remembered
 
 KEYS = (b"k" * 32, b"o" * 32)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.console import models
+from node.admin_api import models
 from node.console.verdict import Level, duration, judge, size
 from tests.fakes.console_world import drive, healthy, node, one_dark
 

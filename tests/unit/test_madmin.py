@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from node.console import models
+from node.admin_api import models
 from node.errors import CodedError, Unavailable
 from node.minio_admin.restarting import Restarts
 from node.minio_admin.sealing import Unopened, seal, unseal

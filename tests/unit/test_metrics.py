@@ -12,7 +12,7 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.parser import text_string_to_metric_families
 
 from locks.ports import LockObserver
-from node.console import ports as console
+from node.admin_api import ports as console
 from node.drives.gate import DriveMetrics, DriveState
 from node.guard.observer import Observer
 from node.identity import ports as identity

@@ -8,10 +8,10 @@ from fastapi import Request
 from fastapi.responses import RedirectResponse, Response
 
 from iam.errors import AuthError
-from node.console.admin.buckets import seen
+from node.admin_api.routes.buckets import seen
+from node.admin_api.services import deadline_of
 from node.console.objects import list_page
 from node.console.pages.frame import Link, PageRouter, Pages
-from node.console.services import deadline_of
 
 NAVIGATION = (Link(group="Storage", title="Buckets", path="/buckets", icon="bucket"),)
 

@@ -8,10 +8,11 @@ from typing import Any
 from fastapi import Request
 from fastapi.responses import Response
 
-from node.console import models, runbooks, verdict
-from node.console.admin.api import active_alerts, cluster_facts
+from node.admin_api import models, runbooks
+from node.admin_api.routes.router import active_alerts, cluster_facts
+from node.admin_api.services import Services, deadline_of
+from node.console import verdict
 from node.console.pages.frame import Link, PageRouter, Pages, clock_time
-from node.console.services import Services, deadline_of
 from node.errors import CodedError, HoldfastError
 from node.model.replication import REPLICATION
 

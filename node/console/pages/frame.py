@@ -21,11 +21,11 @@ from fastapi.responses import HTMLResponse, RedirectResponse, Response
 
 from iam.actions import doubts_of
 from node import limits
+from node.admin_api.access import Access, Visitor
+from node.admin_api.errors import Fault
+from node.admin_api.services import Services
 from node.console import verdict
-from node.console.access import Access, Visitor
 from node.console.edge import REQUEST_ID, policy_for
-from node.console.errors import Fault
-from node.console.services import Services
 from node.errors import CodedError
 
 _CONSOLE = Path(__file__).parents[1]

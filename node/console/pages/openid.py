@@ -14,10 +14,10 @@ from fastapi.responses import RedirectResponse, Response
 
 from iam.errors import AuthError
 from node import limits
-from node.console.access import Access
-from node.console.errors import TooManyAttempts
+from node.admin_api.access import Access
+from node.admin_api.errors import TooManyAttempts
+from node.admin_api.services import Services, deadline_of
 from node.console.pages.frame import PageRouter, Pages, is_ours
-from node.console.services import Services, deadline_of
 from node.errors import ClientError, CodedError, Unavailable
 from node.identity.callers import Credential
 from node.identity.code_flow import PURPOSE, CodeFlow, Proof

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from fastapi import APIRouter, Depends, Request
 
-from node.console import models
-from node.console.access import Access
-from node.console.models.migrations import MigrationTask
-from node.console.services import Services, deadline_of
+from node.admin_api import models
+from node.admin_api.access import Access
+from node.admin_api.models.migrations import MigrationTask
+from node.admin_api.services import Services, deadline_of
 
 
 def add_migration_routes(router: APIRouter, services: Services, access: Access) -> None:

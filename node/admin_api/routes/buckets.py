@@ -8,10 +8,10 @@ from fastapi import APIRouter, Depends, Request
 
 from iam.model import owner_shown
 from node import limits
+from node.admin_api import models
+from node.admin_api.access import Access, Visitor
+from node.admin_api.services import Services, deadline_of
 from node.buckets.quota import quota_of, set_quota
-from node.console import models
-from node.console.access import Access, Visitor
-from node.console.services import Services, deadline_of
 from node.errors import HoldfastError
 from node.model.bucket_import import ImportOptions
 from node.model.buckets import BucketInfo, BucketUsage, Quota

@@ -19,11 +19,11 @@ from iam.errors import AuthError
 from iam.model import Directory
 from iam.sigv4 import AuthKind, PayloadKind, RequestParts, content_sha256_mismatch
 from node import limits
-from node.console import session
-from node.console.errors import LoginRefused, NotLoggedIn, TooManyAttempts
-from node.console.models import Credentials
-from node.console.ports import Allowed
-from node.console.services import Services, deadline_of
+from node.admin_api import session
+from node.admin_api.errors import LoginRefused, NotLoggedIn, TooManyAttempts
+from node.admin_api.models import Credentials
+from node.admin_api.ports import Allowed
+from node.admin_api.services import Services, deadline_of
 from node.errors import CodedError, HoldfastError
 from node.http.proxies import sender
 from node.identity.callers import Caller, Credential

@@ -14,7 +14,7 @@ from typing import Any, Protocol
 
 from iam.model import AccessKey, Account, Directory, MasterKey
 from iam.sigv4 import RequestParts
-from node.console.models import (
+from node.admin_api.models import (
     Alerts,
     Census,
     Cluster,

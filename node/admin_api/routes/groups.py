@@ -1,4 +1,4 @@
-"""Groups and roles of the caller's account, under /admin/v1. Judged as users are: see node.console.admin.identities."""
+"""Groups and roles of the caller's account, under /admin/v1. Judged as users are: see node.admin_api.routes.identities."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from iam import directory as directories
 from iam import policies as policy_changes
 from iam.model import Group as StoredGroup
 from iam.model import Role as StoredRole
-from node.console import models
-from node.console.access import Access
-from node.console.admin.identities import inline_names, page
-from node.console.ports import Allowed
+from node.admin_api import models
+from node.admin_api.access import Access
+from node.admin_api.ports import Allowed
+from node.admin_api.routes.identities import inline_names, page
 
 
 # ---- as they are shown ------------------------------------------------------------------------------

@@ -1,11 +1,11 @@
-"""What the console's pages of buckets and objects need of S3, beside what node.console.ports has."""
+"""What the console's pages of buckets and objects need of S3, beside what node.admin_api.ports has."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Protocol
 
-from node.console.ports import Data
+from node.admin_api.ports import Data
 from node.http.asgi import Receive, Scope
 from node.identity.callers import Caller
 from node.model.buckets import BucketInfo

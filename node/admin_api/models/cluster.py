@@ -6,8 +6,8 @@ from typing import Literal
 
 from pydantic import Field
 
-from node.console.models.base import Facts
-from node.console.models.repair import Holds, Lifecycle, Repair
+from node.admin_api.models.base import Facts
+from node.admin_api.models.repair import Holds, Lifecycle, Repair
 
 BreakerName = Literal["closed", "half-open", "open"]
 

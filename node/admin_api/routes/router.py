@@ -13,15 +13,15 @@ from fastapi import APIRouter, Depends, Request
 from iam.model import MasterKey as StoredMasterKey
 from iam.model import canonical_id
 from node import limits
-from node.console import models
-from node.console.access import Access
-from node.console.admin.buckets import add_bucket_routes
-from node.console.admin.groups import add_group_routes, add_role_routes
-from node.console.admin.identities import add_identity_routes, page
-from node.console.admin.migrations import add_migration_routes
-from node.console.admin.policy_tools import add_policy_tools
-from node.console.runbooks import runbook
-from node.console.services import Services, deadline_of
+from node.admin_api import models
+from node.admin_api.access import Access
+from node.admin_api.routes.buckets import add_bucket_routes
+from node.admin_api.routes.groups import add_group_routes, add_role_routes
+from node.admin_api.routes.identities import add_identity_routes, page
+from node.admin_api.routes.migrations import add_migration_routes
+from node.admin_api.routes.policy_tools import add_policy_tools
+from node.admin_api.runbooks import runbook
+from node.admin_api.services import Services, deadline_of
 from node.errors import CodedError
 
 PREFIX = "/admin/v1"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from node.console.models.base import Facts
+from node.admin_api.models.base import Facts
 
 
 class SetCensus(Facts):

@@ -10,9 +10,9 @@ from iam.actions import KNOWN, doubts_of
 from iam.condition_keys import WRITTEN
 from iam.effects import parse_new
 from iam.model import iam_arn
-from node.console import models
-from node.console.access import Access
-from node.console.services import Services, deadline_of
+from node.admin_api import models
+from node.admin_api.access import Access
+from node.admin_api.services import Services, deadline_of
 
 _BUCKETS = "arn:aws:s3:::"
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from node.console.models.base import Facts
+from node.admin_api.models.base import Facts
 
 Severity = Literal["critical", "warning", "info"]
 

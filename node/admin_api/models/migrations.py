@@ -6,7 +6,7 @@ from typing import Literal
 
 from pydantic import Field
 
-from node.console.models.base import Facts
+from node.admin_api.models.base import Facts
 
 MigrationState = Literal["working", "resting", "waiting", "paused", "ending"]
 

@@ -3,11 +3,11 @@
 By topic in the modules of this package; others import all of them from here.
 """
 
-from node.console.models.base import (
+from node.admin_api.models.base import (
     Facts,
     Fault,
 )
-from node.console.models.buckets import (
+from node.admin_api.models.buckets import (
     Bucket,
     BucketQuota,
     Buckets,
@@ -17,7 +17,7 @@ from node.console.models.buckets import (
     Rewrite,
     Stored,
 )
-from node.console.models.cluster import (
+from node.admin_api.models.cluster import (
     BreakerName,
     ChangeName,
     Cluster,
@@ -42,21 +42,21 @@ from node.console.models.cluster import (
     Set,
     Standing,
 )
-from node.console.models.encryption import (
+from node.admin_api.models.encryption import (
     KeyFailure,
     KeyPass,
     KeyPosition,
     KeyStep,
     VaultKeys,
 )
-from node.console.models.history import (
+from node.admin_api.models.history import (
     Alert,
     Alerts,
     History,
     Severity,
     Silent,
 )
-from node.console.models.identities import (
+from node.admin_api.models.identities import (
     Account,
     AccountKey,
     Accounts,
@@ -89,7 +89,7 @@ from node.console.models.identities import (
     UserChange,
     Users,
 )
-from node.console.models.migrations import (
+from node.admin_api.models.migrations import (
     Migration,
     MigrationEnd,
     MigrationLoss,
@@ -102,14 +102,14 @@ from node.console.models.migrations import (
     MigrationTotals,
     NewMigration,
 )
-from node.console.models.records import (
+from node.admin_api.models.records import (
     Log,
     LogLevel,
     LogLine,
     Trace,
     TracedRequest,
 )
-from node.console.models.repair import (
+from node.admin_api.models.repair import (
     Census,
     Fill,
     Holds,
@@ -120,7 +120,7 @@ from node.console.models.repair import (
     ScrubbedDrive,
     SetCensus,
 )
-from node.console.models.replication import (
+from node.admin_api.models.replication import (
     Destination,
     Replication,
     Resync,

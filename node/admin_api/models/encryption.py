@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.console.models.base import Facts
+from node.admin_api.models.base import Facts
 
 
 class VaultKeys(Facts):

@@ -7,11 +7,11 @@ from typing import Any, Protocol
 
 from fastapi import Request
 
-from node.console import ports
-from node.console.endings import Endings
-from node.console.ports import ClusterView, Judge, Migrations, Store
-from node.console.session import LoginBrake
-from node.console.storage import Storage
+from node.admin_api import ports
+from node.admin_api.ports import ClusterView, Judge, Migrations, Store
+from node.admin_api.revoked_sessions import Endings
+from node.admin_api.s3_port import Storage
+from node.admin_api.session import LoginBrake
 from node.identity.callers import Credential
 from node.runtime.ports import Clock, Rng
 

@@ -17,10 +17,10 @@ from iam.errors import NoSuchAccessKey, NoSuchUser, PolicyExists
 from iam.model import Directory, Holder, KeyStatus, Policy, canonical_id
 from iam.model import User as StoredUser
 from node import limits
-from node.console import models
-from node.console.access import Access
-from node.console.ports import Allowed
-from node.console.services import Services, deadline_of
+from node.admin_api import models
+from node.admin_api.access import Access
+from node.admin_api.ports import Allowed
+from node.admin_api.services import Services, deadline_of
 from node.identity import importing
 
 
