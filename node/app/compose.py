@@ -25,8 +25,8 @@ from node.app.machine import Machine, WebServer, of_this_system
 from node.app.workers.overheard import Overheard
 from node.app.workers.supervisor import NOBODY, Crew
 from node.app.workers.workplace import Workplace
-from node.cluster.drive_access import Handshake, NodeDrives
-from node.cluster.forming import Forming
+from node.cluster.drive_access import ClusterDriveAccess, Handshake
+from node.cluster.forming import Bootstrap
 from node.cluster.membership import Membership, Status
 from node.cluster.pools import CAPACITY, FREE, LEVEL, LISTED, REVISION
 from node.cluster.topology import build_topology
@@ -59,7 +59,7 @@ from node.observe.log import get_logger, request_id
 from node.observe.metrics import Metrics
 from node.observe.recent import Ring, TracedRequest
 from node.peer_api.inbound import Inbound, PeerContext
-from node.quorum.epochs import KnownEpochs
+from node.quorum.epochs import EpochCache
 from node.rpc.auth import ClusterKeys, Roster
 from node.rpc.client import Peers, Trouble
 from node.rpc.link import Identity as LinkIdentity
@@ -161,7 +161,7 @@ class Node:
             max(1, DRIVE_BULK_GROUPS // settings.workers) if number else DRIVE_BULK_GROUPS,
         )
         self.crew: Crew | None = None
-        self.epochs = KnownEpochs()
+        self.epochs = EpochCache()
         self.tell_of_bucket: Callable[[bytes, float], Awaitable[object]] | None = None
         self.tell_of_identities: Callable[[bytes, float], Awaitable[object]] | None = None
         pulse: Pulse = machine.pulse
@@ -193,8 +193,8 @@ class Node:
             roster=roster,
         )
         self.guard.ask_before_opening(lambda target: self.membership.may_open(target, self.guard))
-        self.drives = NodeDrives(settings.node, self.gate, self.peers)
-        self.forming = Forming(
+        self.drives = ClusterDriveAccess(settings.node, self.gate, self.peers)
+        self.forming = Bootstrap(
             settings=settings,
             access=self.drives,
             clock=self.clock,

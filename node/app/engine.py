@@ -24,18 +24,18 @@ from node.buckets.documents import Documents
 from node.buckets.encryption import Encrypter, KeyRing
 from node.buckets.listing import Lister
 from node.buckets.outbox import Outbox
-from node.buckets.pace import Clients, Pace
+from node.buckets.pace import ClientLoad, Throttle
 from node.buckets.pause import PauseSwitch
 from node.buckets.quota import Quotas
-from node.buckets.registry import Buckets
-from node.buckets.usage import Recounter, Usages
+from node.buckets.registry import BucketRegistry
+from node.buckets.usage import Recounter, UsageReader
 from node.buckets.version_listing import VersionLister
-from node.buckets.walks import Walks
-from node.cluster.drive_access import NodeDrives
+from node.buckets.walks import ReplicationScans
+from node.cluster.drive_access import ClusterDriveAccess
 from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
-from node.cluster.pools import Pools
+from node.cluster.pools import PoolManager
 from node.cluster.topology import Topology
-from node.cluster.vouching import Vouching
+from node.cluster.vouching import RollbackCheck
 from node.drives.boot import Finding
 from node.errors import ClientError, TargetFailed
 from node.identity.copies import DriveCopies
@@ -83,34 +83,34 @@ from node.peer_api.inbound import PeerContext
 from node.peer_api.spread import PeerSpread, SpreadHere
 from node.peer_api.storage import StorageHandlers
 from node.protocol.epoch import Attempts
-from node.quorum.coordinator import Writer
-from node.quorum.epochs import KnownEpochs
+from node.quorum.coordinator import Coordinator
+from node.quorum.epochs import EpochCache
 from node.quorum.fan_out import FanOut
-from node.quorum.group_commit import Together
+from node.quorum.group_commit import GroupCommitter
 from node.quorum.key_locks import KeyLocks
 from node.quorum.lookup import Lookup
-from node.quorum.member import Member
+from node.quorum.member import LocalMember
 from node.quorum.sets import (
     CLIENTS,
     DRIVES_AVOIDED,
-    DRIVES_FILLING,
     DRIVES_ONLINE,
+    DRIVES_REBUILDING,
     VIEW,
     Cluster,
-    Members,
+    SetMember,
     SetView,
 )
 from node.remote_s3.client import Endpoints
 from node.remote_s3.target_file import TargetFile
-from node.repair.census import CensusTaker
-from node.repair.collect import Collector
-from node.repair.heal import Healer
-from node.repair.parts import PartMender
-from node.repair.proof import Proof
-from node.repair.queue import Repairs
-from node.repair.rebuild import Rebuilder
+from node.repair.census import RedundancyScanner
+from node.repair.collect import TombstoneCollector
+from node.repair.heal import KeyRepairer
+from node.repair.parts import PartRepairer
+from node.repair.proof import CompletionCheck
+from node.repair.queue import RepairQueue
+from node.repair.rebuild import DriveRebuilder
 from node.repair.relocate import Relocator
-from node.repair.renewal import Renewer
+from node.repair.renewal import RollbackRecovery
 from node.repair.resolve import Resolver
 from node.repair.scrub import Scrubber
 from node.rpc.methods import Method
@@ -120,7 +120,7 @@ from node.s3.authorization.acl import canned_of
 from node.s3.authorization.principals import Conversion
 from node.s3.authorization.replication_role import ReplicationRole
 from node.shards.streams import ShardSources
-from node.shards.writer import Intake
+from node.shards.writer import BodyWriter
 from node.status import parts
 from node.status.facts import Facts
 
@@ -136,9 +136,9 @@ class Host(parts.Node, Protocol):
     rng: Rng
     cpu: OwnedCpu
     arena: Arena
-    drives: NodeDrives
+    drives: ClusterDriveAccess
     facts: Facts
-    epochs: KnownEpochs
+    epochs: EpochCache
     number: int  # of this process among those of the node, 0: its own
     # These tell the other processes of the node, by a deadline; None: there are none.
     tell_of_bucket: Callable[[bytes, float], Awaitable[object]] | None
@@ -168,7 +168,7 @@ class Engine:
         self.locks = self._lock_server()
         owners = itertools.count((1 << 62) + first_owner(node.number) + 1)
         epochs = node.epochs
-        member = Member(gate, self.locks, epochs)
+        member = LocalMember(gate, self.locks, epochs)
         self.cluster = Cluster(topology, member, node.peers, node.membership, clock)
         self.cluster.workers_go_by = node.workers_go_by
         self.cluster.own_drives = gate.online
@@ -205,24 +205,26 @@ class Engine:
         )
         # Unique by chance, not by the clock: an incarnation may repeat when a clock is set back.
         attempts = Attempts(topology.me, int.from_bytes(node.rng.bytes(6), "big"))
-        self.writer = Writer(self.cluster, self.lookup, key_locks, epochs, attempts, node.metrics)
+        self.writer = Coordinator(
+            self.cluster, self.lookup, key_locks, epochs, attempts, node.metrics
+        )
         sources = ShardSources(self.cluster, gate, arena)
         self.under_way = sources.under_way
-        self.healer = Healer(self.cluster, self.lookup, sources, gate, arena)
+        self.healer = KeyRepairer(self.cluster, self.lookup, sources, gate, arena)
         self.lookup.rebuilder = self.healer
         self.lookup.hedged = node.metrics.hedge
-        self.intake = intake = Intake(self.cluster, gate, arena, node.cpu, node.rng)
+        self.intake = intake = BodyWriter(self.cluster, gate, arena, node.cpu, node.rng)
         lister = Lister(self.cluster, self.lookup)
         self.documents = Documents(self.cluster, self.lookup, self.writer, node.rng)
-        self.buckets = buckets = Buckets(
+        self.buckets = buckets = BucketRegistry(
             self.cluster, self.documents, node.settings.region, node.guard, node.metrics
         )
         buckets.tell_here = node.tell_of_bucket
-        mender = PartMender(self.cluster, self.lookup, self.healer)
+        mender = PartRepairer(self.cluster, self.lookup, self.healer)
         encrypter = Encrypter(self._key_ring(node), node.rng)
         same_data = SameData(self.lookup, mender)
         relocator = Relocator(self.cluster, self.lookup, self.writer, intake, sources, buckets)
-        together = Together(self.cluster, self.lookup, self.writer)
+        together = GroupCommitter(self.cluster, self.lookup, self.writer)
         uploads = UploadRecords(self.cluster, self.lookup, self.writer, lister, together)
         multipart = Multipart(
             self.cluster,
@@ -237,8 +239,8 @@ class Engine:
         )
         versions = Versions(self.cluster, self.lookup, self.writer, lister, same_data, relocator)
         object_lock = ObjectLock(clock, self.documents)
-        self.usages = Usages(self.cluster)
-        self.walks = Walks(self.documents, clock)
+        self.usages = UsageReader(self.cluster)
+        self.walks = ReplicationScans(self.documents, clock)
         path = node.settings.replication_targets_file
         endpoints = Endpoints(
             node.settings.replication_targets,
@@ -290,8 +292,8 @@ class Engine:
         )
         self.objects = Objects(self.parts)
         self.upload_sweep = UploadSweep(self.cluster, self.lookup, lister, buckets, uploads)
-        self.clients = Clients(node.activity, self._clients_elsewhere)
-        self.pace = Pace(clock, self.clients.count)
+        self.clients = ClientLoad(node.activity, self._clients_elsewhere)
+        self.pace = Throttle(clock, self.clients.count)
         node.guard.requests.took = self.pace.felt.request_took
         self.cold = ColdStorage(
             self.cluster,
@@ -376,7 +378,7 @@ class Engine:
             lambda name, deadline: self.identity.changes.create_master_key(name, deadline=deadline),
         )
         self.pause = PauseSwitch(self.documents)
-        self.repairs = Repairs(
+        self.repairs = RepairQueue(
             self.cluster,
             gate,
             self.healer,
@@ -387,18 +389,18 @@ class Engine:
             self.pause,
             self.pace,
         )
-        self.rebuilder = Rebuilder(
+        self.rebuilder = DriveRebuilder(
             self.cluster, gate, self.healer, get_logger("holdfast.fill"), self.pause, self.pace
         )
-        self.renewer = Renewer(
+        self.renewer = RollbackRecovery(
             self.cluster,
             gate,
             lambda path: node.facts.accept(path, rebuild=True),
             node.clock,
             get_logger("holdfast.fill"),
         )
-        self.census = CensusTaker(self.cluster, gate, self.pace)
-        self.proof = Proof(
+        self.census = RedundancyScanner(self.cluster, gate, self.pace)
+        self.proof = CompletionCheck(
             self.cluster,
             self.census,
             self.repairs,
@@ -421,7 +423,7 @@ class Engine:
             lambda: node.forming.is_stored,
         )
         self.resolver = Resolver(self.cluster, gate, self.healer, node.metrics)
-        self.collector = Collector(
+        self.collector = TombstoneCollector(
             self.cluster, gate, self.healer, node.metrics, lambda: self.repairs.status.queue > 0
         )
         self.scrubber = Scrubber(
@@ -442,7 +444,7 @@ class Engine:
             Method.ADMIN: node.facts.on_admin,
             Method.BUCKET: self._on_bucket if node.tell_of_bucket else buckets.on_changed,
         }
-        self.pools = Pools(
+        self.pools = PoolManager(
             settings=node.settings,
             forming=node.forming,
             access=node.drives,
@@ -457,7 +459,7 @@ class Engine:
             log=get_logger("holdfast.pools"),
         )
         self.runner = Runner(node.guard, clock, node.rng, get_logger("holdfast.jobs"))
-        self.vouching = node.handshake.vouching = Vouching(
+        self.vouching = node.handshake.vouching = RollbackCheck(
             self.topology.me, gate, node.peers, node.membership, clock
         )
 
@@ -561,7 +563,7 @@ class Engine:
         deadline = self._node.clock.monotonic() + LAST_WORDS_S
         fan_out: FanOut[str, Any] = FanOut()
         for peer in membership.alive():
-            nothing = Members(peer, (), ())
+            nothing = SetMember(peer, (), ())
             fan_out.add(peer, self.cluster.verbs_at(nothing, (), deadline=deadline))
         await fan_out.all_but(membership.is_quiet)
 
@@ -647,7 +649,7 @@ class Engine:
 
     def gauge(self) -> None:
         metrics = self._node.metrics
-        self._node.membership.publish(DRIVES_FILLING, self._node.gate.filling())
+        self._node.membership.publish(DRIVES_REBUILDING, self._node.gate.filling())
         self._node.membership.publish(VIEW, self.cluster.view_told)
         self._node.membership.publish(CLIENTS, self.clients.tick())
         for name, revision in self.mover.publish().items():

@@ -26,7 +26,7 @@ ACCESS_LOG_WRITE_S = 10.0
 TARGET = "logging-target"  # the bucket's setting: a Target, or "" while it is off
 
 
-class Dates(StrEnum):
+class PartitionDateSource(StrEnum):
     """Whose day is in the names of partitioned logs: that of the requests, or of the delivery."""
 
     EVENT = "EventTime"
@@ -38,7 +38,7 @@ class Target(msgspec.Struct, frozen=True, omit_defaults=True):
 
     bucket: str
     prefix: str
-    dates: Dates | None = None
+    dates: PartitionDateSource | None = None
 
 
 _encoder = msgspec.json.Encoder()
@@ -57,11 +57,11 @@ Put = Callable[
     [str, str, str, bytes, float], Awaitable[object]
 ]  # owner, bucket, key, data, deadline
 # Owner, for buckets may change theirs; target; the day of the requests, where names have it.
-_Place = tuple[str, Target, str]
+_Destination = tuple[str, Target, str]
 
 
 @dataclass(slots=True)
-class _Waiting:
+class _LineBuffer:
     since: float
     lines: list[bytes] = field(default_factory=list)
     size_bytes: int = 0
@@ -76,7 +76,7 @@ class AccessLog:
         self._rng = rng
         self._observer = observer
         self._log = log
-        self._waiting: dict[_Place, _Waiting] = {}
+        self._waiting: dict[_Destination, _LineBuffer] = {}
         self._size_bytes = 0
 
     def note(self, info: BucketInfo, line: Callable[[BucketInfo], str]) -> None:
@@ -89,9 +89,9 @@ class AccessLog:
             self._observer.access_lines_dropped(1)
             return
         target = _decoder.decode(setting)
-        day = self._time("%Y/%m/%d") if target.dates is Dates.EVENT else ""
+        day = self._time("%Y/%m/%d") if target.dates is PartitionDateSource.EVENT else ""
         waiting = self._waiting.setdefault(
-            (info.owner, target, day), _Waiting(self._clock.monotonic())
+            (info.owner, target, day), _LineBuffer(self._clock.monotonic())
         )
         waiting.lines.append(data)
         waiting.size_bytes += len(data)
@@ -105,7 +105,7 @@ class AccessLog:
             if everything or old or waiting.size_bytes >= ACCESS_LOG_OBJECT_BYTES:
                 await self._write(place, waiting)
 
-    async def _write(self, place: _Place, waiting: _Waiting) -> None:
+    async def _write(self, place: _Destination, waiting: _LineBuffer) -> None:
         owner, target, day = place
         lines = tuple(waiting.lines)  # others come meanwhile
         try:
@@ -132,9 +132,9 @@ class AccessLog:
     def _name(self, target: Target, day: str) -> str:
         """As AWS names them: the moment, and something unique."""
         moment = self._time("%Y-%m-%d-%H-%M-%S")
-        if target.dates is Dates.EVENT:
+        if target.dates is PartitionDateSource.EVENT:
             moment = f"{day}/{day.replace('/', '-')}-00-00-00"
-        elif target.dates is Dates.DELIVERY:
+        elif target.dates is PartitionDateSource.DELIVERY:
             moment = self._time("%Y/%m/%d/") + moment
         return f"{moment}-{self._rng.bytes(8).hex().upper()}"
 

@@ -13,7 +13,7 @@ from node.errors import DataCorrupt, PreconditionFailed, QuorumLost
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Part, Record
-from node.quorum.coordinator import Writer
+from node.quorum.coordinator import Coordinator
 from node.quorum.lookup import Lookup
 from node.quorum.sets import SYSTEM_BUCKET, Cluster
 from node.runtime.ports import Rng
@@ -37,7 +37,7 @@ class Document:
 class Documents:
     """Reads and conditionally writes documents."""
 
-    def __init__(self, cluster: Cluster, lookup: Lookup, writer: Writer, rng: Rng) -> None:
+    def __init__(self, cluster: Cluster, lookup: Lookup, writer: Coordinator, rng: Rng) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._lookup = lookup

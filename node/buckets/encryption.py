@@ -65,7 +65,7 @@ class KeyRing(Protocol):
         ...
 
 
-class SealingBody:
+class EncryptingBody:
     """node.model.objects.Body whose data is sealed in place, each piece once it was digested."""
 
     def __init__(self, body: Body, key: bytes, nonce: bytes) -> None:
@@ -109,8 +109,8 @@ class Encrypter:
         self._ring = ring
         self._rng = rng
 
-    def sealing(self, body: Body, key: ObjectKey) -> SealingBody:
-        return SealingBody(body, key.key, self._rng.bytes(NONCE_BYTES))
+    def sealing(self, body: Body, key: ObjectKey) -> EncryptingBody:
+        return EncryptingBody(body, key.key, self._rng.bytes(NONCE_BYTES))
 
     async def new_key(
         self, info: BucketInfo, wanted: Encryption | None, *, provisional: bool = False
@@ -155,7 +155,7 @@ class Encrypter:
     async def key_of(self, record: Record, customer_key: bytes) -> ObjectKey | None:
         """The key that an object was written with. InvalidRequest, AccessDenied where the client's does not fit."""
         check_customer_key(record, customer_key)
-        system = kept_of(record)
+        system = key_metadata(record)
         if not system:
             return None
         wrapped = base64.b64decode(system[WRAPPED])
@@ -215,7 +215,7 @@ def customer_key_md5(key: bytes) -> str:
     return base64.b64encode(hashlib.md5(key, usedforsecurity=False).digest()).decode()
 
 
-def kept_of(record: Record) -> dict[str, str]:
+def key_metadata(record: Record) -> dict[str, str]:
     """What a record says of its object's key."""
     return {name: record.system[name] for name in _KEPT if name in record.system}
 
@@ -225,10 +225,10 @@ def completed(upload: Record, parts: Iterable[Record]) -> dict[str, str]:
     if METHOD not in upload.system:
         return {}
     seals = b"".join(base64.b64decode(part.system.get(SEALS, "")) for part in parts)
-    return {**kept_of(upload), SEALS: _text(seals)}
+    return {**key_metadata(upload), SEALS: _text(seals)}
 
 
-class OpenedReading:
+class DecryptedReading:
     """node.model.objects.Reading of the plaintext of an encrypted object."""
 
     def __init__(self, sealed: Reading, key: ObjectKey) -> None:
@@ -260,7 +260,7 @@ class OpenedReading:
                     opener, left = next(parts, (None, 0))
                 yield opened
 
-    def _parts(self) -> Iterable[tuple[_Opener, int]]:
+    def _parts(self) -> Iterable[tuple[_PartDecryptor, int]]:
         """(opener, bytes that are read of it) of each part in the range."""
         begin = 0
         sealed = (part for part in self.record.parts if part.size)
@@ -268,14 +268,14 @@ class OpenedReading:
             first, past = max(self.start - begin, 0), min(self.end - begin, part.size)
             if first < past:
                 whole = past - first == part.size
-                yield _Opener(self._key, seal, first, whole=whole), past - first
+                yield _PartDecryptor(self._key, seal, first, whole=whole), past - first
             begin += part.size
 
     async def close(self) -> None:
         await self._sealed.close()
 
 
-class _Opener:
+class _PartDecryptor:
     """Opens the bytes of one part from `first` on."""
 
     def __init__(self, key: bytes, seal: bytes, first: int, *, whole: bool) -> None:

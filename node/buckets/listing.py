@@ -32,7 +32,7 @@ _Name = tuple[bytes, bool]  # a key, or a group: a key may be named as the group
 
 
 @dataclass(frozen=True, slots=True)
-class _Reach:
+class _PageEnd:
     """How far a page goes: up to this key, or to the end of this group."""
 
     key: bytes
@@ -57,11 +57,11 @@ class _Reach:
 
 
 @dataclass(slots=True)
-class _Scanned:
+class _SetListing:
     """Merged entries of one set up to `reach` (None: to the end)."""
 
     newest: dict[_Name, drive_ops.Listed]
-    reach: _Reach | None
+    reach: _PageEnd | None
     proven: set[bytes]  # groups that all answers agree to be alive
 
 
@@ -226,7 +226,7 @@ class Lister:
 
     async def _scan(
         self, view: SetView, scan: drive_ops.Scan, only: Slots | None, deadline: float
-    ) -> _Scanned:
+    ) -> _SetListing:
         drives = frozenset(range(view.n) if only is None else only[view.index])
         scanned = ScanRound(self._cluster, view, scan, drives, deadline)
         if scan.limit > _FEW:
@@ -239,7 +239,7 @@ class Lister:
         return _merge(scanned.different())
 
 
-def _merge(pages: list[drive_ops.Page]) -> _Scanned:
+def _merge(pages: list[drive_ops.Page]) -> _SetListing:
     """The newest entry of each key, up to where every cut-off page reaches.
 
     `pages`: of R drives, those that are alike but once.
@@ -247,7 +247,7 @@ def _merge(pages: list[drive_ops.Page]) -> _Scanned:
     write of one key, and R drives that hold it as the newest of its key make it the version.
     """
     reach = _nearest(
-        _Reach(p.entries[-1].key, p.entries[-1].kind == _GROUP)
+        _PageEnd(p.entries[-1].key, p.entries[-1].kind == _GROUP)
         for p in pages
         if p.more and p.entries
     )
@@ -269,10 +269,10 @@ def _merge(pages: list[drive_ops.Page]) -> _Scanned:
         for key, epochs in witnesses.items()
         if epochs[0] and len(epochs) == len(pages) and len(set(epochs)) == 1
     }
-    return _Scanned(newest, reach, proven)
+    return _SetListing(newest, reach, proven)
 
 
-def _nearest(reaches: Iterable[_Reach]) -> _Reach | None:
+def _nearest(reaches: Iterable[_PageEnd]) -> _PageEnd | None:
     return min(reaches, key=lambda reach: reach.position, default=None)
 
 

@@ -76,12 +76,12 @@ class Outbox:
                 try:
                     await self._write(events)
                 except HoldfastError as error:
-                    _tell(together, error)
+                    _complete(together, error)
                 else:
-                    _tell(together, None)
+                    _complete(together, None)
         finally:
             self._writing = False
-            _tell(together, Unavailable("the event of this write could not be kept"))
+            _complete(together, Unavailable("the event of this write could not be kept"))
 
     def _next(self) -> tuple[tuple[Event, ...], list[asyncio.Future[None]]]:
         """As many as one document takes, one request's events at the least."""
@@ -125,7 +125,7 @@ class Outbox:
         self._held, self._version = events, written.version
 
 
-def _tell(waiting: list[asyncio.Future[None]], error: HoldfastError | None) -> None:
+def _complete(waiting: list[asyncio.Future[None]], error: HoldfastError | None) -> None:
     for done in waiting:
         if done.done():
             continue

@@ -5,7 +5,7 @@ node (their drives do most of what repair asks for). While there are none, work 
 `at_once` pieces beside each other. With the first request one piece is left, and after each piece it rests for
 PACE_REST_FACTOR times what that took or longer: at most a quarter of one stream of work meets the clients. How much
 longer, this node's clients say: requests that began while a piece was at work are held against those that began in a
-rest. Where they take PACE_SLOWED times as long, rests grow; where they hardly differ, rests shrink again. A rest is
+rest. Where they take MAX_CLIENT_SLOWDOWN times as long, rests grow; where they hardly differ, rests shrink again. A rest is
 bounded, so repair never stands still, however busy the cluster is. What other nodes' work costs is not seen here, so
 rests never get shorter than the factor.
 """
@@ -22,9 +22,9 @@ from node.buckets.pause import PauseSwitch
 from node.limits import PACE_REST_FACTOR, PACE_REST_MAX_S
 from node.runtime.ports import Clock
 
-PACE_REST_MOST = 30.0  # and up to this where they feel it
-PACE_SLOWED = 1.5  # requests may take so many times as long beside background work
-PACE_JUDGED = 50  # requests of either kind, before what they felt counts
+MAX_DELAY_FACTOR = 30.0  # and up to this where they feel it
+MAX_CLIENT_SLOWDOWN = 1.5  # requests may take so many times as long beside background work
+MIN_IMPACT_SAMPLES = 50  # requests of either kind, before what they felt counts
 T = TypeVar("T")
 R = TypeVar("R")
 
@@ -35,7 +35,7 @@ _PIECES_KEPT = 64
 _REQUESTS_KEPT = 4096
 
 
-class Felt:
+class ClientImpact:
     """How much slower clients' requests are beside background work than in its rests."""
 
     def __init__(self, clock: Clock) -> None:
@@ -81,19 +81,19 @@ class Felt:
 
     def slowed(self) -> float | None:
         """How many times as long slow requests take beside work; None until enough was seen since the last answer."""
-        if min(self._seen.values()) < PACE_JUDGED:
+        if min(self._seen.values()) < MIN_IMPACT_SAMPLES:
             return None
         self._seen = {True: 1, False: 1}
         return math.exp(self._slow[True] - self._slow[False])
 
 
-class Pace:
+class Throttle:
     """Shared by all background work of a node that reads or writes drives."""
 
     def __init__(self, clock: Clock, clients: Callable[[], int]) -> None:
         self._clock = clock
         self._clients = clients
-        self.felt = Felt(clock)
+        self.felt = ClientImpact(clock)
         self.rest_factor = PACE_REST_FACTOR
 
     def busy(self) -> bool:
@@ -108,9 +108,9 @@ class Pace:
 
     def _adapt(self) -> None:
         slowed = self.felt.slowed()
-        if slowed is not None and slowed > PACE_SLOWED:
-            self.rest_factor = min(self.rest_factor * 1.5, PACE_REST_MOST)
-        elif slowed is not None and slowed < 1 + (PACE_SLOWED - 1) / 2:
+        if slowed is not None and slowed > MAX_CLIENT_SLOWDOWN:
+            self.rest_factor = min(self.rest_factor * 1.5, MAX_DELAY_FACTOR)
+        elif slowed is not None and slowed < 1 + (MAX_CLIENT_SLOWDOWN - 1) / 2:
             self.rest_factor = max(self.rest_factor / 1.2, PACE_REST_FACTOR)
 
     async def each(
@@ -153,7 +153,7 @@ class Pace:
         return results
 
 
-class Clients:
+class ClientLoad:
     """How many client requests there are. `tick` now and then; `others` is what peers last said of theirs."""
 
     def __init__(

@@ -1,8 +1,8 @@
 """Quotas of buckets: a write that would go beyond is refused before its body is read.
 
-Theory of operation. What a bucket holds is asked of the drives (node.buckets.usage) and remembered for QUOTA_MEMORY_S;
+Theory of operation. What a bucket holds is asked of the drives (node.buckets.usage) and remembered for QUOTA_CACHE_S;
 what this node has admitted since is added to it. So clients of one node are held to the quota up to what they have
-under way, and others may write beyond it for QUOTA_MEMORY_S. Nobody is refused by what is remembered: the drives are
+under way, and others may write beyond it for QUOTA_CACHE_S. Nobody is refused by what is remembered: the drives are
 asked again first, since the client may just have made room. Where nobody knows what a bucket holds, nothing is
 refused: a quota guards the owner's purse, not the data.
 """
@@ -16,13 +16,13 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
-from node.buckets.usage import Usages
+from node.buckets.usage import UsageReader
 from node.errors import CodedError, QuorumLost
 from node.limits import BUCKET_MEMORY_ENTRIES
 from node.model.buckets import NO_QUOTA, BucketInfo, BucketUsage, Quota
 from node.runtime.ports import Clock
 
-QUOTA_MEMORY_S = 2.0  # how long a node goes by what it heard of a bucket with a quota
+QUOTA_CACHE_S = 2.0  # how long a node goes by what it heard of a bucket with a quota
 QUOTA_SETTLE_S = 0.1  # until drives know what was deleted: a node asks again before it refuses
 QUOTA = "quota"  # the bucket's setting
 
@@ -42,7 +42,7 @@ def set_quota(settings: dict[str, str], quota: Quota) -> None:
 
 
 @dataclass(slots=True)
-class _Known:
+class _CachedUsage:
     until: float
     asked_at: float
     usage: BucketUsage | None
@@ -53,10 +53,10 @@ class _Known:
 class Quotas:
     """Who may still write."""
 
-    def __init__(self, usages: Usages, clock: Clock) -> None:
+    def __init__(self, usages: UsageReader, clock: Clock) -> None:
         self._usages = usages
         self._clock = clock
-        self._known: dict[str, _Known] = {}
+        self._known: dict[str, _CachedUsage] = {}
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def admit(
@@ -74,7 +74,7 @@ class Quotas:
         known.objects += objects
         known.size_bytes += size_bytes
 
-    async def _usage_since(self, bucket: str, began: float, deadline: float) -> _Known:
+    async def _usage_since(self, bucket: str, began: float, deadline: float) -> _CachedUsage:
         """As the drives told it after `began`; many that ask at once share an answer."""
         async with self._turns.setdefault(bucket, asyncio.Lock()):
             known = self._known.get(bucket)
@@ -83,16 +83,16 @@ class Quotas:
                 known = await self._ask(bucket, deadline)
             return known
 
-    async def _usage(self, bucket: str, deadline: float) -> _Known:
+    async def _usage(self, bucket: str, deadline: float) -> _CachedUsage:
         now = self._clock.monotonic()
         known = self._known.get(bucket)
         if known is not None and now < known.until:
             return known
         if known is not None:
-            known.until = now + QUOTA_MEMORY_S  # the others go by it while one asks
+            known.until = now + QUOTA_CACHE_S  # the others go by it while one asks
         return await self._ask(bucket, deadline)
 
-    async def _ask(self, bucket: str, deadline: float) -> _Known:
+    async def _ask(self, bucket: str, deadline: float) -> _CachedUsage:
         asked_at = self._clock.monotonic()
         try:
             usage = (await self._usages.of([bucket], deadline=deadline))[bucket]
@@ -100,13 +100,13 @@ class Quotas:
             usage = None
         if len(self._known) >= BUCKET_MEMORY_ENTRIES:
             self._known.pop(next(iter(self._known)))
-        until = self._clock.monotonic() + QUOTA_MEMORY_S
-        known = self._known[bucket] = _Known(until, asked_at, usage)
+        until = self._clock.monotonic() + QUOTA_CACHE_S
+        known = self._known[bucket] = _CachedUsage(until, asked_at, usage)
         return known
 
 
 def _refusal(
-    bucket: str, quota: Quota, known: _Known, size_bytes: int, objects: int
+    bucket: str, quota: Quota, known: _CachedUsage, size_bytes: int, objects: int
 ) -> CodedError | None:
     """Why an object of this size may not come in, by what is known."""
     if known.usage is None:

@@ -41,12 +41,12 @@ from node.model.names import check_labels
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Record
-from node.quorum.coordinator import Make, Writer
+from node.quorum.coordinator import Coordinator, RecordFactory
 from node.quorum.fan_out import FanOut
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView, replies
 from node.rpc.methods import Method
 
-BUCKET_NEWS_AGAIN_S = 0.1
+BUCKET_NOTIFY_RETRY_S = 0.1
 T = TypeVar("T")
 _PREFIX = "buckets/"
 RENEWALS = 2  # of what is known of a bucket, for one write
@@ -73,7 +73,7 @@ _encoder = msgspec.json.Encoder()
 _decoder = msgspec.json.Decoder(_Stored)
 
 
-class Buckets:
+class BucketRegistry:
     """Bucket documents and what this node remembers of them."""
 
     def __init__(
@@ -180,7 +180,7 @@ class Buckets:
             left = {peer for peer in told.errors if not self._cluster.is_silent(peer)}
             left &= set(alive())
             if left:
-                await self._clock.sleep(BUCKET_NEWS_AGAIN_S)
+                await self._clock.sleep(BUCKET_NOTIFY_RETRY_S)
 
     def _on_member(self, _peer: str, old: Status, _new: Status) -> None:
         """Who was dead may have changed buckets meanwhile, or others for whom this node was."""
@@ -374,7 +374,7 @@ class Buckets:
 
 
 async def renewed(
-    buckets: Buckets,
+    buckets: BucketRegistry,
     info: BucketInfo,
     attempt: Callable[[BucketInfo], Awaitable[T]],
     *,
@@ -390,12 +390,12 @@ async def renewed(
 
 
 async def write_renewed(
-    writer: Writer,
-    buckets: Buckets,
+    writer: Coordinator,
+    buckets: BucketRegistry,
     view: SetView,
     info: BucketInfo,
     key: str,
-    make: Make,
+    make: RecordFactory,
     *,
     shards: Mapping[int, bytes] | None = None,
     staged: Collection[int] | None = None,
@@ -410,7 +410,7 @@ async def write_renewed(
         return await writer.write(
             view,
             (known.name, key),
-            under(known, make),
+            with_generation(known, make),
             shards=shards,
             staged=staged,
             condition=condition,
@@ -422,7 +422,7 @@ async def write_renewed(
     return await renewed(buckets, info, attempt, deadline=deadline)
 
 
-def under(info: BucketInfo, make: Make) -> Make:
+def with_generation(info: BucketInfo, make: RecordFactory) -> RecordFactory:
     """Records that carry the bucket's generation as it is known now."""
 
     def made(epoch: bytes, base: bytes) -> Record:

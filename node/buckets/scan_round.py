@@ -9,8 +9,8 @@ import msgspec
 
 from node.protocol import drive_ops
 from node.quorum.fan_out import FanOut
-from node.quorum.latencies import Work
-from node.quorum.sets import Cluster, Members, SetView, replies
+from node.quorum.latencies import RequestKind
+from node.quorum.sets import Cluster, SetMember, SetView, replies
 
 SCAN_KEY_S = 1e-4  # more for each key of a page: a busy drive is not a late one
 _FEW_IN_DOUBT = 16
@@ -115,7 +115,7 @@ class ScanRound:
                     self.pages[slot] = page
         return len(self.pages) >= self._view.read_quorum
 
-    def _ask(self, member: Members) -> int:
+    def _ask(self, member: SetMember) -> int:
         """-> how many drives are asked."""
         slots = tuple(s for s in member.slots if s in self._drives and s not in self.pages)
         if slots:
@@ -124,7 +124,7 @@ class ScanRound:
         return len(slots)
 
     def _sent(
-        self, member: Members, slots: Iterable[int]
+        self, member: SetMember, slots: Iterable[int]
     ) -> asyncio.Future[tuple[bytes, ...] | bytes]:
         op = drive_ops.encode(self._scan)
         items = tuple((self._view.drive_of[slot], op) for slot in slots)
@@ -132,7 +132,7 @@ class ScanRound:
 
     def _late_s(self, nodes: Iterable[str]) -> float:
         """To ask others costs them a page each, which is far more than the record of a key."""
-        return self._cluster.speeds.bound_s(Work.READ, nodes) + self._scan.limit * SCAN_KEY_S
+        return self._cluster.speeds.bound_s(RequestKind.READ, nodes) + self._scan.limit * SCAN_KEY_S
 
     def _left_s(self) -> float:
         return self._deadline - self._cluster.clock.monotonic()

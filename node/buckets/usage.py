@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
-from node.buckets.pace import Pace
+from node.buckets.pace import Throttle
 from node.drives.gate import DriveGate, DriveState, LocalDrive
 from node.errors import HoldfastError, QuorumLost
 from node.limits import RECOUNT_EVERY_S
@@ -22,17 +22,17 @@ from node.model.buckets import BucketUsage
 from node.observe.log import Log
 from node.protocol import drive_ops
 from node.protocol.drive_ops import Tally
-from node.quorum.batches import ask_slots
+from node.quorum.batches import call_slots
 from node.quorum.sets import Cluster, SetView
 
-TALLIES_ASKED = 1000  # buckets in one question
-USAGE_ASK_S = 1.0  # how long drives may take to tell
+USAGE_BATCH_BUCKETS = 1000  # buckets in one question
+USAGE_TIMEOUT_S = 1.0  # how long drives may take to tell
 RECOUNT_PAGE_KEYS = 250
 RECOUNT_DEADLINE_S = 5.0
-RECOUNT_TURN_S = 30.0
+RECOUNT_RUN_S = 30.0
 
 
-class Usages:
+class UsageReader:
     """Asks the drives."""
 
     def __init__(self, cluster: Cluster) -> None:
@@ -42,8 +42,8 @@ class Usages:
     async def of(self, buckets: Sequence[str], *, deadline: float) -> dict[str, BucketUsage]:
         """QuorumLost where fewer than R drives of a set know."""
         found: dict[str, BucketUsage] = {}
-        for begin in range(0, len(buckets), TALLIES_ASKED):
-            page = buckets[begin : begin + TALLIES_ASKED]
+        for begin in range(0, len(buckets), USAGE_BATCH_BUCKETS):
+            page = buckets[begin : begin + USAGE_BATCH_BUCKETS]
             found.update(zip(page, await self._ask(tuple(page), deadline), strict=True))
         return found
 
@@ -58,7 +58,7 @@ class Usages:
     async def _ask(self, buckets: tuple[str, ...], deadline: float) -> list[BucketUsage]:
         """In the order of `buckets`; of all of them together where none is named."""
         sums = [Tally()] * max(len(buckets), 1)
-        until = min(deadline, self._cluster.clock.monotonic() + USAGE_ASK_S)
+        until = min(deadline, self._cluster.clock.monotonic() + USAGE_TIMEOUT_S)
         for view in self._cluster.views:
             answers = await self._of_set(view, drive_ops.Tallies(buckets), until)
             sums = [
@@ -79,7 +79,7 @@ class Usages:
         self, view: SetView, op: drive_ops.Tallies, deadline: float
     ) -> list[tuple[Tally, ...]]:
         asked = dict.fromkeys(range(view.n), (op,))
-        answers = await ask_slots(
+        answers = await call_slots(
             self._cluster, view, asked, deadline=deadline, without=self._cluster.is_quiet
         )
         known = [
@@ -117,7 +117,7 @@ class Recounter:
     """Has this node's drives count anew: those that do not know, and each now and then as a proof."""
 
     def __init__(
-        self, cluster: Cluster, gate: DriveGate, pace: Pace, observer: RecountObserver, log: Log
+        self, cluster: Cluster, gate: DriveGate, pace: Throttle, observer: RecountObserver, log: Log
     ) -> None:
         self._clock = cluster.clock
         self._gate = gate
@@ -126,7 +126,7 @@ class Recounter:
         self._log = log
 
     async def run_once(self) -> None:
-        until = self._clock.monotonic() + RECOUNT_TURN_S
+        until = self._clock.monotonic() + RECOUNT_RUN_S
         for drive in self._gate.local_drives():
             if not self._is_due(drive):
                 continue

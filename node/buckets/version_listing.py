@@ -25,7 +25,7 @@ class _Entry:
     record: Record
 
 
-class _Source:
+class _ScanCursor:
     """Entries of one scan in order, a page at a time."""
 
     def __init__(
@@ -94,8 +94,8 @@ class VersionLister:
             return VersionListing()
         size = min(limit + 1, 1000)
         root = f"{VERSION_PREFIX}{bucket}/".encode()
-        current = _Source(self._lister, bucket, b"", prefix.encode(), size, deadline)
-        kept = _Source(self._lister, SYSTEM_BUCKET, root, prefix.encode(), size, deadline)
+        current = _ScanCursor(self._lister, bucket, b"", prefix.encode(), size, deadline)
+        kept = _ScanCursor(self._lister, SYSTEM_BUCKET, root, prefix.encode(), size, deadline)
         if after:
             # With a version the key itself is looked at again: nothing lies between it and its NUL.
             behind = after.encode() + (b"" if after_version else b"\0" + _BEHIND)
@@ -130,12 +130,14 @@ def _just_before(key: bytes) -> bytes:
     return key[:-1] + bytes((key[-1] - 1,)) + _BEHIND if key[-1] else key[:-1]
 
 
-async def _next_key(*sources: _Source) -> bytes | None:
+async def _next_key(*sources: _ScanCursor) -> bytes | None:
     found = [entry.key for source in sources if (entry := await source.peek()) is not None]
     return min(found, default=None)
 
 
-async def _of_key(key: bytes, current: _Source, kept: _Source, skip: str) -> list[ListedVersion]:
+async def _of_key(
+    key: bytes, current: _ScanCursor, kept: _ScanCursor, skip: str
+) -> list[ListedVersion]:
     """All versions of a key behind the one with the id `skip`."""
     found: list[ListedVersion] = []
     newest = await current.take(key)

@@ -11,7 +11,7 @@ from node.runtime.ports import Clock
 PREFIX = "replication/walks/"
 
 
-class Walks:
+class ReplicationScans:
     """Reads and writes them. Unavailable."""
 
     def __init__(self, documents: Documents, clock: Clock) -> None:

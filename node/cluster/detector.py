@@ -50,7 +50,7 @@ class DetectorRules:
         assert self.dead_s <= self.dead_cap_s < self.max_lag_s
 
 
-class Detector:
+class FailureDetector:
     __slots__ = (
         "_deviation_s",
         "_last_beat_at",

@@ -12,9 +12,9 @@ from typing import Protocol
 
 import msgspec
 
-from node.cluster.forming import Forming
+from node.cluster.forming import Bootstrap
 from node.cluster.topology import Fingerprint, compare, fingerprint
-from node.cluster.vouching import Tell, Vouching
+from node.cluster.vouching import RollbackCheck, WatermarkExchange
 from node.drives.format import Format, FormatError, decode_format, encode_format
 from node.errors import ClientError, DriveFailed, TargetFailed
 from node.protocol import drive_ops
@@ -22,7 +22,7 @@ from node.protocol.drive_ops import DriveFault
 from node.rpc.methods import Method
 
 
-class Gate(Protocol):
+class FormatGate(Protocol):
     """Of node.drives.gate."""
 
     async def ask_at(
@@ -30,7 +30,7 @@ class Gate(Protocol):
     ) -> drive_ops.Reply: ...
 
 
-class Calls(Protocol):
+class PeerCaller(Protocol):
     """Of node.rpc.client.Peers."""
 
     def call(
@@ -38,13 +38,13 @@ class Calls(Protocol):
     ) -> asyncio.Future[bytes]: ...
 
 
-class AskRead(msgspec.Struct, array_like=True, frozen=True, tag=1):
+class ReadFormatRequest(msgspec.Struct, array_like=True, frozen=True, tag=1):
     """-> an encoded verbs reply: Blob or Failed."""
 
     drive: int
 
 
-class AskWrite(msgspec.Struct, array_like=True, frozen=True, tag=2):
+class WriteFormatRequest(msgspec.Struct, array_like=True, frozen=True, tag=2):
     """-> an encoded verbs reply: Done or Failed."""
 
     drive: int
@@ -59,14 +59,16 @@ class Hello(msgspec.Struct, array_like=True, frozen=True, tag=3):
 
 
 _encoder = msgspec.msgpack.Encoder()
-_question = msgspec.msgpack.Decoder(AskRead | AskWrite | Hello | Tell)
+_question = msgspec.msgpack.Decoder(
+    ReadFormatRequest | WriteFormatRequest | Hello | WatermarkExchange
+)
 _hello = msgspec.msgpack.Decoder(Hello)
 
 
-class NodeDrives:
+class ClusterDriveAccess:
     """node.cluster.formats.DriveAccess over the gate and the peers."""
 
-    def __init__(self, me: str, gate: Gate, peers: Calls) -> None:
+    def __init__(self, me: str, gate: FormatGate, peers: PeerCaller) -> None:
         self._me = me
         self._gate = gate
         self._peers = peers
@@ -75,7 +77,7 @@ class NodeDrives:
         if node == self._me:
             reply = await self._gate.ask_at(drive, drive_ops.FormatRead(), deadline=deadline)
         else:
-            reply = await self._ask(node, AskRead(drive), deadline)
+            reply = await self._ask(node, ReadFormatRequest(drive), deadline)
         if not isinstance(reply, drive_ops.Blob):
             raise TargetFailed(f"{node} answered {type(reply).__name__} to a question for a format")
         return reply.data
@@ -84,10 +86,10 @@ class NodeDrives:
         if node == self._me:
             await self._gate.ask_at(drive, drive_ops.FormatWrite(data), deadline=deadline)
         else:
-            await self._ask(node, AskWrite(drive, data), deadline)
+            await self._ask(node, WriteFormatRequest(drive, data), deadline)
 
     async def _ask(
-        self, node: str, question: AskRead | AskWrite, deadline: float
+        self, node: str, question: ReadFormatRequest | WriteFormatRequest, deadline: float
     ) -> drive_ops.Reply:
         payload = _encoder.encode(question)
         data = await self._peers.call(node, Method.FORMING, payload, deadline=deadline)
@@ -103,11 +105,11 @@ class NodeDrives:
 class Handshake:
     """What this node and each peer found when they compared themselves; and the FORMING handler."""
 
-    def __init__(self, me: str, gate: Gate, forming: Forming) -> None:
+    def __init__(self, me: str, gate: FormatGate, forming: Bootstrap) -> None:
         self._me = me
         self._gate = gate
         self._forming = forming
-        self.vouching: Vouching | None = None  # once this node knows its cluster
+        self.vouching: RollbackCheck | None = None  # once this node knows its cluster
         self._differences: dict[str, tuple[str, ...]] = {}
         self._met: dict[str, tuple[Format, Hello]] = {}  # what was compared last: mine, a peer's
 
@@ -115,7 +117,9 @@ class Handshake:
         """Peers that must not work with this node, and why. While there are any, it is not ready."""
         return {peer: found for peer, found in self._differences.items() if found}
 
-    async def shake_hands(self, peer: str, peers: Calls, *, deadline: float) -> tuple[str, ...]:
+    async def shake_hands(
+        self, peer: str, peers: PeerCaller, *, deadline: float
+    ) -> tuple[str, ...]:
         """At each connect: compares with a peer, learns its replaced drives; -> the differences."""
         mine = _encoder.encode(self._hello())
         data = await peers.call(peer, Method.FORMING, mine, deadline=deadline)
@@ -131,15 +135,15 @@ class Handshake:
             question = _question.decode(payload)
         except msgspec.MsgspecError as error:
             raise ClientError(f"no question of forming: {error}") from error
-        if isinstance(question, Tell):
-            nothing_yet = Tell((), ready=False)
+        if isinstance(question, WatermarkExchange):
+            nothing_yet = WatermarkExchange((), ready=False)
             vouching = self.vouching
             return _encoder.encode(vouching.answer(peer, question) if vouching else nothing_yet)
         if isinstance(question, Hello):
             self._meet(peer, question)
             return _encoder.encode(self._hello())
         op: drive_ops.FormatRead | drive_ops.FormatWrite = drive_ops.FormatRead()
-        if isinstance(question, AskWrite):
+        if isinstance(question, WriteFormatRequest):
             refusal = self._refuse(question)
             if refusal:
                 return drive_ops.encode(drive_ops.Failed(DriveFault.BAD_REQUEST, refusal))
@@ -177,7 +181,7 @@ class Handshake:
             except FormatError as error:
                 self._differences[peer] = (f"{peer}: {error}",)
 
-    def _refuse(self, question: AskWrite) -> str:
+    def _refuse(self, question: WriteFormatRequest) -> str:
         """Why a peer may not write this format here; empty when it may."""
         try:
             written = decode_format(question.data)

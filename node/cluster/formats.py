@@ -24,7 +24,7 @@ class DriveAccess(Protocol):
     async def write(self, node: str, drive: int, data: bytes, *, deadline: float) -> None: ...
 
 
-class Formats:
+class FormatFiles:
     """Nothing here raises for a drive that fails: the caller learns it for each drive."""
 
     def __init__(self, access: DriveAccess, clock: Clock) -> None:

@@ -34,7 +34,7 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace as replace_fields
 
-from node.cluster.formats import DriveAccess, Formats
+from node.cluster.formats import DriveAccess, FormatFiles
 from node.cluster.topology import parity_for
 from node.config.settings import Settings
 from node.drives.boot import Finding, Kind, View, judge, places, replacements
@@ -51,16 +51,16 @@ from node.limits import FORMING_ASK_S, FORMING_REPORT_S
 from node.observe.log import Log
 from node.runtime.ports import Clock, Rng
 
-FORMING_RETRY_S = 0.5
+BOOTSTRAP_RETRY_S = 0.5
 _REMINDED_S = 12 * FORMING_REPORT_S  # of what has not changed
 # Who waits to be taken in is told when it is time, so he looks himself this many times less often.
-_PATIENCE = 10
+_JOIN_POLL_FACTOR = 10
 
 
 OnChange = Callable[[Format, tuple[Finding, ...]], None]
 
 
-class Forming:
+class Bootstrap:
     """One node's part. `run` first; then `review` now and then, and `learn` from what peers tell."""
 
     def __init__(
@@ -75,7 +75,7 @@ class Forming:
     ) -> None:
         """`may_be_taken(path)`: whether an empty drive there needs no acceptance (node.runtime.mounts)."""
         self._settings = settings
-        self._formats = Formats(access, clock)
+        self._formats = FormatFiles(access, clock)
         self._clock = clock
         self._rng = rng
         self._may_be_taken = may_be_taken
@@ -119,8 +119,8 @@ class Forming:
 
     async def _pause(self) -> None:
         heard = self._heard
-        for _ in range(_PATIENCE if heard is not None else 1):
-            await self._clock.sleep(FORMING_RETRY_S)
+        for _ in range(_JOIN_POLL_FACTOR if heard is not None else 1):
+            await self._clock.sleep(BOOTSTRAP_RETRY_S)
             if self._heard is not heard:
                 return
 

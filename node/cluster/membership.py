@@ -24,7 +24,7 @@ from typing import Protocol
 
 from google.protobuf.message import DecodeError
 
-from node.cluster.detector import Detector, DetectorRules, Status
+from node.cluster.detector import DetectorRules, FailureDetector, Status
 from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
 from node.guard.observer import Observer
@@ -91,7 +91,7 @@ class _Peer:
         "versions",
     )
 
-    def __init__(self, name: str, detector: Detector, now: float) -> None:
+    def __init__(self, name: str, detector: FailureDetector, now: float) -> None:
         self.name = name
         self.detector = detector
         self.changed_at = now
@@ -138,7 +138,7 @@ class Membership:
         self._observer = observer
         self._roster = roster
         self._rules = rules or DetectorRules()
-        self._peers = {name: _Peer(name, Detector(self._rules, now), now) for name in peers}
+        self._peers = {name: _Peer(name, FailureDetector(self._rules, now), now) for name in peers}
         self._alive: tuple[str, ...] = ()  # every request asks for them several times
         self.changes = 0  # of peers' states so far: what follows from these holds until the next
         self._callbacks: list[OnChange] = []
@@ -390,7 +390,7 @@ class Membership:
             peer.detector.status = Status.DEAD
             self._changed(peer, before, Status.DEAD)
         was_dead = peer.detector.status is Status.DEAD
-        peer.detector = Detector(self._rules, now)
+        peer.detector = FailureDetector(self._rules, now)
         if was_dead:
             peer.detector.status = Status.DEAD
         peer.incarnation = incarnation

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from erasure.errors import ErasureError
 from erasure.geometry import Geometry
 from node.cluster.formats import DriveAccess
-from node.cluster.forming import Forming
+from node.cluster.forming import Bootstrap
 from node.cluster.lock_server import LOCKS_RECOVERING
 from node.cluster.membership import PeerState, Status
 from node.cluster.topology import parity_for
@@ -54,7 +54,7 @@ CAPACITY = "capacity_gib"  # of its drives together
 FREE = "free_gib"  # likewise
 
 
-class Members(Protocol):
+class PeerStates(Protocol):
     """Of node.cluster.membership.Membership."""
 
     def state(self, peer: str) -> PeerState: ...
@@ -64,16 +64,16 @@ class Members(Protocol):
     def is_stranger(self, node: str) -> bool: ...
 
 
-class Pools:
+class PoolManager:
     """The commands, and the steps that follow from them (`run_once`)."""
 
     def __init__(
         self,
         *,
         settings: Settings,
-        forming: Forming,
+        forming: Bootstrap,
         access: DriveAccess,
-        members: Members,
+        members: PeerStates,
         shake_hands: Callable[[str, float], Awaitable[tuple[str, ...]]],
         alone: Callable[[float], AbstractAsyncContextManager[Callable[[], None]]],
         own: Callable[[str], int],

@@ -33,12 +33,12 @@ from node.protocol.drive_ops import Watermark
 from node.rpc.methods import Method
 from node.runtime.ports import Clock
 
-WATERMARK_ASK_S = 1.0
+WATERMARK_TIMEOUT_S = 1.0
 
 Marks = watermarks.Watermarks
 
 
-class Gate(Protocol):
+class WatermarkGate(Protocol):
     """Of node.drives.gate."""
 
     def local_drives(self) -> Sequence[LocalDrive]: ...
@@ -50,7 +50,7 @@ class Gate(Protocol):
     def look(self, drive_id: bytes) -> None: ...
 
 
-class Calls(Protocol):
+class PeerCaller(Protocol):
     """Of node.rpc.client.Peers."""
 
     def call(
@@ -58,7 +58,7 @@ class Calls(Protocol):
     ) -> asyncio.Future[bytes]: ...
 
 
-class Members(Protocol):
+class PeerLiveness(Protocol):
     """Of node.cluster.membership."""
 
     def alive(self) -> tuple[str, ...]: ...
@@ -74,7 +74,7 @@ class PeerStatus(Protocol):
     def incarnation(self) -> int: ...
 
 
-class Tell(msgspec.Struct, array_like=True, frozen=True, tag=4):
+class WatermarkExchange(msgspec.Struct, array_like=True, frozen=True, tag=4):
     """Of FORMING: what the asking node knows; -> Tell. `ready`: with what its own drives have kept."""
 
     watermarks: tuple[Watermark, ...]
@@ -82,13 +82,15 @@ class Tell(msgspec.Struct, array_like=True, frozen=True, tag=4):
 
 
 _encoder = msgspec.msgpack.Encoder()
-_decoder = msgspec.msgpack.Decoder(Tell)
+_decoder = msgspec.msgpack.Decoder(WatermarkExchange)
 
 
-class Vouching:
+class RollbackCheck:
     """One node's part. `adopt` once the cluster is known, then `run_once` whenever it is due."""
 
-    def __init__(self, me: str, gate: Gate, peers: Calls, members: Members, clock: Clock) -> None:
+    def __init__(
+        self, me: str, gate: WatermarkGate, peers: PeerCaller, members: PeerLiveness, clock: Clock
+    ) -> None:
         self._me = me
         self._gate = gate
         self._peers = peers
@@ -138,7 +140,7 @@ class Vouching:
         kept = Marks() if first else self._kept[drive]
         news = self._known.beyond(kept)
         op = drive_ops.Remember(news, vouch=vouch, tell=first)
-        deadline = self._clock.monotonic() + WATERMARK_ASK_S
+        deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
         try:
             reply = await self._gate.ask(drive, op, deadline=deadline)
         except HoldfastError:
@@ -203,13 +205,13 @@ class Vouching:
         news = self._known.beyond(told_before)
         asked_at = self._asked_at.setdefault(peer, self._clock.monotonic())
         late = self._clock.monotonic() - asked_at >= WATERMARK_PATIENCE_S
-        payload = _encoder.encode(Tell(news, self._is_ready()))
-        deadline = self._clock.monotonic() + WATERMARK_ASK_S
+        payload = _encoder.encode(WatermarkExchange(news, self._is_ready()))
+        deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
         try:
             answer = await self._peers.call(peer, Method.FORMING, payload, deadline=deadline)
             told = _decoder.decode(answer)
         except ClientError:  # a program that does not know the question
-            told = Tell((), ready=True)
+            told = WatermarkExchange((), ready=True)
         except (HoldfastError, msgspec.MsgspecError):
             if late:
                 self._heard.add(peer)
@@ -220,9 +222,9 @@ class Vouching:
             self._heard.add(peer)
         self._learn(told.watermarks, peer)
 
-    def answer(self, peer: str, told: Tell) -> Tell:
+    def answer(self, peer: str, told: WatermarkExchange) -> WatermarkExchange:
         """What this node says to a peer that tells what it knows."""
-        answer = Tell(tuple(self._known), self._is_ready())
+        answer = WatermarkExchange(tuple(self._known), self._is_ready())
         self._learn(told.watermarks, peer)
         return answer
 

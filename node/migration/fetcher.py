@@ -10,7 +10,7 @@ import asyncio
 from contextlib import suppress
 from dataclasses import dataclass
 
-from node.buckets.registry import Buckets
+from node.buckets.registry import BucketRegistry
 from node.errors import DeadlineExceeded, NoSuchBucket, PreconditionFailed, Shed, Unavailable
 from node.limits import BUCKET_MEMORY_S
 from node.migration.copier import Copier
@@ -41,7 +41,7 @@ class Fetcher:
     def __init__(
         self,
         cluster: Cluster,
-        buckets: Buckets,
+        buckets: BucketRegistry,
         job_store: JobStore,
         sources: Sources,
         scanner: KeyScanner,

@@ -40,7 +40,7 @@ from node.objects.versions import Home
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
-from node.quorum.coordinator import Make
+from node.quorum.coordinator import RecordFactory
 from node.quorum.sets import SetView
 
 # Annotations beside those in node.model.versions.
@@ -140,7 +140,7 @@ class _Commits(Commits):
     """Commits copies of versions."""
 
     async def commit(
-        self, view: SetView, info: BucketInfo, key: str, make: Make, **how: Any
+        self, view: SetView, info: BucketInfo, key: str, make: RecordFactory, **how: Any
     ) -> Record | None:
         replica = replica_of(make(ep.ZERO, ep.ZERO))
         if replica is None:
@@ -178,7 +178,7 @@ class _Rewrites(Commits):
         self._old = old
 
     async def commit(
-        self, view: SetView, info: BucketInfo, key: str, make: Make, **how: Any
+        self, view: SetView, info: BucketInfo, key: str, make: RecordFactory, **how: Any
     ) -> Record | None:
         def rewritten(epoch: bytes, base: bytes, stored: Record) -> Record:
             new = make(epoch, base)

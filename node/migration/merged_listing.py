@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
-from node.buckets.registry import Buckets
+from node.buckets.registry import BucketRegistry
 from node.buckets.version_listing import versions_after
 from node.migration.fetcher import Fetcher
 from node.migration.importer import Importer
@@ -49,7 +49,7 @@ class MergedListing:
     def __init__(
         self,
         objects: Objects,
-        buckets: Buckets,
+        buckets: BucketRegistry,
         job_store: JobStore,
         importer: Importer,
         fetcher: Fetcher,

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast
 
 from node.buckets.encryption import check_customer_key
-from node.buckets.registry import Buckets
+from node.buckets.registry import BucketRegistry
 from node.errors import (
     CodedError,
     Deleted,
@@ -56,7 +56,7 @@ class ReadThrough:
     def __init__(
         self,
         objects: Objects,
-        buckets: Buckets,
+        buckets: BucketRegistry,
         job_store: JobStore,
         importer: Importer,
         fetcher: Fetcher,

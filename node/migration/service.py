@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node.buckets.documents import Documents
-from node.buckets.pace import Pace
+from node.buckets.pace import Throttle
 from node.migration.cleanup import Cleanup
 from node.migration.copier import Copier, CreateKey
 from node.migration.cross_check import CrossCheck
@@ -33,7 +33,7 @@ class MigrationService:
         documents: Documents,
         write_back: WriteBack,
         endpoints: Endpoints,
-        pace: Pace,
+        pace: Throttle,
         log: Log,
         create_key: CreateKey,
     ) -> None:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from node.buckets.pace import Pace
+from node.buckets.pace import Throttle
 from node.errors import CodedError, HoldfastError, NoSuchBucket, TargetFailed
 from node.limits import (
     MIGRATION_AT_ONCE,
@@ -73,7 +73,7 @@ class Worker:
         tasks: TaskRunner,
         cross_check: CrossCheck,
         cleanup: Cleanup,
-        pace: Pace,
+        pace: Throttle,
         log: Log,
     ) -> None:
         self._cluster = cluster

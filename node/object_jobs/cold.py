@@ -21,7 +21,7 @@ import msgspec
 
 from node.buckets.documents import Documents
 from node.buckets.listing import Lister
-from node.buckets.pace import Pace
+from node.buckets.pace import Throttle
 from node.config.levels import COLD
 from node.errors import (
     CodedError,
@@ -105,7 +105,7 @@ class ColdStorage:
         lister: Lister,
         endpoints: Endpoints,
         classes: Mapping[str, str],
-        pace: Pace,
+        pace: Throttle,
         rng: Rng,
         log: Log,
         day_s: float,

@@ -21,7 +21,7 @@ from typing import Protocol
 import msgspec
 
 from node.buckets.documents import Documents
-from node.buckets.pace import Pace
+from node.buckets.pace import Throttle
 from node.errors import ClientError, DataCorrupt, HoldfastError
 from node.limits import EXPIRED_TOGETHER, LIFECYCLE_AT_ONCE, LIFECYCLE_LOOK_S, LOOK_AFTER_FAILURE_S
 from node.model.buckets import BucketInfo
@@ -109,7 +109,7 @@ class Lifecycle:
         objects: Objects,
         cold: ColdStorage,
         documents: Documents,
-        pace: Pace,
+        pace: Throttle,
         observer: Observer,
         log: Log,
         day_s: float,

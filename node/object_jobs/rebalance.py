@@ -22,9 +22,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from node.buckets.listing import Lister
-from node.buckets.pace import Pace
+from node.buckets.pace import Throttle
 from node.buckets.pause import PauseSwitch
-from node.buckets.registry import Buckets
+from node.buckets.registry import BucketRegistry
 from node.errors import HoldfastError, NoSuchBucket, QuorumLost
 from node.limits import CENSUS_PAGE, HEAL_TOGETHER, MOVE_GRACE_S, MOVE_WAITING, REPAIR_DEADLINE_S
 from node.model.versions import PLACE, VERSION_PREFIX, is_version, place_of
@@ -34,12 +34,12 @@ from node.observe.log import Log
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
-from node.quorum.batches import ask_slots
-from node.quorum.coordinator import Writer
-from node.quorum.group_commit import Together, tombstone
+from node.quorum.batches import call_slots
+from node.quorum.coordinator import Coordinator
+from node.quorum.group_commit import GroupCommitter, tombstone
 from node.quorum.lookup import Lookup
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
-from node.repair.pending import turn_of
+from node.repair.pending import rank_of
 from node.repair.relocate import Relocator
 from node.repair.verify import verify_shards
 
@@ -97,12 +97,12 @@ class Rebalancer:
         self,
         cluster: Cluster,
         lookup: Lookup,
-        writer: Writer,
+        writer: Coordinator,
         lister: Lister,
-        buckets: Buckets,
+        buckets: BucketRegistry,
         relocator: Relocator,
         pause: PauseSwitch,
-        pace: Pace,
+        pace: Throttle,
         log: Log,
         expected: Callable[[SetView], int],
         end_of_move: Callable[[int], Awaitable[None]],
@@ -116,7 +116,7 @@ class Rebalancer:
         self._clock = cluster.clock
         self._lookup = lookup
         self._writer = writer
-        self._together = Together(cluster, lookup, writer)
+        self._together = GroupCommitter(cluster, lookup, writer)
         self._lister = lister
         self._buckets = buckets
         self._relocator = relocator
@@ -147,7 +147,7 @@ class Rebalancer:
             until = self._clock.monotonic() + MOVE_TURN_S
             for view in cluster.views:
                 alive = [member.node for member in cluster.living(view)]
-                if turn_of(b"set %d" % view.index, cluster.me, alive) == 0:
+                if rank_of(b"set %d" % view.index, cluster.me, alive) == 0:
                     await self._work(view, self._sets.setdefault(view.index, _Set()), until)
             if cluster.me == cluster.nodes[0] and self._all_proven():
                 await self._end_of_move(cluster.topology.revision)
@@ -233,7 +233,7 @@ class Rebalancer:
 
     async def _page(self, view: SetView, state: _Set, walk: _Walk, until: float) -> bool:
         """-> whether the walk has come to its end."""
-        answers = await ask_slots(
+        answers = await call_slots(
             self._cluster,
             view,
             dict.fromkeys(range(view.n), (drive_ops.Entries(walk.after, CENSUS_PAGE),)),

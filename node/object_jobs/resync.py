@@ -17,8 +17,8 @@ from itertools import groupby
 import msgspec
 
 from node.buckets.listing import Lister
-from node.buckets.pace import Pace
-from node.buckets.walks import PREFIX, Walks
+from node.buckets.pace import Throttle
+from node.buckets.walks import PREFIX, ReplicationScans
 from node.errors import HoldfastError, NoSuchBucket, QuorumLost, Undecided
 from node.limits import REPLICATION_LOOK_S, REPLICATION_OPEN_S
 from node.model.buckets import BucketInfo
@@ -43,10 +43,10 @@ class Resync:
         self,
         cluster: Cluster,
         objects: Objects,
-        walks: Walks,
+        walks: ReplicationScans,
         lister: Lister,
         delivery: Delivery,
-        pace: Pace,
+        pace: Throttle,
         log: Log,
     ) -> None:
         self._cluster = cluster

@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from node.buckets.registry import RENEWALS, Buckets, under
+from node.buckets.registry import RENEWALS, BucketRegistry, with_generation
 from node.errors import NoSuchBucket
 from node.model.buckets import BucketInfo
 from node.model.conditions import Condition
 from node.model.versions import VERSIONING
 from node.objects.versions import Home, Versions
 from node.protocol.record import Record
-from node.quorum.coordinator import Make, Writer
+from node.quorum.coordinator import Coordinator, RecordFactory
 from node.quorum.sets import SetView
 
 
 class Commits:
     """What every write of an object ends with."""
 
-    def __init__(self, buckets: Buckets, writer: Writer, versions: Versions) -> None:
+    def __init__(self, buckets: BucketRegistry, writer: Coordinator, versions: Versions) -> None:
         self._buckets = buckets
         self._writer = writer
         self._versions = versions
@@ -28,7 +28,7 @@ class Commits:
         view: SetView,
         info: BucketInfo,
         key: str,
-        make: Make,
+        make: RecordFactory,
         *,
         shards: Mapping[int, bytes] | None = None,
         staged: frozenset[int] | None = None,
@@ -68,4 +68,4 @@ class Commits:
                     raise
             left -= 1
             info = await self._buckets.renew(info, deadline=deadline)
-            make = under(info, make)
+            make = with_generation(info, make)

@@ -47,13 +47,13 @@ from node.model.versions import ORIGIN
 from node.objects.upload_records import ID_BYTES, UploadRecords, part_name, upload_info, upload_name
 from node.protocol import record as records
 from node.protocol.record import Kind, Part, Record
-from node.quorum.coordinator import Writer
+from node.quorum.coordinator import Coordinator
 from node.quorum.lookup import Lookup
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
-from node.repair.parts import PartMender
+from node.repair.parts import PartRepairer
 from node.repair.relocate import Relocator
 from node.runtime.ports import Rng
-from node.shards.writer import Intake
+from node.shards.writer import BodyWriter
 
 Write = Callable[[SetView, Callable[[bytes, bytes], Record], float], Awaitable[Record]]
 _OF_UPLOADS = frozenset(
@@ -78,11 +78,11 @@ class Multipart:
         self,
         cluster: Cluster,
         lookup: Lookup,
-        writer: Writer,
-        intake: Intake,
+        writer: Coordinator,
+        intake: BodyWriter,
         uploads: UploadRecords,
         rng: Rng,
-        mender: PartMender,
+        mender: PartRepairer,
         relocator: Relocator,
         encrypter: Encrypter,
     ) -> None:

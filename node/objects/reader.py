@@ -6,8 +6,8 @@ from functools import partial
 from typing import Protocol
 
 from node.buckets.corruption import MonitoredReading, log_corrupt
-from node.buckets.encryption import Encrypter, OpenedReading
-from node.buckets.registry import Buckets
+from node.buckets.encryption import DecryptedReading, Encrypter
+from node.buckets.registry import BucketRegistry
 from node.errors import (
     DataCorrupt,
     Deleted,
@@ -25,7 +25,7 @@ from node.objects.cold import ColdData, ColdReading
 from node.objects.versions import Home, Versions
 from node.protocol import drive_ops
 from node.protocol.record import Kind, Record, catalog_key
-from node.quorum.lookup import Found, Lookup
+from node.quorum.lookup import Lookup, LookupResult
 from node.quorum.sets import Cluster
 from node.shards.inline import inline_bytes
 from node.shards.reader import MemoryReading, ObjectReading
@@ -49,7 +49,7 @@ class Reader:
         self,
         cluster: Cluster,
         lookup: Lookup,
-        buckets: Buckets,
+        buckets: BucketRegistry,
         versions: Versions,
         encrypter: Encrypter,
         sources: ShardSources,
@@ -68,7 +68,7 @@ class Reader:
 
     async def find(
         self, bucket: str, key: str, version: str = "", *, inline: bool, deadline: float
-    ) -> Found:
+    ) -> LookupResult:
         """The current version, or the one with this id. NoSuchKey, NoSuchVersion, IsDeleteMarker."""
         view = self._cluster.view(bucket, key)
         if version:
@@ -87,7 +87,9 @@ class Reader:
             raise NoSuchKey(key=key)
         return found
 
-    async def _find_version(self, home: Home, version: str, inline: bool, deadline: float) -> Found:
+    async def _find_version(
+        self, home: Home, version: str, inline: bool, deadline: float
+    ) -> LookupResult:
         found = await self._versions.find(home, version, inline=inline, deadline=deadline)
         if found is None or found.record is None:
             await self._buckets.get(home.bucket, deadline=deadline)  # or NoSuchBucket
@@ -97,7 +99,7 @@ class Reader:
         return found
 
     async def open(
-        self, found: Found, start: int, end: int, customer_key: bytes, *, deadline: float
+        self, found: LookupResult, start: int, end: int, customer_key: bytes, *, deadline: float
     ) -> Reading:
         """The bytes [start, end) of what was found, as the client wrote them."""
         record = found.record
@@ -111,12 +113,14 @@ class Reader:
             self._report_corrupt(found, error)
             raise
         if object_key is not None:
-            reading = OpenedReading(reading, object_key)
+            reading = DecryptedReading(reading, object_key)
         elif record.inline:
             return reading  # its bytes are in memory and verified
         return MonitoredReading(reading, partial(self._report_corrupt, found))
 
-    async def stored(self, found: Found, start: int, end: int, *, deadline: float) -> Reading:
+    async def stored(
+        self, found: LookupResult, start: int, end: int, *, deadline: float
+    ) -> Reading:
         """The same as it is stored: what is encrypted stays so."""
         try:
             reading = await self._stored(found, start, end, deadline)
@@ -125,12 +129,12 @@ class Reader:
             raise
         return MonitoredReading(reading, partial(self._report_corrupt, found))
 
-    def _report_corrupt(self, found: Found, error: DataCorrupt) -> None:
+    def _report_corrupt(self, found: LookupResult, error: DataCorrupt) -> None:
         assert found.record is not None
         self._observer.corrupt_read()
         log_corrupt(found.key, found.record, error)
 
-    async def _stored(self, found: Found, start: int, end: int, deadline: float) -> Reading:
+    async def _stored(self, found: LookupResult, start: int, end: int, deadline: float) -> Reading:
         record = found.record
         assert record is not None
 
@@ -144,7 +148,7 @@ class Reader:
             return ColdReading(self._cold_data, cold.whole(record), place, start, end)
         return ObjectReading(self._sources, found, start, end, read_repair)
 
-    def _read_repair(self, found: Found, slot: int, reason: str) -> None:
+    def _read_repair(self, found: LookupResult, slot: int, reason: str) -> None:
         """A shard that could not be had: counted; rot and loss become a durable repair entry."""
         self._observer.shard_replaced(reason)
         record = found.record

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from node.protocol import epoch as ep
 from node.protocol.record import Record
-from node.quorum.lookup import Found
+from node.quorum.lookup import LookupResult
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,7 +31,7 @@ class Removal:
 Group = Mapping[int, Removal]  # by their places in the answer
 
 
-def is_settled_base(found: Found) -> bool:
+def is_settled_base(found: LookupResult) -> bool:
     """Whether a write on the highest epoch that was found replaces just what was found (as Writer judges a
     condition).
     """

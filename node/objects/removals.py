@@ -21,8 +21,8 @@ from node.objects.removal import Group, Removal, is_settled_base
 from node.objects.version_removals import VersionRemovals
 from node.protocol import record as records
 from node.protocol.record import Kind
-from node.quorum.coordinator import Writer
-from node.quorum.group_commit import Draft, Together, tombstone
+from node.quorum.coordinator import Coordinator
+from node.quorum.group_commit import GroupCommitter, PlannedWrite, tombstone
 from node.quorum.key_locks import resource_of
 from node.quorum.lookup import Lookup
 from node.quorum.sets import Cluster, SetView
@@ -37,8 +37,8 @@ class Removals:
         self,
         cluster: Cluster,
         lookup: Lookup,
-        writer: Writer,
-        together: Together,
+        writer: Coordinator,
+        together: GroupCommitter,
         versions: VersionRemovals,
     ) -> None:
         self._cluster = cluster
@@ -156,7 +156,7 @@ class Removals:
         there = await self._lookup.find_many(view, list(keys.values()), deadline=deadline)
         now_ns = int(self._clock.now() * 1e9)
         done: dict[int, Gone] = {}
-        drafts: dict[int, Draft] = {}
+        drafts: dict[int, PlannedWrite] = {}
         for number, one in group.items():
             found = there.get(keys[number])
             if found is None:
@@ -173,5 +173,5 @@ class Removals:
                 done[number] = None
             elif is_settled_base(found) and record.kind == Kind.OBJECT:
                 make = tombstone(now_ns, info.generation, one.system)
-                drafts[number] = Draft((info.name, one.key), make, found.highest)
+                drafts[number] = PlannedWrite((info.name, one.key), make, found.highest)
         return done | await self._together.replace(view, drafts, deadline=deadline)

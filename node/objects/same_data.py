@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 
 from node.protocol.record import Kind, Record
-from node.quorum.lookup import Found, Lookup
-from node.repair.parts import PartMender
+from node.quorum.lookup import Lookup, LookupResult
+from node.repair.parts import PartRepairer
 from node.shards import stripes
 from node.shards.inline import inline_bytes
 
@@ -22,11 +22,13 @@ Commit = Callable[[Shards | None], Awaitable[Record]]
 class SameData:
     """Commits such records."""
 
-    def __init__(self, lookup: Lookup, mender: PartMender) -> None:
+    def __init__(self, lookup: Lookup, mender: PartRepairer) -> None:
         self._lookup = lookup
         self._mender = mender
 
-    async def commit(self, found: Found, key: bytes, commit: Commit, *, deadline: float) -> Record:
+    async def commit(
+        self, found: LookupResult, key: bytes, commit: Commit, *, deadline: float
+    ) -> Record:
         """`commit(shards)` writes a record of the catalog's `key` in the set of `found`, over the data of that.
 
         `found` was looked up with its inline shards.

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from node.buckets.encryption import kept_of
+from node.buckets.encryption import key_metadata
 from node.buckets.listing import Lister, decoded
 from node.errors import HoldfastError, NoSuchUpload
 from node.limits import MAX_PARTS
@@ -20,8 +20,8 @@ from node.model.conditions import unchanged
 from node.model.listings import PartInfo, PartListing, UploadInfo, UploadListing
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
-from node.quorum.coordinator import Writer
-from node.quorum.group_commit import Together
+from node.quorum.coordinator import Coordinator
+from node.quorum.group_commit import GroupCommitter
 from node.quorum.lookup import Lookup
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 
@@ -39,9 +39,9 @@ class UploadRecords:
         self,
         cluster: Cluster,
         lookup: Lookup,
-        writer: Writer,
+        writer: Coordinator,
         lister: Lister,
-        together: Together,
+        together: GroupCommitter,
     ) -> None:
         self._together = together
         self._cluster = cluster
@@ -314,5 +314,5 @@ def upload_info(key: str, upload_id: str, record: Record) -> UploadInfo:
         owner=record.owner,
         checksum_algorithm=record.system.get("checksum_algorithm", ""),
         checksum_type=record.system.get("checksum_type", ""),
-        encryption=kept_of(record),
+        encryption=key_metadata(record),
     )

@@ -15,7 +15,7 @@ there, so a noted id that the walk does not meet has ended for good.
 from __future__ import annotations
 
 from node.buckets.listing import Lister
-from node.buckets.registry import Buckets
+from node.buckets.registry import BucketRegistry
 from node.errors import HoldfastError, NoSuchBucket
 from node.objects.upload_records import PART_PREFIX, UPLOAD_PREFIX, UploadRecords, split_upload
 from node.protocol import record as records
@@ -34,7 +34,7 @@ class UploadSweep:
         cluster: Cluster,
         lookup: Lookup,
         lister: Lister,
-        buckets: Buckets,
+        buckets: BucketRegistry,
         uploads: UploadRecords,
     ) -> None:
         self._cluster = cluster

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from node.buckets.listing import Lister
-from node.buckets.registry import Buckets
+from node.buckets.registry import BucketRegistry
 from node.config import levels
 from node.errors import HoldfastError
 from node.limits import MIB
@@ -33,9 +33,9 @@ from node.objects.versions import CLAIMED, is_null_place, kept_name, split_kept,
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
-from node.quorum.coordinator import Make
-from node.quorum.group_commit import Draft, Outcome, Together, tombstone
-from node.quorum.lookup import Found, Lookup
+from node.quorum.coordinator import RecordFactory
+from node.quorum.group_commit import GroupCommitter, Outcome, PlannedWrite, tombstone
+from node.quorum.lookup import Lookup, LookupResult
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 
 DELETED_TOGETHER_BYTES = 4 * MIB  # of inline shards that a drive copies to older versions for them
@@ -46,7 +46,7 @@ _PAGES = 4  # of older versions that are looked through for a group
 class _Version:
     """A version that is to go."""
 
-    found: Found
+    found: LookupResult
     record: Record
     current: bool
 
@@ -59,8 +59,8 @@ class VersionRemovals:
         cluster: Cluster,
         lookup: Lookup,
         lister: Lister,
-        buckets: Buckets,
-        together: Together,
+        buckets: BucketRegistry,
+        together: GroupCommitter,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -85,8 +85,8 @@ class VersionRemovals:
         there |= self._copied_together(staying)
         now_ns = int(self._clock.now() * 1e9)
         done: dict[int, Gone] = {}
-        kept: dict[int, Draft] = {}
-        markers: dict[int, Draft] = {}
+        kept: dict[int, PlannedWrite] = {}
+        markers: dict[int, PlannedWrite] = {}
         for number, one in group.items():
             found = there.get(keys[number])
             if found is None or not is_settled_base(found):
@@ -98,7 +98,7 @@ class VersionRemovals:
             if version is not None and _stays(info, version):
                 kept[number] = _copy(info.name, one.key, found, version)
             make = tombstone(now_ns, info.generation, one.system)
-            markers[number] = Draft(
+            markers[number] = PlannedWrite(
                 (info.name, one.key), successor(make, info, one.key, version), found.highest
             )
         copies = await self._together.replace(view, kept, deadline=deadline)
@@ -110,8 +110,8 @@ class VersionRemovals:
         return done | await self._together.replace(view, ready, deadline=deadline)
 
     async def _without_null(
-        self, bucket: str, staying: Mapping[bytes, Found], deadline: float
-    ) -> dict[bytes, Found]:
+        self, bucket: str, staying: Mapping[bytes, LookupResult], deadline: float
+    ) -> dict[bytes, LookupResult]:
         """Those beside which no null version is kept: a new one would have to take its place."""
         names = {records.split_catalog_key(key)[1]: key for key in staying}
         older = await self._older(bucket, names, deadline)
@@ -121,12 +121,12 @@ class VersionRemovals:
             if (places := older[name]) is not None and not any(map(is_null_place, places))
         }
 
-    def _copied_together(self, there: Mapping[bytes, Found]) -> dict[bytes, Found]:
+    def _copied_together(self, there: Mapping[bytes, LookupResult]) -> dict[bytes, LookupResult]:
         """As many as a drive may copy the inline shards of in one step."""
         if not self._cluster.supports(levels.COPIES):
             return {}
         room = DELETED_TOGETHER_BYTES
-        chosen: dict[bytes, Found] = {}
+        chosen: dict[bytes, LookupResult] = {}
         for key, found in there.items():
             record = found.record
             shard_bytes = record.size // record.k if record and record.inline else 0
@@ -163,7 +163,7 @@ class VersionRemovals:
                 del versions[number]
         now_ns = int(self._clock.now() * 1e9)
         older = {
-            number: Draft(
+            number: PlannedWrite(
                 records.split_catalog_key(one.found.key), tombstone(now_ns, 0), one.found.highest
             )
             for number, one in versions.items()
@@ -173,7 +173,7 @@ class VersionRemovals:
         current = {n: group[n].key for n, one in versions.items() if one.current}
         behind = await self._older(info.name, current.values(), deadline)
         last = {
-            number: Draft(
+            number: PlannedWrite(
                 (info.name, key), tombstone(now_ns, info.generation), versions[number].found.highest
             )
             for number, key in current.items()
@@ -194,7 +194,7 @@ class VersionRemovals:
         self,
         view: SetView,
         info: BucketInfo,
-        leaving: Mapping[int, tuple[Found, str]],
+        leaving: Mapping[int, tuple[LookupResult, str]],
         deadline: float,
     ) -> dict[int, Outcome]:
         """Puts the newest older version, kept under the name that is given, in the place of each current one."""
@@ -203,7 +203,7 @@ class VersionRemovals:
             view, list(keys.values()), whole=True, deadline=deadline
         )
         there = self._copied_together(there)
-        claims: dict[int, Draft] = {}
+        claims: dict[int, PlannedWrite] = {}
         versions: dict[int, Record] = {}
         for number, (_, name) in leaving.items():
             older = there.get(keys[number])
@@ -213,11 +213,11 @@ class VersionRemovals:
             if CLAIMED not in version.system:
                 claim = _again(version, system={**version.system, CLAIMED: ""})
                 source = older.key, version.epoch
-                claims[number] = Draft((SYSTEM_BUCKET, name), claim, older.highest, source)
+                claims[number] = PlannedWrite((SYSTEM_BUCKET, name), claim, older.highest, source)
         claimed = await self._together.replace(view, claims, deadline=deadline)
         kept = {n: one for n, one in claimed.items() if isinstance(one, Record)}
         heirs = {
-            number: Draft(
+            number: PlannedWrite(
                 records.split_catalog_key(current.key),
                 _again(versions[number], bucket_generation=info.generation),
                 current.highest,
@@ -229,7 +229,7 @@ class VersionRemovals:
         gone = await self._together.replace(view, heirs, deadline=deadline)
         forget = tombstone(int(self._clock.now() * 1e9), 0)
         twice = {
-            number: Draft(claims[number].name, forget, kept[number].epoch)
+            number: PlannedWrite(claims[number].name, forget, kept[number].epoch)
             for number, outcome in gone.items()
             if isinstance(outcome, Record)
         }
@@ -320,21 +320,23 @@ def _stays(info: BucketInfo, there: Record | None) -> bool:
     return is_version(there) and (enabled or bool(there.version_id))
 
 
-def _again(version: Record, **changes: Any) -> Make:
+def _again(version: Record, **changes: Any) -> RecordFactory:
     """Another record over the data of a version."""
     return lambda epoch, base: records.replace(version, epoch=epoch, base=base, **changes)
 
 
-def _copy(bucket: str, key: str, found: Found, version: Record) -> Draft:
+def _copy(bucket: str, key: str, found: LookupResult, version: Record) -> PlannedWrite:
     """A record of its own for the current version."""
     floor = max(state.floor for state in found.answers.values())
     # Nothing was ever written there, or the drives refuse it (as in node.quorum.epochs).
     base = ep.make(ep.number(floor) + 1, bytes(ep.ATTEMPT_BYTES)) if floor != ep.ZERO else floor
     name = SYSTEM_BUCKET, kept_name(bucket, key, place_of(version))
-    return Draft(name, _again(version, bucket_generation=0), base, (found.key, version.epoch))
+    return PlannedWrite(
+        name, _again(version, bucket_generation=0), base, (found.key, version.epoch)
+    )
 
 
-def _exists(found: Found) -> bool:
+def _exists(found: LookupResult) -> bool:
     return found.record is not None and found.record.kind == Kind.OBJECT
 
 

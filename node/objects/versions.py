@@ -48,8 +48,8 @@ from node.objects.source_ids import SourceIds
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
-from node.quorum.coordinator import Make, Writer
-from node.quorum.lookup import Found, Lookup
+from node.quorum.coordinator import Coordinator, RecordFactory
+from node.quorum.lookup import Lookup, LookupResult
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 from node.repair.relocate import Relocator
 
@@ -63,8 +63,12 @@ def is_null_place(place: str) -> bool:
 
 
 def successor(
-    make: Make, info: BucketInfo, key: str, there: Record | None, replica: Replica | None = None
-) -> Make:
+    make: RecordFactory,
+    info: BucketInfo,
+    key: str,
+    there: Record | None,
+    replica: Replica | None = None,
+) -> RecordFactory:
     """What `make` gives as the version behind `there`, the current one; a tombstone becomes a delete marker."""
     enabled = info.settings.get(VERSIONING) == ENABLED
 
@@ -122,7 +126,7 @@ class Versions:
         self,
         cluster: Cluster,
         lookup: Lookup,
-        writer: Writer,
+        writer: Coordinator,
         lister: Lister,
         same_data: SameData,
         relocator: Relocator,
@@ -141,7 +145,7 @@ class Versions:
         self,
         home: Home,
         info: BucketInfo,
-        make: Make,
+        make: RecordFactory,
         *,
         shards: Mapping[int, bytes] | None = None,
         staged: Collection[int] | None = None,
@@ -194,7 +198,7 @@ class Versions:
     async def _keep_older(
         self,
         home: Home,
-        made: Make,
+        made: RecordFactory,
         replica: Replica,
         shards: Mapping[int, bytes] | None,
         staged: Collection[int] | None,
@@ -352,7 +356,7 @@ class Versions:
     async def _again(
         self,
         home: Home,
-        found: Found,
+        found: LookupResult,
         key: bytes,
         condition: Condition | None,
         deadline: float,
@@ -388,7 +392,7 @@ class Versions:
 
     async def _at_home(
         self, home: Home, deadline: float, name: tuple[str, str] | None = None
-    ) -> Found:
+    ) -> LookupResult:
         """The current version, or the record of a kept one, with its inline shards, where the key belongs."""
         name = name or (home.bucket, home.key)
         key, former = records.catalog_key(*name), home.former
@@ -399,7 +403,7 @@ class Versions:
         await self._relocator.migrate(name, home.view, former, placed_by, deadline=deadline)
         return await self._lookup.find(home.view, key, inline=True, deadline=deadline)
 
-    async def _keep(self, home: Home, found: Found, deadline: float) -> None:
+    async def _keep(self, home: Home, found: LookupResult, deadline: float) -> None:
         """A record of its own for what is current now. Twice is as good as once."""
         assert found.record is not None
         await self._again(home, found, _kept_key(home, place_of(found.record)), None, deadline)
@@ -427,7 +431,7 @@ class Versions:
     # ---- reading --------------------------------------------------------------------------------
     async def find(
         self, home: Home, version_id: str, *, inline: bool, deadline: float
-    ) -> Found | None:
+    ) -> LookupResult | None:
         """One version, wherever it lies; None: there is none with this id."""
         for _look in range(2):
             found = await self._lookup.locate(
@@ -443,7 +447,7 @@ class Versions:
 
     async def _kept(
         self, home: Home, version_id: str, *, inline: bool = False, deadline: float
-    ) -> Found | None:
+    ) -> LookupResult | None:
         if is_source_id(version_id):
             return await self._kept_copy(home, version_id, inline, deadline)
         key: bytes | None = _kept_key(home, version_id)
@@ -458,10 +462,10 @@ class Versions:
 
     async def _kept_copy(
         self, home: Home, source_id: str, inline: bool, deadline: float
-    ) -> Found | None:
+    ) -> LookupResult | None:
         """Returns the noncurrent version that had this id at the source of a migration."""
 
-        async def at(place: str | None) -> Found | None:
+        async def at(place: str | None) -> LookupResult | None:
             found = place and await self._kept(home, place, inline=inline, deadline=deadline)
             return found if found and found.record and has_id(found.record, source_id) else None
 
@@ -476,7 +480,7 @@ class Versions:
                 return records.catalog_key(SYSTEM_BUCKET, name)
         return None
 
-    async def _newest_kept(self, home: Home, deadline: float) -> Found | None:
+    async def _newest_kept(self, home: Home, deadline: float) -> LookupResult | None:
         async for name, _record in self.kept(home, deadline=deadline, page=1):
             found = await self._at_home(home, deadline, (SYSTEM_BUCKET, name))
             if is_version(found.record):

@@ -397,7 +397,7 @@ class Metrics(Catalog):
     def straggler(self, cls: str) -> None:
         self.stragglers.cell(cls).value += 1.0
 
-    # The names by which node.quorum.latencies reports (SpeedObserver).
+    # The names by which node.quorum.latencies reports (LatencyObserver).
     def answer_time(self, peer: str, cls: str, seconds: float) -> None:
         self.answer_times.cell(peer, cls).value = seconds
 

@@ -10,7 +10,7 @@ from node.cluster.lock_server import LockServer, decode_request
 from node.drives.gate import DriveGate
 from node.peer_api.inbound import PeerContext
 from node.quorum import messages
-from node.quorum.member import Member
+from node.quorum.member import LocalMember
 from node.runtime.arena import Arena
 from node.runtime.ports import Clock
 from node.shards import streams as shards
@@ -21,7 +21,7 @@ class StorageHandlers:
     """PREPARE, COMMIT, FINISH, VERBS, LOCK, and the two byte streams."""
 
     def __init__(
-        self, member: Member, locks: LockServer, gate: DriveGate, arena: Arena, clock: Clock
+        self, member: LocalMember, locks: LockServer, gate: DriveGate, arena: Arena, clock: Clock
     ) -> None:
         self._member = member
         self._locks = locks
@@ -42,7 +42,7 @@ class StorageHandlers:
         return b""
 
     def verbs(self, context: PeerContext, payload: bytes) -> asyncio.Future[bytes]:
-        ask = messages.decode_verbs(payload)
+        ask = messages.decode_drive_ops(payload)
         return self._member.verbs(ask.items, _replies, deadline=context.deadline)
 
     async def lock(self, _context: PeerContext, payload: bytes) -> bytes:

@@ -8,16 +8,16 @@ from node.protocol import drive_ops
 from node.quorum.fan_out import FanOut
 from node.quorum.sets import Cluster, SetView, replies
 
-Without = Callable[[str], bool] | None
+SkipNode = Callable[[str], bool] | None
 
 
-async def ask_slots(
+async def call_slots(
     cluster: Cluster,
     view: SetView,
     wanted: Mapping[int, Sequence[drive_ops.DriveOp]],
     *,
     deadline: float,
-    without: Without = None,
+    without: SkipNode = None,
 ) -> dict[int, list[drive_ops.Reply]]:
     """The answers that came, in the order of each slot's verbs. A slot that did not answer all of them is left out.
 

@@ -16,8 +16,8 @@ from node.protocol import record as records
 from node.protocol.record import Record
 from node.quorum import messages
 from node.quorum.fan_out import FanOut
-from node.quorum.latencies import Work
-from node.quorum.sets import Cluster, Members, SetView
+from node.quorum.latencies import RequestKind
+from node.quorum.sets import Cluster, SetMember, SetView
 
 
 class ShardsMissing(OutcomeUnknown):
@@ -36,7 +36,7 @@ class ShardsMissing(OutcomeUnknown):
 _CLOCKS_DIFFER_MS = 50  # of two machines, in the seconds that an attempt lives
 
 
-class Attempt:
+class CommitAttempt:
     """W drives said yes: accepted. More than n - W said no, or nobody took it: refused, dead for ever.
 
     Else its fate is open.
@@ -66,7 +66,7 @@ class Attempt:
         self.unstaged: set[int] = set()  # they lack shard files that the record names
         self.full: set[int] = set()  # they have no room
         self.highest = ep.ZERO  # the highest that a vote named
-        self.skipped: list[Members] = []  # refused the lock, so their drives were not asked
+        self.skipped: list[SetMember] = []  # refused the lock, so their drives were not asked
         self._faults: dict[int, str] = {}
         self._cluster = cluster
         self.began = cluster.clock.monotonic()  # no drive can have had it before
@@ -81,27 +81,27 @@ class Attempt:
         self._locks: list[tuple[str, bytes]] = []  # what lock servers said, for the round
         self._regardless_until: float | None = None  # the lock does not matter any more
         self.asked = 0  # drives, each counted once
-        self._asked: dict[str, tuple[Members, tuple[int, ...]]] = {}
+        self._asked: dict[str, tuple[SetMember, tuple[int, ...]]] = {}
         self._latest: dict[str, tuple[int, ...]] = {}  # the slots that a node was asked for last
         self._silent: set[int] = set()  # their node answered without them
         self._fan_out: FanOut[str, Any] = FanOut(
-            partial(cluster.speeds.note, Work.COMMIT), cluster.clock.monotonic
+            partial(cluster.speeds.note, RequestKind.COMMIT), cluster.clock.monotonic
         )
         self.pending = self._fan_out.pending  # the nodes that have yet to answer
 
-    def slots_of(self, member: Members) -> tuple[int, ...]:
+    def slots_of(self, member: SetMember) -> tuple[int, ...]:
         """Those of a member's slots that can take the commit."""
         if self._staged is None:
             return member.slots
         return tuple(slot for slot in member.slots if slot in self._staged)
 
-    def send(self, members: Iterable[Members], *, deadline: float) -> None:
+    def send(self, members: Iterable[SetMember], *, deadline: float) -> None:
         for member in members:
             slots = self.slots_of(member)
             if slots:
                 self._send(member, slots, b"", deadline)
 
-    def send_locking(self, members: Sequence[Members], lock: bytes, *, deadline: float) -> None:
+    def send_locking(self, members: Sequence[SetMember], lock: bytes, *, deadline: float) -> None:
         """The drives of a node are asked only where its lock server grants `lock`."""
         for member in members:
             self._send(
@@ -129,7 +129,7 @@ class Attempt:
             self._fan_out.errors.pop(member.node, None)
             self._send(member, slots, lock, deadline)
 
-    def _unheard(self) -> list[tuple[Members, tuple[int, ...]]]:
+    def _unheard(self) -> list[tuple[SetMember, tuple[int, ...]]]:
         """Whose answer was lost on the way; and drives that stayed behind their neighbours (node.quorum.member)."""
         if not self._silent and not self._fan_out.errors:
             return []
@@ -142,20 +142,22 @@ class Attempt:
                 found.append((member, slots))
         return found
 
-    def _send(self, member: Members, slots: tuple[int, ...], lock: bytes, deadline: float) -> None:
+    def _send(
+        self, member: SetMember, slots: tuple[int, ...], lock: bytes, deadline: float
+    ) -> None:
         drive_of, shards = self.view.drive_of, self._shards
         self._note_asked(member, slots)
         answer: asyncio.Future[Any]
         if self.source is None:
             drives = tuple([(drive_of[s], b"" if shards is None else shards[s]) for s in slots])
-            ask = messages.CommitAt(self.key, self._encoded, drives, self._view_number, lock)
+            ask = messages.CommitRequest(self.key, self._encoded, drives, self._view_number, lock)
             answer = self._cluster.commit(member, ask, deadline=deadline)
         else:
             items = tuple([(drive_of[slot], self.as_verb()) for slot in slots])
             answer = self._cluster.verbs_at(member, items, deadline=deadline)
         self._fan_out.add(member.node, answer)
 
-    def _note_asked(self, member: Members, slots: tuple[int, ...]) -> None:
+    def _note_asked(self, member: SetMember, slots: tuple[int, ...]) -> None:
         if member.node not in self._asked:
             self._asked[member.node] = member, slots
             self.asked += len(slots)
@@ -169,7 +171,7 @@ class Attempt:
             return drive_ops.encode(drive_ops.Commit(key, record, b"", view))
         return drive_ops.encode(drive_ops.CommitCopy(key, record, self.source, view))
 
-    def sent_to(self, member: Members) -> None:
+    def sent_to(self, member: SetMember) -> None:
         """`as_verb` is on its way to each of the member's slots."""
         self._note_asked(member, member.slots)
 

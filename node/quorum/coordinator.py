@@ -46,18 +46,22 @@ from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
 from node.quorum import messages
-from node.quorum.commit import Attempt
-from node.quorum.epochs import Guess, KnownEpochs
-from node.quorum.key_locks import KeyLocks, Locked, lock_class, resource_of, round_of
-from node.quorum.lookup import Found, Lookup
+from node.quorum.commit import CommitAttempt
+from node.quorum.epochs import BaseGuess, EpochCache
+from node.quorum.key_locks import KeyLocks, LockedKey, lock_class, resource_of, round_of
+from node.quorum.lookup import Lookup, LookupResult
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 
-COMMIT_REPEATS_S = (0.1, 0.2, 0.4)  # pauses before a commit whose answer was lost is sent again
-COMMIT_ANSWERS_S = 5.0  # lost ones are asked for again no longer than this
+COMMIT_RESEND_DELAYS_S = (
+    0.1,
+    0.2,
+    0.4,
+)  # pauses before a commit whose answer was lost is sent again
+COMMIT_RESEND_WINDOW_S = 5.0  # lost ones are asked for again no longer than this
 
 # Of uploads, parts and older versions nobody counts the epochs.
 _UNNUMBERED = ("multipart/", "part/", records.VERSION_PREFIX)
-Make = Callable[[bytes, bytes], Record]  # (epoch, base) -> the record to commit
+RecordFactory = Callable[[bytes, bytes], Record]  # (epoch, base) -> the record to commit
 
 
 class WriteObserver(Protocol):
@@ -70,7 +74,7 @@ class WriteObserver(Protocol):
         ...
 
 
-class Writer:
+class Coordinator:
     """Commits records."""
 
     def __init__(
@@ -78,7 +82,7 @@ class Writer:
         cluster: Cluster,
         lookup: Lookup,
         locks: KeyLocks,
-        epochs: KnownEpochs,
+        epochs: EpochCache,
         attempts: ep.Attempts,
         observer: WriteObserver,
     ) -> None:
@@ -94,7 +98,7 @@ class Writer:
         self,
         view: SetView,
         name: tuple[str, str],
-        make: Make,
+        make: RecordFactory,
         *,
         key: bytes = b"",
         shards: Mapping[int, bytes] | None = None,
@@ -118,8 +122,8 @@ class Writer:
         ):
             former = None  # the key has left it
         guess = self._guess(view, name, key, condition, skip_absent) if former is None else None
-        attempt: Attempt | None = None
-        locked: Locked | None = None
+        attempt: CommitAttempt | None = None
+        locked: LockedKey | None = None
         if guess is not None and guess.likely:
             if self._cluster.all_talk(view):
                 # 1. The base can be guessed: lock and commit in one round.
@@ -176,7 +180,7 @@ class Writer:
         former: SetView | None,
         condition: Condition | None,
         skip_absent: bool,
-        locked: Locked,
+        locked: LockedKey,
         deadline: float,
     ) -> bytes | None:
         """What the next attempt builds on; None: there is nothing to delete."""
@@ -195,7 +199,7 @@ class Writer:
         key: bytes,
         condition: Condition | None,
         skip_absent: bool,
-    ) -> Guess | None:
+    ) -> BaseGuess | None:
         """None for writes that must read in any case, and for documents of the system that count by epochs."""
         if condition is not None:
             return None
@@ -209,19 +213,19 @@ class Writer:
         self,
         view: SetView,
         key: bytes,
-        make: Make,
+        make: RecordFactory,
         base: bytes,
         shards: Mapping[int, bytes] | None,
         staged: Collection[int] | None,
-    ) -> Attempt:
+    ) -> CommitAttempt:
         self._cluster.check_placement(base, view)
         epoch = ep.make(ep.number(base) + 1, self._attempts.next())
-        return Attempt(self._cluster, view, key, make(epoch, base), shards, staged)
+        return CommitAttempt(self._cluster, view, key, make(epoch, base), shards, staged)
 
     # ---- lock and commit in one round ------------------------------------------------------------
     async def _at_once(
-        self, attempt: Attempt, name: tuple[str, str], deadline: float
-    ) -> Locked | None:
+        self, attempt: CommitAttempt, name: tuple[str, str], deadline: float
+    ) -> LockedKey | None:
         """Sends the attempt with the lock request. None: it reached no drive, the write begins anew.
 
         Else it was sent to all of its drives, or is dead, or ended unknown. OutcomeUnknown when the lock cannot
@@ -241,23 +245,23 @@ class Writer:
             try:
                 await attempt.while_smooth(deadline - self._clock.monotonic())
             except asyncio.CancelledError:
-                self.locks.unlock(Locked(resource, release))
+                self.locks.unlock(LockedKey(resource, release))
                 raise
         if attempt.accepted:
             attempt.send_skipped(deadline=deadline)
-            return Locked(resource, release)
+            return LockedKey(resource, release)
         return await self._contend(attempt, name, round_of(reach), acquire, release, deadline)
 
     async def _contend(
         self,
-        attempt: Attempt,
+        attempt: CommitAttempt,
         name: tuple[str, str],
         round_: Round,
         acquire: bytes,
         release: bytes,
         deadline: float,
-    ) -> Locked | None:
-        """The rest of `_at_once` where not everybody says yes: then it matters who has the lock."""
+    ) -> LockedKey | None:
+        """The rest of `_completed` where not everybody says yes: then it matters who has the lock."""
         view, resource = attempt.view, resource_of(name)
         attempt.tell(round_)
 
@@ -281,7 +285,7 @@ class Writer:
         if attempt.accepted or round_.state is RoundState.WON:
             if not attempt.refused:
                 attempt.send_skipped(deadline=deadline)
-            return Locked(resource, release)
+            return LockedKey(resource, release)
         self.locks.release(round_.close(), release, deadline)
         if attempt.untouched:
             return None
@@ -290,7 +294,7 @@ class Writer:
                 view, attempt.key, name, True, deadline, taken=round_.contended
             )
         if not attempt.skipped or attempt.bucket_gone:
-            return Locked(resource, b"")
+            return LockedKey(resource, b"")
         try:
             held = await self.locks.wait_in_queue(
                 resource, lock_class(name), taken=True, deadline=deadline
@@ -300,7 +304,7 @@ class Writer:
                 "others hold the lock of this key, and some drives have this write"
             ) from error
         attempt.send_skipped(deadline=deadline)
-        return Locked(resource, b"", held)
+        return LockedKey(resource, b"", held)
 
     async def _judge_condition(
         self, view: SetView, key: bytes, condition: Condition, deadline: float
@@ -308,9 +312,9 @@ class Writer:
         """Judges on a resolved version; -> the base. Fences first where the base is above that version."""
         fence = b""
         for _attempt in range(COMMIT_ATTEMPTS):
-            found: Found = await self._lookup.find(view, key, fence=fence, deadline=deadline)
+            found: LookupResult = await self._lookup.find(view, key, fence=fence, deadline=deadline)
             record = found.record
-            condition(_judged(record))
+            condition(_live_record(record))
             judged = record.epoch if record is not None else ep.ZERO
             base = found.highest
             agreeing = sum(state.highest >= base for state in found.answers.values())
@@ -334,7 +338,7 @@ class Writer:
         """
         if skip_absent:
             found = await self._lookup.locate(view, key, former, deadline=deadline)
-            if _judged(found.record) is None:
+            if _live_record(found.record) is None:
                 return None
         fence = b""
         for _attempt in range(COMMIT_ATTEMPTS):
@@ -350,13 +354,13 @@ class Writer:
             if condition is None:
                 return base
             if sum(state.highest >= base for state in found.answers.values()) >= view.read_quorum:
-                condition(_judged(left.record))
+                condition(_live_record(left.record))
                 return base
             fence = base  # nothing may come in below it; then look again
         raise LockContended("the key is written by others too fast")
 
     # ---- commit and after -----------------------------------------------------------------------
-    def _send(self, attempt: Attempt, deadline: float) -> None:
+    def _send(self, attempt: CommitAttempt, deadline: float) -> None:
         reachable = self._cluster.reachable(attempt.view)
         able = sum(len(attempt.slots_of(member)) for member in reachable)
         view, k, quorum = attempt.view, attempt.record.k, attempt.quorum
@@ -365,7 +369,7 @@ class Writer:
             raise QuorumLost(f"{able} drives can take the write, {quorum} are needed")
         attempt.send(reachable, deadline=deadline)
 
-    async def conclude(self, attempt: Attempt, locked: Locked, deadline: float) -> bool:
+    async def conclude(self, attempt: CommitAttempt, locked: LockedKey, deadline: float) -> bool:
         """True: acknowledged. False: dead for ever, try anew. Raises when the outcome is unknown."""
         view = attempt.view
         if not attempt.accepted:
@@ -400,12 +404,12 @@ class Writer:
         raise attempt.unknown()
 
     async def _hear(
-        self, attempt: Attempt, enough: Callable[[], bool], lock: bytes, deadline: float
+        self, attempt: CommitAttempt, enough: Callable[[], bool], lock: bytes, deadline: float
     ) -> None:
         """Waits for the votes; those that were lost are asked for again, with `lock` where it is to be won yet."""
         clock = self._clock
-        until = min(deadline, attempt.began + COMMIT_ANSWERS_S)
-        for pause_s in COMMIT_REPEATS_S:
+        until = min(deadline, attempt.began + COMMIT_RESEND_WINDOW_S)
+        for pause_s in COMMIT_RESEND_DELAYS_S:
             await self._wait(attempt, lambda: enough() or attempt.lacks_votes, deadline)
             if enough():
                 return
@@ -419,14 +423,16 @@ class Writer:
             attempt.send_again(lock, deadline=until)
         await self._wait(attempt, enough, deadline)
 
-    async def _wait(self, attempt: Attempt, enough: Callable[[], bool], deadline: float) -> None:
+    async def _wait(
+        self, attempt: CommitAttempt, enough: Callable[[], bool], deadline: float
+    ) -> None:
         """Until `enough()`; for the quiet only where no living drive that the upload left out can be brought in."""
         if attempt.left_some_out:
             await attempt.all_but(self._cluster.is_quiet, enough)
         else:
             await attempt.until(enough, deadline - self._clock.monotonic())
 
-    async def _came_true(self, attempt: Attempt, deadline: float) -> bool:
+    async def _came_true(self, attempt: CommitAttempt, deadline: float) -> bool:
         """Whether a reader finds a write that lacks votes: it brings the data to drives that the upload left out."""
         if not attempt.left_some_out:
             return False
@@ -438,7 +444,7 @@ class Writer:
             return found.record is not None and found.record.epoch == attempt.record.epoch
         return False
 
-    async def _finish_later(self, attempt: Attempt, locked: Locked) -> None:
+    async def _finish_later(self, attempt: CommitAttempt, locked: LockedKey) -> None:
         """A node that keeps silent holds up the commit notification, which names who missed the write, not the lock."""
         if locked.is_held:
             self.locks.linger(locked)
@@ -452,7 +458,11 @@ class Writer:
         self._finish(attempt.view, locked, deadline, attempt)
 
     def _finish(
-        self, view: SetView, locked: Locked, deadline: float, decided: Attempt | None = None
+        self,
+        view: SetView,
+        locked: LockedKey,
+        deadline: float,
+        decided: CommitAttempt | None = None,
     ) -> None:
         """The lock goes, and the word that an attempt is decided."""
         deadline = max(deadline, self._clock.monotonic() + FINISH_PATIENCE_S)
@@ -472,6 +482,6 @@ class Writer:
         self.locks.let_go(locked)
 
 
-def _judged(record: Record | None) -> Record | None:
+def _live_record(record: Record | None) -> Record | None:
     """What a condition is asked about."""
     return None if record is None or record.kind == Kind.TOMBSTONE else record

@@ -28,13 +28,13 @@ _WEIGHT = 1 / 16  # of one write in the share of right guesses
 _SHARES = 1024
 
 
-class _Written(msgspec.Struct, frozen=True, gc=False):
+class _LastWrite(msgspec.Struct, frozen=True, gc=False):
     epoch: bytes
     is_object: bool
     here: bool  # by this node
 
 
-class Guess(msgspec.Struct, frozen=True):
+class BaseGuess(msgspec.Struct, frozen=True):
     """A base to try. `kind` is counted by itself: (bucket, whether a write of the key is remembered)."""
 
     base: bytes
@@ -42,16 +42,16 @@ class Guess(msgspec.Struct, frozen=True):
     likely: bool
 
 
-class KnownEpochs:
+class EpochCache:
     """The memory of one node."""
 
     def __init__(self) -> None:
         # By set, too: a key that moves has a register in each.
-        self._written: OrderedDict[tuple[int, bytes], _Written] = OrderedDict()
+        self._written: OrderedDict[tuple[int, bytes], _LastWrite] = OrderedDict()
         self._floors: dict[int, bytes] = {}
         self._shares: dict[tuple[str, bool], float] = {}
 
-    def guess(self, set_index: int, bucket: str, key: bytes) -> Guess:
+    def guess(self, set_index: int, bucket: str, key: bytes) -> BaseGuess:
         written = self._written.get((set_index, key))
         kind = (bucket, written is not None)
         if written is not None:
@@ -60,7 +60,7 @@ class KnownEpochs:
             base = self._floors.get(set_index, ep.ZERO)
             if base != ep.ZERO:
                 base = ep.make(ep.number(base) + 1, bytes(ep.ATTEMPT_BYTES))
-        return Guess(base, kind, self._shares.get(kind, 1.0) >= EPOCHS_GUESS_SHARE)
+        return BaseGuess(base, kind, self._shares.get(kind, 1.0) >= EPOCHS_GUESS_SHARE)
 
     def holds_object(self, set_index: int, key: bytes) -> bool:
         """Whether the last write that is known of there is an object's."""
@@ -72,7 +72,7 @@ class KnownEpochs:
         written = self._written.get((set_index, key))
         return written is not None and written.here and ep.revision(written.epoch) >= revision
 
-    def judged(self, guess: Guess, right: bool) -> None:
+    def judged(self, guess: BaseGuess, right: bool) -> None:
         """What became, or would have become, of a guess."""
         share = self._shares.get(guess.kind)
         if share is None:
@@ -90,15 +90,15 @@ class KnownEpochs:
 
     def wrote(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
         """A write of this node was acknowledged."""
-        self._remember((set_index, key), _Written(epoch, is_object, here=True))
+        self._remember((set_index, key), _LastWrite(epoch, is_object, here=True))
 
     def heard(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
         """A write was decided, whoever coordinated it."""
         known = self._written.get((set_index, key))
         if known is None or epoch > known.epoch:
-            self._remember((set_index, key), _Written(epoch, is_object, here=False))
+            self._remember((set_index, key), _LastWrite(epoch, is_object, here=False))
 
-    def _remember(self, at: tuple[int, bytes], written: _Written) -> None:
+    def _remember(self, at: tuple[int, bytes], written: _LastWrite) -> None:
         self._written[at] = written
         self._written.move_to_end(at)
         if len(self._written) > EPOCHS_KEPT:

@@ -27,10 +27,10 @@ from node.model.conditions import Overtaken
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
-from node.quorum.commit import Attempt, ShardsMissing
-from node.quorum.coordinator import Make, Writer
+from node.quorum.commit import CommitAttempt, ShardsMissing
+from node.quorum.coordinator import Coordinator, RecordFactory
 from node.quorum.fan_out import FanOut
-from node.quorum.key_locks import Locked
+from node.quorum.key_locks import LockedKey
 from node.quorum.lookup import Lookup
 from node.quorum.sets import Cluster, SetView, replies
 
@@ -38,11 +38,11 @@ Name = tuple[str, str]  # bucket and key
 
 
 @dataclass(frozen=True, slots=True)
-class Draft:
+class PlannedWrite:
     """A record that is to replace what was found of its key. `source`: as in verbs.CommitCopy."""
 
     name: Name
-    make: Make
+    make: RecordFactory
     base: bytes
     source: tuple[bytes, bytes] | None = None
 
@@ -50,17 +50,17 @@ class Draft:
 Outcome = Record | HoldfastError
 
 
-class Together:
+class GroupCommitter:
     """Commits many records."""
 
-    def __init__(self, cluster: Cluster, lookup: Lookup, writer: Writer) -> None:
+    def __init__(self, cluster: Cluster, lookup: Lookup, writer: Coordinator) -> None:
         self._cluster = cluster
         self._lookup = lookup
         self._clock = cluster.clock
         self._writer = writer
 
     async def commit(
-        self, view: SetView, drafts: Sequence[Draft], *, deadline: float
+        self, view: SetView, drafts: Sequence[PlannedWrite], *, deadline: float
     ) -> list[Outcome]:
         """What became of each: its record; Overtaken, where it is dead for ever; or why nobody knows."""
         if not drafts:
@@ -87,14 +87,14 @@ class Together:
             for attempt in attempts
         ]
 
-    def _attempt(self, view: SetView, draft: Draft) -> Attempt:
+    def _attempt(self, view: SetView, draft: PlannedWrite) -> CommitAttempt:
         key = records.catalog_key(*draft.name)
         attempt = self._writer.attempt(view, key, draft.make, draft.base, None, None)
         attempt.source = draft.source
         return attempt
 
     async def replace(
-        self, view: SetView, drafts: Mapping[int, Draft], *, deadline: float
+        self, view: SetView, drafts: Mapping[int, PlannedWrite], *, deadline: float
     ) -> dict[int, Outcome]:
         """`commit` by number; those that are dead for ever are left out."""
         outcomes = await self.commit(view, list(drafts.values()), deadline=deadline)
@@ -115,7 +115,7 @@ class Together:
             there = await self._lookup.find_many(view, list(keys.values()), deadline=deadline)
             left += [name for name, key in keys.items() if key not in there]
             drafts = [
-                Draft(name, make, there[key].highest)
+                PlannedWrite(name, make, there[key].highest)
                 for name, key in keys.items()
                 if key in there and not _is_gone(there[key].record)
             ]
@@ -127,14 +127,16 @@ class Together:
             ]
         return left
 
-    async def _concluded(self, attempts: Sequence[Attempt], deadline: float) -> list[Outcome]:
+    async def _concluded(self, attempts: Sequence[CommitAttempt], deadline: float) -> list[Outcome]:
         """Of those whose fate the votes left open."""
         limit = asyncio.Semaphore(SINGLES_AT_ONCE)
 
-        async def conclude(attempt: Attempt) -> Outcome:
+        async def conclude(attempt: CommitAttempt) -> Outcome:
             async with limit:
                 try:
-                    acknowledged = await self._writer.conclude(attempt, Locked("", b""), deadline)
+                    acknowledged = await self._writer.conclude(
+                        attempt, LockedKey("", b""), deadline
+                    )
                 except ShardsMissing as error:
                     return Overtaken() if error.nowhere else error
                 except HoldfastError as error:
@@ -144,13 +146,13 @@ class Together:
         return await asyncio.gather(*map(conclude, attempts))
 
     async def _decide_later(
-        self, view: SetView, accepted: Sequence[Attempt], votes: _Votes
+        self, view: SetView, accepted: Sequence[CommitAttempt], votes: _Votes
     ) -> None:
         """Late votes are waited for, since the word names who missed a write."""
         await votes.until(lambda: False, self._clock.monotonic() + FINISH_PATIENCE_S)
         self._decide(view, accepted)
 
-    def _decide(self, view: SetView, accepted: Sequence[Attempt]) -> None:
+    def _decide(self, view: SetView, accepted: Sequence[CommitAttempt]) -> None:
         """What a power-off keeps from being said here is found by the resolver."""
         if not accepted:
             return
@@ -167,7 +169,9 @@ class Together:
         )
 
 
-def tombstone(now_ns: int, generation: int, system: Mapping[str, str] = NO_SETTINGS) -> Make:
+def tombstone(
+    now_ns: int, generation: int, system: Mapping[str, str] = NO_SETTINGS
+) -> RecordFactory:
     """`system`: its annotations."""
 
     def make(epoch: bytes, base: bytes) -> Record:
@@ -185,7 +189,7 @@ class _Votes:
     """What the nodes answer to one message that has the commits of all `attempts`."""
 
     def __init__(
-        self, cluster: Cluster, view: SetView, attempts: Sequence[Attempt], deadline: float
+        self, cluster: Cluster, view: SetView, attempts: Sequence[CommitAttempt], deadline: float
     ) -> None:
         self._cluster = cluster
         self._view = view

@@ -23,13 +23,13 @@ from node.limits import FINISH_PATIENCE_S, LOCK_ATTEMPT_S, LOCK_LATE_S
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.quorum import messages
-from node.quorum.epochs import KnownEpochs
+from node.quorum.epochs import EpochCache
 from node.quorum.fan_out import FanOut
 from node.quorum.lookup import Lookup
-from node.quorum.sets import SYSTEM_BUCKET, Cluster, Members, Reach, SetView
+from node.quorum.sets import SYSTEM_BUCKET, Cluster, Reachability, SetMember, SetView
 
 
-class LockTimeouts(Protocol):
+class LockTimeoutObserver(Protocol):
     """What is counted about the locks of keys."""
 
     def lock_timeout(self, operation: str) -> None:
@@ -37,7 +37,7 @@ class LockTimeouts(Protocol):
         ...
 
 
-class Locked(msgspec.Struct):
+class LockedKey(msgspec.Struct):
     """A key whose lock is held, and what is known of its highest epochs."""
 
     resource: str
@@ -61,9 +61,9 @@ class KeyLocks:
         cluster: Cluster,
         lookup: Lookup,
         locks: LockService,
-        epochs: KnownEpochs,
+        epochs: EpochCache,
         incarnation: int,
-        observer: LockTimeouts,
+        observer: LockTimeoutObserver,
         first_owner: int = 0,
     ) -> None:
         """`first_owner`: where the numbers of this process's locks begin; another process of the node has others."""
@@ -75,7 +75,7 @@ class KeyLocks:
         self._incarnation = incarnation
         self._observer = observer
         self._owner_count = first_owner
-        self._lingering: dict[str, Locked] = {}  # acknowledged; the unlock waits for late votes
+        self._lingering: dict[str, LockedKey] = {}  # acknowledged; the unlock waits for late votes
 
     def requests(self, resource: str, deadline: float) -> tuple[bytes, bytes]:
         """(acquire, release), encoded, of an owner of its own."""
@@ -91,7 +91,7 @@ class KeyLocks:
     # ---- lock and highest epochs --------------------------------------------------------------------------
     async def take(
         self, view: SetView, key: bytes, name: tuple[str, str], epochs: bool, deadline: float
-    ) -> Locked:
+    ) -> LockedKey:
         """`epochs`: read the highest ones as well; who judges a condition reads behind the lock."""
         if not view.by_node.keys() <= set(self._cluster.lock_servers):
             # A pool that comes or goes: its nodes grant no locks, so its highest epochs are read behind the lock.
@@ -128,7 +128,7 @@ class KeyLocks:
             self.release(round_.close(), release, deadline)
             raise
         if won and round_.state is RoundState.WON:
-            return self._with_epochs(view, Locked(resource, release), states)
+            return self._with_epochs(view, LockedKey(resource, release), states)
         cause = round_.cause
         lost_to_others = round_.state is RoundState.LOST and cause in (
             LossCause.TAKEN,
@@ -176,14 +176,14 @@ class KeyLocks:
         deadline: float,
         *,
         taken: bool = False,
-    ) -> Locked:
+    ) -> LockedKey:
         """Somebody else holds the lock (`taken`), or the attempt timed out; the highest epochs are read behind the
         lock.
         """
         held = await self.wait_in_queue(
             resource_of(name), lock_class(name), taken=taken, deadline=deadline
         )
-        locked = Locked(resource_of(name), b"", held)
+        locked = LockedKey(resource_of(name), b"", held)
         try:
             if epochs:
                 await self.read_epochs(view, key, locked, deadline)
@@ -211,34 +211,36 @@ class KeyLocks:
             round_.on_error(node)
 
     def release(self, servers: tuple[str, ...], release: bytes, deadline: float) -> None:
-        members = [Members(node, (), ()) for node in servers]
+        members = [SetMember(node, (), ()) for node in servers]
         self._cluster.finish(members, messages.Finish(release=release), deadline=deadline)
 
-    async def read_epochs(self, view: SetView, key: bytes, locked: Locked, deadline: float) -> None:
+    async def read_epochs(
+        self, view: SetView, key: bytes, locked: LockedKey, deadline: float
+    ) -> None:
         states = await self._lookup.states(view, key, deadline=deadline)
         self._with_epochs(view, locked, states)
 
     def _with_epochs(
-        self, view: SetView, locked: Locked, states: dict[int, drive_ops.State]
-    ) -> Locked:
+        self, view: SetView, locked: LockedKey, states: dict[int, drive_ops.State]
+    ) -> LockedKey:
         locked.states = states
         for state in states.values():
             locked.highest = max(locked.highest, state.highest)
             self._epochs.floor(view.index, state.floor)
         return locked
 
-    def unlock(self, locked: Locked) -> None:
+    def unlock(self, locked: LockedKey) -> None:
         """The lock alone goes; `_finish` has more to say later."""
         if locked.release:
             deadline = self._clock.monotonic() + FINISH_PATIENCE_S
             self.release(self._cluster.not_dead(), locked.release, deadline)
         self.let_go(locked)
 
-    def linger(self, locked: Locked) -> None:
+    def linger(self, locked: LockedKey) -> None:
         """Its write is acknowledged, and its unlock waits a moment; this node's next write of the key does not."""
         self._lingering[locked.resource] = locked
 
-    def let_go(self, locked: Locked) -> None:
+    def let_go(self, locked: LockedKey) -> None:
         locked.release = b""
         if locked.held is not None:
             locked.held.release()
@@ -247,7 +249,7 @@ class KeyLocks:
             del self._lingering[locked.resource]
 
 
-def round_of(reach: Reach) -> Round:
+def round_of(reach: Reachability) -> Round:
     """One in which the living lock servers are asked; the others count as failed."""
     round_ = Round(reach.all_lock_servers, LockMode.WRITE)
     living = {member.node for member in reach.lock_servers}
@@ -272,7 +274,7 @@ def lock_class(name: tuple[str, str]) -> str:
 
 
 def _take_states(
-    states: dict[int, drive_ops.State], member: Members, answers: tuple[bytes, ...]
+    states: dict[int, drive_ops.State], member: SetMember, answers: tuple[bytes, ...]
 ) -> None:
     for slot, data in zip(member.slots, answers, strict=False):
         reply = drive_ops.decode_reply(data)

@@ -43,7 +43,7 @@ _FEWEST = 4  # new answers that a judgement needs
 _LATE_FACTOR = 2.0
 
 
-class Work(enum.StrEnum):
+class RequestKind(enum.StrEnum):
     """Classes of work whose answers are alike."""
 
     READ = "read"  # the records of a key
@@ -53,17 +53,17 @@ class Work(enum.StrEnum):
 
 
 CEILINGS_S = {
-    Work.READ: HEDGE_CEILING_S,
-    Work.COMMIT: STRAGGLER_BOUND_S,
-    Work.FETCH: SHARD_READER_LAG_S,
-    Work.STORE: STRAGGLER_BOUND_S,
+    RequestKind.READ: HEDGE_CEILING_S,
+    RequestKind.COMMIT: STRAGGLER_BOUND_S,
+    RequestKind.FETCH: SHARD_READER_LAG_S,
+    RequestKind.STORE: STRAGGLER_BOUND_S,
 }
 # To ask others costs them work, so it is not done lightly. The others bound only what is waited for from nodes
 # that are quiet or slow.
-_FLOORS_S = dict.fromkeys(Work, SLOW_FLOOR_S) | {Work.READ: HEDGE_FLOOR_S}
+_FLOORS_S = dict.fromkeys(RequestKind, SLOW_FLOOR_S) | {RequestKind.READ: HEDGE_FLOOR_S}
 
 
-class SpeedObserver(Protocol):
+class LatencyObserver(Protocol):
     def answer_time(self, peer: str, cls: str, seconds: float) -> None: ...
 
     def late_after(self, cls: str, seconds: float) -> None: ...
@@ -71,7 +71,7 @@ class SpeedObserver(Protocol):
     def peer_slow(self, peer: str, is_slow: bool) -> None: ...
 
 
-class _Answers:
+class _Samples:
     """The newest answers of one node and class."""
 
     __slots__ = ("count", "judged", "seconds", "streak")
@@ -83,16 +83,20 @@ class _Answers:
         self.streak = 0
 
 
-class Speeds:
+class LatencyTracker:
     def __init__(self, clock: Clock, site_of: Callable[[str], str] = lambda _node: "") -> None:
         self._clock = clock
         self._site_of = site_of
-        self._answers = {work: defaultdict[str, _Answers](_Answers) for work in Work}  # by node
-        self._bounds_s: dict[Work, dict[str, float]] = {work: {} for work in Work}  # by site
-        self._slow_until: dict[tuple[str, Work], float] = {}
+        self._answers = {
+            work: defaultdict[str, _Samples](_Samples) for work in RequestKind
+        }  # by node
+        self._bounds_s: dict[RequestKind, dict[str, float]] = {
+            work: {} for work in RequestKind
+        }  # by site
+        self._slow_until: dict[tuple[str, RequestKind], float] = {}
         self.slow: frozenset[str] = frozenset()  # as of the last judgement
 
-    def note(self, work: Work, node: str, seconds: float) -> None:
+    def note(self, work: RequestKind, node: str, seconds: float) -> None:
         """An answer came."""
         answers = self._answers[work][node]
         answers.seconds.append(seconds)
@@ -102,7 +106,7 @@ class Speeds:
         """As of the last judgement."""
         return node in self.slow
 
-    def bound_s(self, work: Work, nodes: Iterable[str] | None = None) -> float:
+    def bound_s(self, work: RequestKind, nodes: Iterable[str] | None = None) -> float:
         """How long to wait for an answer before others are asked or it is done without.
 
         `nodes`: those that are waited for, since the farthest of them counts; None: any.
@@ -111,7 +115,7 @@ class Speeds:
         sites, ceiling_s = known if nodes is None else map(self._site_of, nodes), CEILINGS_S[work]
         return max(map(known.get, sites, repeat(ceiling_s)), default=ceiling_s)
 
-    def judge(self, observer: SpeedObserver) -> None:
+    def judge(self, observer: LatencyObserver) -> None:
         """Twice a second."""
         now = self._clock.monotonic()
         for work, by_node in self._answers.items():
@@ -130,7 +134,7 @@ class Speeds:
             observer.peer_slow(node, node in self.slow)
 
     def _judge(
-        self, work: Work, site: str, usual: Mapping[str, float], others_s: float, now: float
+        self, work: RequestKind, site: str, usual: Mapping[str, float], others_s: float, now: float
     ) -> None:
         """`usual`: what each node of the site usually takes; `others_s`: what is typical of all nodes."""
         by_node = self._answers[work]

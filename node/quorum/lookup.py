@@ -27,10 +27,10 @@ from node.protocol import record as records
 from node.protocol.read_rules import Answer, Held, Outcome, Verdict, judge
 from node.protocol.record import Kind, Record
 from node.quorum import messages
-from node.quorum.batches import Without, ask_slots
+from node.quorum.batches import SkipNode, call_slots
 from node.quorum.fan_out import FanOut
-from node.quorum.latencies import Work
-from node.quorum.sets import Cluster, Members, SetView
+from node.quorum.latencies import RequestKind
+from node.quorum.sets import Cluster, SetMember, SetView
 
 _highest = attrgetter("highest")
 
@@ -41,7 +41,7 @@ _AGAIN_S = 1.0  # and how long they may take each time
 
 
 @dataclass(slots=True)
-class Found:
+class LookupResult:
     """What a lookup found. `record` None: absent. Tombstones are given as they are."""
 
     view: SetView
@@ -70,15 +70,15 @@ class Found:
         }
 
 
-class Rebuilder(Protocol):
+class CommitForwarder(Protocol):
     """Brings a version's shards to drives that lack them (node.repair.heal)."""
 
-    async def forward(self, found: Found, slots: frozenset[int], *, deadline: float) -> None:
+    async def forward(self, found: LookupResult, slots: frozenset[int], *, deadline: float) -> None:
         """Stage or rebuild the shards of an in-doubt version at `slots` and send its own commit."""
         ...
 
 
-class _Asked(msgspec.Struct):
+class _Responses(msgspec.Struct):
     """The answers of one lookup so far."""
 
     view: SetView
@@ -141,8 +141,8 @@ class Lookup:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
-        self._took = partial(cluster.speeds.note, Work.READ)
-        self.rebuilder: Rebuilder | None = None  # set by compose: heal needs lookup as well
+        self._took = partial(cluster.speeds.note, RequestKind.READ)
+        self.rebuilder: CommitForwarder | None = None  # set by compose: heal needs lookup as well
         self.hedged: Callable[[str], None] = lambda cls: None  # counts them; set by compose
 
     async def find(
@@ -155,13 +155,13 @@ class Lookup:
         fence: bytes = b"",
         resolve: bool = True,
         deadline: float,
-    ) -> Found:
+    ) -> LookupResult:
         """The resolved version of a key; QuorumLost or Undecided (503) when it cannot be known now.
 
         `inline`: collect k inline shards with it. `everywhere`: wait for all reachable members.
         `fence`: raise every answering drive's highest epoch to this epoch first (a conditional writer's fence).
         """
-        asked = _Asked(view, key)
+        asked = _Responses(view, key)
         fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
         queue = self._cluster.reachable(view)
         if self._cluster.reach(view).slots < view.read_quorum:
@@ -201,7 +201,7 @@ class Lookup:
                 self._cluster.check_placement(found.highest, view)
                 return found
             if verdict.outcome is Outcome.ABSENT:
-                found = Found(view, key, None, b"", asked.states, dead=verdict.dead)
+                found = LookupResult(view, key, None, b"", asked.states, dead=verdict.dead)
                 self._cluster.check_placement(found.highest, view)
                 return found
             if verdict.outcome is Outcome.STALE:
@@ -228,28 +228,28 @@ class Lookup:
 
     async def find_plain(
         self, view: SetView, keys: Sequence[bytes], *, deadline: float
-    ) -> dict[bytes, Found]:
+    ) -> dict[bytes, LookupResult]:
         """The versions of many keys, without their data, for one question to each living drive.
 
         Those whose answers leave anything open (too few, undecided, moving) are left out, and are for `find`.
         """
-        asked = {key: _Asked(view, key) for key in keys}
+        asked = {key: _Responses(view, key) for key in keys}
         await self._ask_many(view, asked, self._cluster.living(view), deadline)
         return self._resolved(asked.values())
 
     async def find_many(
         self, view: SetView, keys: Sequence[bytes], *, whole: bool = False, deadline: float
-    ) -> dict[bytes, Found]:
+    ) -> dict[bytes, LookupResult]:
         """The same for a client who waits: R drives are asked, and the others where that leaves anything open.
 
         `whole`: only versions that k drives were seen to hold.
         """
-        asked = {key: _Asked(view, key) for key in keys}
+        asked = {key: _Responses(view, key) for key in keys}
         members, first, promised = self._cluster.reachable(view), 0, 0
         while first < len(members) and promised < view.read_quorum:
             promised += len(members[first].slots)
             first += 1
-        found: dict[bytes, Found] = {}
+        found: dict[bytes, LookupResult] = {}
         for some in (members[:first], members[first:]):
             left = {key: one for key, one in asked.items() if key not in found}
             if left and some:
@@ -262,23 +262,23 @@ class Lookup:
     async def _ask_many(
         self,
         view: SetView,
-        asked: Mapping[bytes, _Asked],
-        members: Sequence[Members],
+        asked: Mapping[bytes, _Responses],
+        members: Sequence[SetMember],
         deadline: float,
         *,
-        without: Without = None,
+        without: SkipNode = None,
     ) -> None:
         questions = [drive_ops.Read(key) for key in asked]
         slots = [slot for member in members for slot in member.slots]
         wanted = dict.fromkeys(slots, questions)
-        told = await ask_slots(self._cluster, view, wanted, deadline=deadline, without=without)
+        told = await call_slots(self._cluster, view, wanted, deadline=deadline, without=without)
         for slot, answers in told.items():
             for one, state in zip(asked.values(), answers, strict=True):
                 one.take([(slot, state)])
 
-    def _resolved(self, every: Iterable[_Asked]) -> dict[bytes, Found]:
+    def _resolved(self, every: Iterable[_Responses]) -> dict[bytes, LookupResult]:
         """Of those whose answers leave nothing open."""
-        found: dict[bytes, Found] = {}
+        found: dict[bytes, LookupResult] = {}
         for asked in every:
             view, key = asked.view, asked.key
             if len(asked.states) < view.read_quorum:
@@ -287,7 +287,7 @@ class Lookup:
             if verdict.outcome is Outcome.VERSION:
                 one = self._found(asked, verdict)
             elif verdict.outcome is Outcome.ABSENT:
-                one = Found(view, key, None, b"", asked.states, dead=verdict.dead)
+                one = LookupResult(view, key, None, b"", asked.states, dead=verdict.dead)
             else:
                 continue
             with contextlib.suppress(PlacementChanged):
@@ -299,7 +299,7 @@ class Lookup:
         self, view: SetView, key: bytes, *, deadline: float
     ) -> dict[int, drive_ops.State]:
         """What R drives or more say of a key, for who needs no verdict on it. QuorumLost."""
-        asked = _Asked(view, key)
+        asked = _Responses(view, key)
         fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
         question, wanted = drive_ops.Read(key), view.read_quorum
         queue = self._cluster.reachable(view)
@@ -320,7 +320,7 @@ class Lookup:
         *,
         inline: bool = False,
         deadline: float,
-    ) -> Found:
+    ) -> LookupResult:
         """The version of a key wherever it lies: at home, or in the previous placement that it may not have left
         yet.
         """
@@ -335,7 +335,7 @@ class Lookup:
 
     async def freeze(
         self, former: SetView, key: bytes, *, inline: bool = False, deadline: float
-    ) -> Found:
+    ) -> LookupResult:
         """What a key's previous placement holds, once no write that began before the change can succeed there any more.
 
         Whoever reads there by the old placement meets the fence, and learns of the new one. QuorumLost.
@@ -350,14 +350,14 @@ class Lookup:
         return found
 
     @staticmethod
-    def _more(queue: list[Members], fan_out: FanOut[str, tuple[bytes, ...] | bytes]) -> bool:
+    def _more(queue: list[SetMember], fan_out: FanOut[str, tuple[bytes, ...] | bytes]) -> bool:
         return bool(queue or fan_out.pending)
 
     async def _ask(
         self,
-        asked: _Asked,
+        asked: _Responses,
         fan_out: FanOut[str, tuple[bytes, ...] | bytes],
-        queue: list[Members],
+        queue: list[SetMember],
         op: bytes,
         wanted: int,
         deadline: float,
@@ -398,7 +398,7 @@ class Lookup:
             if not fan_out.pending:
                 return
             left = deadline - self._clock.monotonic()
-            late_s = self._cluster.speeds.bound_s(Work.READ, fan_out.pending)
+            late_s = self._cluster.speeds.bound_s(RequestKind.READ, fan_out.pending)
             bound = min(left, late_s) if queue else left
             # The quorum is enough to judge; the rest of `wanted` gets the adaptive bound only.
             if len(asked.states) >= view.read_quorum:
@@ -412,7 +412,7 @@ class Lookup:
                 return
 
     @staticmethod
-    def _check_quorum(asked: _Asked) -> None:
+    def _check_quorum(asked: _Responses) -> None:
         view = asked.view
         if len(asked.states) < view.read_quorum:
             raise QuorumLost(
@@ -420,7 +420,7 @@ class Lookup:
                 f"{view.read_quorum} are needed to read"
             )
 
-    async def _ask_silent(self, asked: _Asked, op: drive_ops.DriveOp, deadline: float) -> bool:
+    async def _ask_silent(self, asked: _Responses, op: drive_ops.DriveOp, deadline: float) -> bool:
         """Once more those that did not answer. -> whether there were any.
 
         A busy drive that stays behind its neighbours counts as silent there (node.quorum.member). Asked by
@@ -440,15 +440,15 @@ class Lookup:
     def _send(
         self,
         fan_out: FanOut[str, tuple[bytes, ...] | bytes],
-        member: Members,
+        member: SetMember,
         op: bytes,
         deadline: float,
     ) -> None:
         items = tuple(zip(member.drives, repeat(op)))
         fan_out.add(member.node, self._cluster.verbs_at(member, items, deadline=deadline))
 
-    def _found(self, asked: _Asked, verdict: Verdict) -> Found:
-        return Found(
+    def _found(self, asked: _Responses, verdict: Verdict) -> LookupResult:
+        return LookupResult(
             asked.view,
             asked.key,
             asked.decoded[verdict.epoch],
@@ -460,7 +460,7 @@ class Lookup:
         )
 
     @staticmethod
-    def _readable(found: Found) -> bool:
+    def _readable(found: LookupResult) -> bool:
         record = found.record
         if record is None or record.kind != Kind.OBJECT or not record.inline or not record.size:
             return True
@@ -468,7 +468,7 @@ class Lookup:
 
     async def _ask_slots(
         self,
-        asked: _Asked,
+        asked: _Responses,
         slots: list[int],
         op: drive_ops.DriveOp,
         deadline: float,
@@ -478,14 +478,14 @@ class Lookup:
         """Nobody can answer in their place, so the slow are waited for. `patient`: the silent as well."""
         wanted = dict.fromkeys(slots, (op,))
         without = None if patient else self._cluster.is_silent
-        told = await ask_slots(
+        told = await call_slots(
             self._cluster, asked.view, wanted, deadline=deadline, without=without
         )
         asked.take((slot, reply) for slot, (reply,) in told.items())
 
     async def _try_without_the_late(
         self,
-        asked: _Asked,
+        asked: _Responses,
         verdict: Verdict,
         forwarded: set[bytes],
         resolve: bool,
@@ -501,7 +501,7 @@ class Lookup:
         )
 
     async def resolve(
-        self, asked: _Asked, verdict: Verdict, forwarded: set[bytes], deadline: float
+        self, asked: _Responses, verdict: Verdict, forwarded: set[bytes], deadline: float
     ) -> None:
         """One step towards a decision on `verdict.epoch`; the caller judges again. Undecided if none is possible.
 

@@ -22,28 +22,28 @@ from node.cluster.lock_server import LockServer
 from node.drives.gate import DriveGate, operation_of
 from node.protocol import drive_ops
 from node.quorum import messages
-from node.quorum.epochs import KnownEpochs
+from node.quorum.epochs import EpochCache
 
-LATE_WITH_MANY_S = 1.0  # the same, where it was asked many things in one message
-DECIDED_GATHER_S = 0.02  # how long a member gathers "decided" flags before it tells its drives
-DECIDED_RIDE_S = 0.03  # how long they then wait for a verb to travel with
-DECIDED_GATHER = 256
+BATCH_STRAGGLER_TIMEOUT_S = 1.0  # the same, where it was asked many things in one message
+NOTIFY_BATCH_DELAY_S = 0.02  # how long a member gathers "decided" flags before it tells its drives
+NOTIFY_PIGGYBACK_S = 0.03  # how long they then wait for a verb to travel with
+NOTIFY_BATCH_SIZE = 256
 T = TypeVar("T")
 Replies = tuple[bytes, ...]
 
 # What a drive does at once, without a file: many of a kind travel in one message to it.
-_IN_COMPANY = frozenset(
+_BATCHABLE = frozenset(
     {"Read", "Fence", "Commit", "CommitCopy", "Decided", "Repair", "Repaired", "Enqueue"}
 )
-_NO_VERB = drive_ops.encode(
+_UNKNOWN_OP = drive_ops.encode(
     drive_ops.Failed(drive_ops.DriveFault.BAD_REQUEST, "no verb of a drive")
 )
 
 
-class Member:
+class LocalMember:
     """Answers for this node's drives and its lock server."""
 
-    def __init__(self, gate: DriveGate, locks: LockServer, epochs: KnownEpochs) -> None:
+    def __init__(self, gate: DriveGate, locks: LockServer, epochs: EpochCache) -> None:
         self._gate = gate
         self._locks = locks
         self._epochs = epochs
@@ -67,7 +67,7 @@ class Member:
                 return self._when(answer, partial(self.prepare, ask, deadline=deadline))
             said = encode_lock(answer)
             if type(answer) is not Granted:
-                return _at_once(messages.Prepared(said))
+                return _completed(messages.Prepared(said))
         read = drive_ops.encode(drive_ops.Read(ask.key))
         return self._gate.together(
             [(drive, read) for drive in ask.drives],
@@ -77,7 +77,7 @@ class Member:
         )
 
     def commit(
-        self, ask: messages.CommitAt, lock: LockReply | None = None, *, deadline: float
+        self, ask: messages.CommitRequest, lock: LockReply | None = None, *, deadline: float
     ) -> asyncio.Future[bytes]:
         """With a lock request the drives are asked only where it is granted at once. -> encoded Replies.
 
@@ -90,7 +90,7 @@ class Member:
                 return self._when(answer, partial(self.commit, ask, deadline=deadline))
             said = encode_lock(answer)
             if type(answer) is not Granted:
-                return _at_once(messages.Replies((), said))
+                return _completed(messages.Replies((), said))
         if self._decided_due:
             self._tell_decided()  # drives that are woken anyway
         return self._gate.together(
@@ -125,7 +125,7 @@ class Member:
     ) -> asyncio.Future[T]:
         alike = len({op[1:2] for _, op in items}) == 1  # by their tags
         name = operation_of(items[0][1]) if alike else None
-        if name in _IN_COMPANY and len(dict(items)) < len(items):
+        if name in _BATCHABLE and len(dict(items)) < len(items):
             return self._several(items, made, name, deadline)
         if name is not None:
             return self._gate.together(items, made, operation=name, deadline=deadline)
@@ -163,14 +163,14 @@ class Member:
             for drive, which in places.items()
         ]
         return self._gate.together(
-            calls, apart, operation=name, deadline=deadline, late_s=LATE_WITH_MANY_S
+            calls, apart, operation=name, deadline=deadline, late_s=BATCH_STRAGGLER_TIMEOUT_S
         )
 
     async def _mixed(
         self, items: Sequence[tuple[bytes, bytes]], made: Callable[[Replies], T], deadline: float
     ) -> T:
         """Verbs of several kinds, each under its own policy row."""
-        found = [_NO_VERB] * len(items)
+        found = [_UNKNOWN_OP] * len(items)
         kinds: dict[str, list[int]] = {}
         for index, (_, op) in enumerate(items):
             name = operation_of(op)
@@ -201,17 +201,17 @@ class Member:
         marks = self._decided.setdefault(ask.drives, [])
         marks.append(drive_ops.Mark(ask.key, ask.epoch, ask.missed))
         self._decided_until = max(self._decided_until, deadline)
-        if len(marks) >= DECIDED_GATHER:
+        if len(marks) >= NOTIFY_BATCH_SIZE:
             self._tell_decided()
         elif self._decided_timer is None:
             self._decided_timer = asyncio.get_running_loop().call_later(
-                DECIDED_GATHER_S, self._now_due
+                NOTIFY_BATCH_DELAY_S, self._now_due
             )
 
     def _now_due(self) -> None:
         self._decided_due = True
         self._decided_timer = asyncio.get_running_loop().call_later(
-            DECIDED_RIDE_S, self._tell_decided
+            NOTIFY_PIGGYBACK_S, self._tell_decided
         )
 
     def _tell_decided(self) -> None:
@@ -230,7 +230,7 @@ class Member:
             )
 
 
-def _at_once(answer: messages.Prepared | messages.Replies) -> asyncio.Future[bytes]:
+def _completed(answer: messages.Prepared | messages.Replies) -> asyncio.Future[bytes]:
     future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
     future.set_result(messages.encode(answer))
     return future

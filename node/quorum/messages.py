@@ -26,7 +26,7 @@ class Prepared(msgspec.Struct, array_like=True, frozen=True):
     states: tuple[bytes, ...] = ()
 
 
-class CommitAt(msgspec.Struct, array_like=True, frozen=True):
+class CommitRequest(msgspec.Struct, array_like=True, frozen=True):
     """One commit at these drives: (drive id, framed inline shard or b"").
 
     `lock`: b"" or a locks.messages request; then the drives are asked only where the lock is granted.
@@ -51,7 +51,7 @@ class Finish(msgspec.Struct, array_like=True, frozen=True):
     is_object: bool = False
 
 
-class VerbsAt(msgspec.Struct, array_like=True, frozen=True):
+class DriveOpsRequest(msgspec.Struct, array_like=True, frozen=True):
     """(drive id, encoded verb) each."""
 
     items: tuple[tuple[bytes, bytes], ...]
@@ -64,7 +64,7 @@ class Replies(msgspec.Struct, array_like=True, frozen=True):
     lock: bytes = b""
 
 
-class RepliesInPlace(msgspec.Struct, array_like=True, frozen=True):
+class ZeroCopyReplies(msgspec.Struct, array_like=True, frozen=True):
     """Replies, as views of their message: those to a read may have shards in them."""
 
     replies: tuple[memoryview, ...]
@@ -101,10 +101,10 @@ _encoder = msgspec.msgpack.Encoder()
 encode = _encoder.encode
 decode_prepare = msgspec.msgpack.Decoder(Prepare).decode
 decode_prepared = msgspec.msgpack.Decoder(Prepared).decode
-decode_commit = msgspec.msgpack.Decoder(CommitAt).decode
+decode_commit = msgspec.msgpack.Decoder(CommitRequest).decode
 decode_finish = msgspec.msgpack.Decoder(Finish).decode
-decode_verbs = msgspec.msgpack.Decoder(VerbsAt).decode
+decode_drive_ops = msgspec.msgpack.Decoder(DriveOpsRequest).decode
 decode_replies = msgspec.msgpack.Decoder(Replies).decode
-decode_in_place = msgspec.msgpack.Decoder(RepliesInPlace).decode
+decode_in_place = msgspec.msgpack.Decoder(ZeroCopyReplies).decode
 decode_shard_write = msgspec.msgpack.Decoder(ShardWriteHeader).decode
 decode_shard_read = msgspec.msgpack.Decoder(ShardReadHeader).decode

@@ -26,15 +26,15 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.quorum import messages
-from node.quorum.latencies import Speeds
-from node.quorum.member import Member
+from node.quorum.latencies import LatencyTracker
+from node.quorum.member import LocalMember
 from node.rpc.client import Peers
 from node.rpc.methods import Method
 from node.runtime.ports import Clock
 
 SYSTEM_BUCKET = records.SYSTEM_BUCKET
 DRIVES_ONLINE = "drives_online"  # in heartbeats: a mask of the node's drives, by index
-DRIVES_FILLING = (
+DRIVES_REBUILDING = (
     "drives_filling"  # in heartbeats: likewise, those that were replaced and are being filled
 )
 DRIVES_AVOIDED = (
@@ -47,7 +47,7 @@ _NEWEST = 1 << 62
 
 
 @dataclass(frozen=True, slots=True)
-class Members:
+class SetMember:
     """One node of a set: its slots and their drives, in order."""
 
     node: str
@@ -57,16 +57,16 @@ class Members:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Reach:
+class Reachability:
     """Whom requests of a set can ask, from one change of a node's state to the next."""
 
-    living: tuple[Members, ...]  # in the set's order
-    nearest: tuple[Members, ...]  # the same: this node, its site, the others
+    living: tuple[SetMember, ...]  # in the set's order
+    nearest: tuple[SetMember, ...]  # the same: this node, its site, the others
     slots: int  # of these
     all_lock_servers: tuple[str, ...]
-    lock_servers: tuple[Members, ...]  # the living ones, each with its drives of the set
+    lock_servers: tuple[SetMember, ...]  # the living ones, each with its drives of the set
     can_lock: bool  # they are a majority
-    not_dead: tuple[Members, ...]  # all nodes that may hear what is said one way
+    not_dead: tuple[SetMember, ...]  # all nodes that may hear what is said one way
 
 
 class SetView:
@@ -90,7 +90,7 @@ class SetView:
         self.node_of = tuple(slot.node for slot in erasure_set.slots)
         names = list(dict.fromkeys(self.node_of))
         self.members = tuple(
-            Members(
+            SetMember(
                 name,
                 tuple(i for i, node in enumerate(self.node_of) if node == name),
                 tuple(slot.drive_id for slot in erasure_set.slots if slot.node == name),
@@ -104,7 +104,7 @@ class SetView:
         self.shards = _shards_by_rotation(self.drives_per_node, self.n)
         self.read_quorum = self.n - self.n // 2
         self.moving = topology.former_weights is not None  # keys may lie in a previous placement
-        self.reach: tuple[int, Topology, Reach] | None = None  # kept by Cluster.reach
+        self.reach: tuple[int, Topology, Reachability] | None = None  # kept by Cluster.reach
         sites = [topology.sites.get(node, "") for node in self.node_of]
         self.slots_by_site = tuple(
             frozenset(slot for slot in range(self.n) if sites[slot] == site)
@@ -132,7 +132,7 @@ class Cluster:
     def __init__(
         self,
         topology: Topology,
-        member: Member,
+        member: LocalMember,
         peers: Peers,
         membership: Membership,
         clock: Clock,
@@ -145,7 +145,7 @@ class Cluster:
         self.peers = peers
         self.membership = membership
         self.clock = clock
-        self.speeds = Speeds(clock, lambda node: self.topology.sites.get(node, ""))
+        self.speeds = LatencyTracker(clock, lambda node: self.topology.sites.get(node, ""))
         self.own_drives: Callable[[], int] = lambda: 0  # mask of this node's drives that serve
         self.own_filling: Callable[[], int] = lambda: 0  # of those that are being filled
         self.own_avoided: Callable[[], int] = lambda: 0  # of those that reads prefer others to
@@ -217,21 +217,21 @@ class Cluster:
         mine = self.membership.published(LEVEL)
         return min([mine, *(versions.get(LEVEL, OLDEST) for versions in told)]) >= level
 
-    def reach(self, view: SetView) -> Reach:
+    def reach(self, view: SetView) -> Reachability:
         """As of now."""
         known, changes = view.reach, self.membership.changes
         if known is None or known[0] != changes or known[1] is not self.topology:
             known = view.reach = changes, self.topology, self._reach(view)
         return known[2]
 
-    def _reach(self, view: SetView) -> Reach:
-        def members(nodes: Iterable[str]) -> tuple[Members, ...]:
-            return tuple(view.by_node.get(node) or Members(node, (), ()) for node in nodes)
+    def _reach(self, view: SetView) -> Reachability:
+        def members(nodes: Iterable[str]) -> tuple[SetMember, ...]:
+            return tuple(view.by_node.get(node) or SetMember(node, (), ()) for node in nodes)
 
         alive, is_far = {self.me, *self.membership.alive()}, self.topology.is_far
         living = members(node for node in view.by_node if node in alive)
         lock_servers = members(node for node in self.lock_servers if node in alive)
-        return Reach(
+        return Reachability(
             living=living,
             nearest=tuple(sorted(living, key=lambda m: (m.node != self.me, is_far(m.node)))),
             slots=sum(len(member.slots) for member in living),
@@ -241,11 +241,11 @@ class Cluster:
             not_dead=members(self.not_dead()),
         )
 
-    def living(self, view: SetView) -> list[Members]:
+    def living(self, view: SetView) -> list[SetMember]:
         """Members not known dead, in the set's order."""
         return list(self.reach(view).living)
 
-    def reachable(self, view: SetView) -> list[Members]:
+    def reachable(self, view: SetView) -> list[SetMember]:
         """The living ones in the order to ask them: this node, its site, the others; quiet and slow ones last."""
         found = list(self.reach(view).nearest)
         if last := self._asked_last():
@@ -291,7 +291,7 @@ class Cluster:
 
     def filling(self, view: SetView) -> frozenset[int]:
         """Slots whose drive was replaced and is being filled, as its node's heartbeats say."""
-        return self._masked(view, DRIVES_FILLING, self.own_filling)
+        return self._masked(view, DRIVES_REBUILDING, self.own_filling)
 
     def current(self, view: SetView) -> SetView:
         """The same set as it is now; the one given where its pool was removed meanwhile."""
@@ -341,7 +341,7 @@ class Cluster:
 
     # ---- requests to one member, as futures -----------------------------------------------------
     def prepare(
-        self, member: Members, key: bytes, lock: bytes, *, epochs: bool = True, deadline: float
+        self, member: SetMember, key: bytes, lock: bytes, *, epochs: bool = True, deadline: float
     ) -> asyncio.Future[bytes]:
         """`epochs`: read the highest ones, too. -> an encoded Prepared."""
         ask = messages.Prepare(lock, key, member.drives if epochs else ())
@@ -350,7 +350,7 @@ class Cluster:
         return self.peers.call(member.node, Method.PREPARE, messages.encode(ask), deadline=deadline)
 
     def commit(
-        self, member: Members, ask: messages.CommitAt, *, deadline: float
+        self, member: SetMember, ask: messages.CommitRequest, *, deadline: float
     ) -> asyncio.Future[bytes]:
         """-> encoded Replies."""
         if member.node == self.me:
@@ -358,18 +358,20 @@ class Cluster:
         return self.peers.call(member.node, Method.COMMIT, messages.encode(ask), deadline=deadline)
 
     def verbs_at(
-        self, member: Members, items: tuple[tuple[bytes, bytes], ...], *, deadline: float
+        self, member: SetMember, items: tuple[tuple[bytes, bytes], ...], *, deadline: float
     ) -> asyncio.Future[tuple[bytes, ...] | bytes]:
         if member.node == self.me:
             return self.member.verbs(items, tuple, deadline=deadline)
         return self.peers.call(  # type: ignore[return-value]
             member.node,
             Method.VERBS,
-            messages.encode(messages.VerbsAt(items)),
+            messages.encode(messages.DriveOpsRequest(items)),
             deadline=deadline,
         )
 
-    def finish(self, members: Iterable[Members], word: messages.Finish, *, deadline: float) -> None:
+    def finish(
+        self, members: Iterable[SetMember], word: messages.Finish, *, deadline: float
+    ) -> None:
         """One way to each, with its own drives: the epoch is decided, the lock may go."""
         for member in members:
             ask = msgspec.structs.replace(word, drives=member.drives)

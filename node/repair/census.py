@@ -17,7 +17,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from erasure.stripe import StripeLayout
-from node.buckets.pace import Pace
+from node.buckets.pace import Throttle
 from node.drives.gate import DriveGate
 from node.errors import DeadlineExceeded, HoldfastError, QuorumLost
 from node.limits import CENSUS_PAGE, REPAIR_DEADLINE_S
@@ -25,20 +25,22 @@ from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
 from node.protocol.record import Kind, Record
-from node.quorum.batches import ask_slots
+from node.quorum.batches import call_slots
 from node.quorum.sets import Cluster, SetView
 
-CENSUS_ASK_S = 5.0  # a page of one drive
-CENSUS_CHECKS_AT_ONCE = 8  # shard files of one drive whose size is asked for in one message
-CENSUS_DOUBTS = 20_000  # keys of a set that are looked at twice, because they seemed to lack shards
-CENSUS_SECOND_LOOK_S = 2.0  # after the walk began, at the earliest: what was being written is there
-CENSUS_SHORT_KEPT = 20_000  # keys that lack shards, handed to repair
+SCAN_PAGE_TIMEOUT_S = 5.0  # a page of one drive
+SHARD_CHECK_BATCH = 8  # shard files of one drive whose size is asked for in one message
+MAX_RECHECKED_KEYS = (
+    20_000  # keys of a set that are looked at twice, because they seemed to lack shards
+)
+RECHECK_DELAY_S = 2.0  # after the walk began, at the earliest: what was being written is there
+MAX_DEGRADED_KEYS = 20_000  # keys that lack shards, handed to repair
 _LOST = frozenset({DriveFault.NOT_FOUND, DriveFault.CORRUPT})
 _TIMES_ASKED = 3  # a drive that gave no page in time, for that page
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Short:
+class DegradedKey:
     """A key that lacks shards; `missed` slots lack its version `epoch`, `holders` have it."""
 
     set_index: int
@@ -49,7 +51,7 @@ class Short:
 
 
 @dataclass(slots=True, kw_only=True)
-class SetCensus:
+class SetRedundancy:
     """`by_shards`: number of drives with a whole shard -> number of objects.
 
     `unasked`: those of them that lack nothing but what drives could not be asked for.
@@ -81,11 +83,11 @@ class SetCensus:
 
 
 @dataclass(slots=True)
-class Census:
+class RedundancyReport:
     """`sets` in order; `lacking`: some of the keys that lack shards, for repair."""
 
-    sets: list[SetCensus] = field(default_factory=list)
-    lacking: list[Short] = field(default_factory=list)
+    sets: list[SetRedundancy] = field(default_factory=list)
+    lacking: list[DegradedKey] = field(default_factory=list)
     began_s: float = 0.0
     finished_s: float = 0.0
 
@@ -117,7 +119,7 @@ class Census:
 
 
 @dataclass(frozen=True, slots=True)
-class _Seen:
+class _ScannedKey:
     """One key as it was counted."""
 
     key: bytes
@@ -129,35 +131,35 @@ class _Seen:
 
 
 @dataclass(slots=True)
-class Walk:
+class ScanProgress:
     """One census under way."""
 
-    census: Census
+    census: RedundancyReport
     began: float  # monotonic
     expected: int  # keys, at the most, as far as this node's drives know
     keys: int = 0
     at: int = 0  # the set that is walked
     after: bytes = b""
-    doubts: list[_Seen] = field(default_factory=list)
+    doubts: list[_ScannedKey] = field(default_factory=list)
     set_began: float = 0.0
     views: tuple[SetView, ...] = ()  # those that there were when it began
 
 
-class CensusTaker:
+class RedundancyScanner:
     """Counts: at once for whoever waits (`take`), or in the background, in turns (`request`, `run_once`)."""
 
-    def __init__(self, cluster: Cluster, gate: DriveGate, pace: Pace) -> None:
+    def __init__(self, cluster: Cluster, gate: DriveGate, pace: Throttle) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._gate = gate
         self._pace = pace
         self._wanted = False
-        self.walk: Walk | None = None
-        self.last: Census | None = None
+        self.walk: ScanProgress | None = None
+        self.last: RedundancyReport | None = None
         self.problem = ""  # why the background census makes no progress
 
     # ---- taking one -----------------------------------------------------------------------------
-    async def take(self, *, deadline: float) -> Census:
+    async def take(self, *, deadline: float) -> RedundancyReport:
         """One of its own, begun now. QuorumLost when too few drives answer; DeadlineExceeded."""
         walk = self._begin()
         while not await self._step(walk):
@@ -176,7 +178,7 @@ class CensusTaker:
     def running(self) -> bool:
         return self._wanted or self.walk is not None
 
-    async def run_once(self, until: float) -> Census | None:
+    async def run_once(self, until: float) -> RedundancyReport | None:
         """Goes on with the background census up to `until`; -> it, when it has just been finished."""
         if self.walk is None:
             if not self._wanted:
@@ -198,12 +200,12 @@ class CensusTaker:
             await self._pace.rest(self._clock.monotonic() - began)
         return None
 
-    def _begin(self) -> Walk:
-        census = Census(began_s=self._clock.now())
+    def _begin(self) -> ScanProgress:
+        census = RedundancyReport(began_s=self._clock.now())
         for view in self._cluster.views:
-            census.sets.append(SetCensus(index=view.index, n=view.n, k=view.geometry.k))
+            census.sets.append(SetRedundancy(index=view.index, n=view.n, k=view.geometry.k))
         now = self._clock.monotonic()
-        return Walk(census, now, self._expected(), set_began=now, views=self._cluster.views)
+        return ScanProgress(census, now, self._expected(), set_began=now, views=self._cluster.views)
 
     def _expected(self) -> int:
         """An upper bound of the keys: what the fullest drive of each set estimates."""
@@ -215,7 +217,7 @@ class CensusTaker:
         return sum(most.values())
 
     # ---- one page -------------------------------------------------------------------------------
-    async def _step(self, walk: Walk) -> bool:
+    async def _step(self, walk: ScanProgress) -> bool:
         """A page of the set that is under way; -> whether that was the end of the last set."""
         view, census = self._cluster.current(walk.views[walk.at]), walk.census.sets[walk.at]
         pages = await self._pages(view, walk.after)
@@ -224,7 +226,7 @@ class CensusTaker:
         )
         for seen in await self._looked_at(view, pages, horizon):
             walk.keys += 1
-            if (_missed(view, seen) or seen.silent) and len(walk.doubts) < CENSUS_DOUBTS:
+            if (_missed(view, seen) or seen.silent) and len(walk.doubts) < MAX_RECHECKED_KEYS:
                 walk.doubts.append(seen)
             else:
                 _count(view, walk, seen)
@@ -266,17 +268,17 @@ class CensusTaker:
     async def _asked(
         self, view: SetView, slots: Iterable[int], ask: drive_ops.Entries
     ) -> dict[int, drive_ops.RawPage]:
-        found = await ask_slots(
+        found = await call_slots(
             self._cluster,
             view,
             dict.fromkeys(slots, (ask,)),
-            deadline=self._clock.monotonic() + CENSUS_ASK_S,
+            deadline=self._clock.monotonic() + SCAN_PAGE_TIMEOUT_S,
         )
         return {s: a[0] for s, a in found.items() if isinstance(a[0], drive_ops.RawPage)}
 
     async def _looked_at(
         self, view: SetView, pages: Mapping[int, drive_ops.RawPage], horizon: bytes | None
-    ) -> list[_Seen]:
+    ) -> list[_ScannedKey]:
         """Each key up to `horizon` with the slots that hold its newest version, all its files included."""
         held: dict[bytes, dict[int, drive_ops.RawEntry]] = {}
         for listed, slots in _grouped(pages):
@@ -308,7 +310,7 @@ class CensusTaker:
             floored = frozenset[int]()
             if kind == Kind.TOMBSTONE:
                 floored = frozenset(slot for slot, page in pages.items() if epoch <= page.floor)
-            found.append(_Seen(key, kind, epoch, holders, floored, silent))
+            found.append(_ScannedKey(key, kind, epoch, holders, floored, silent))
         return found
 
     async def _lost_files(
@@ -320,9 +322,9 @@ class CensusTaker:
         while any(files.values()):
             batch: dict[int, list[tuple[bytes, drive_ops.ShardCheck]]] = {}
             for slot, waiting in files.items():
-                batch[slot] = waiting[:CENSUS_CHECKS_AT_ONCE]
-                files[slot] = waiting[CENSUS_CHECKS_AT_ONCE:]
-            answers = await ask_slots(
+                batch[slot] = waiting[:SHARD_CHECK_BATCH]
+                files[slot] = waiting[SHARD_CHECK_BATCH:]
+            answers = await call_slots(
                 self._cluster,
                 view,
                 {slot: [check for _, check in checks] for slot, checks in batch.items() if checks},
@@ -338,25 +340,25 @@ class CensusTaker:
         return lost, late
 
     # ---- what looked short ----------------------------------------------------------------------
-    async def _second_look(self, view: SetView, walk: Walk) -> None:
+    async def _second_look(self, view: SetView, walk: ScanProgress) -> None:
         """Counts what seemed to lack shards, as it is a little later."""
         doubts, walk.doubts = walk.doubts, []
-        wait_s = walk.set_began + CENSUS_SECOND_LOOK_S - self._clock.monotonic()
+        wait_s = walk.set_began + RECHECK_DELAY_S - self._clock.monotonic()
         if doubts and wait_s > 0:
             await self._clock.sleep(wait_s)
         for begin in range(0, len(doubts), CENSUS_PAGE):
             for seen in await self._again(view, doubts[begin : begin + CENSUS_PAGE]):
                 _count(view, walk, seen)
 
-    async def _again(self, view: SetView, doubts: list[_Seen]) -> list[_Seen]:
+    async def _again(self, view: SetView, doubts: list[_ScannedKey]) -> list[_ScannedKey]:
         reads = [drive_ops.Read(seen.key) for seen in doubts]
-        answers = await ask_slots(
+        answers = await call_slots(
             self._cluster,
             view,
             dict.fromkeys(range(view.n), reads),
             deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
         )
-        found: list[_Seen] = []
+        found: list[_ScannedKey] = []
         files: dict[int, list[tuple[bytes, drive_ops.ShardCheck]]] = {}
         for at, seen in enumerate(doubts):
             replies = {slot: given[at] for slot, given in answers.items()}
@@ -374,7 +376,7 @@ class CensusTaker:
             holders = frozenset(s for s, e in newest.items() if e.epoch == epoch and not e.bare)
             floored = frozenset(slot for slot, s in states.items() if epoch <= s.floor)
             silent = frozenset(range(view.n)) - states.keys() - rotten
-            found.append(_Seen(seen.key, record.kind, epoch, holders, floored, silent))
+            found.append(_ScannedKey(seen.key, record.kind, epoch, holders, floored, silent))
             for slot in holders:
                 checks = ((seen.key, check) for check in _files_of(record))
                 files.setdefault(slot, []).extend(checks)
@@ -424,7 +426,7 @@ def _names(view: SetView, slots: Iterable[int]) -> list[str]:
     return [f"{view.slots[slot].node}{view.slots[slot].path}" for slot in slots]
 
 
-def _missed(view: SetView, seen: _Seen) -> frozenset[int]:
+def _missed(view: SetView, seen: _ScannedKey) -> frozenset[int]:
     """Slots that are known to lack the version. A tombstone that was let go is none that is missing."""
     there = seen.holders | seen.silent
     if seen.kind == Kind.TOMBSTONE:
@@ -432,7 +434,7 @@ def _missed(view: SetView, seen: _Seen) -> frozenset[int]:
     return frozenset(range(view.n)) - there
 
 
-def _count(view: SetView, walk: Walk, seen: _Seen) -> None:
+def _count(view: SetView, walk: ScanProgress, seen: _ScannedKey) -> None:
     census = walk.census.sets[walk.at]
     missed = _missed(view, seen)
     census.silent.update(_names(view, seen.silent))
@@ -445,9 +447,9 @@ def _count(view: SetView, walk: Walk, seen: _Seen) -> None:
         census.unasked[len(seen.holders)] += bool(seen.silent) and not missed
         bucket = seen.key.partition(b"\0")[0].decode(errors="replace")
         census.unreadable += view.n - len(missed) < view.geometry_for(bucket).k
-    if missed and len(walk.census.lacking) < CENSUS_SHORT_KEPT:
+    if missed and len(walk.census.lacking) < MAX_DEGRADED_KEYS:
         walk.census.lacking.append(
-            Short(
+            DegradedKey(
                 set_index=view.index,
                 key=seen.key,
                 epoch=seen.epoch,

@@ -26,12 +26,12 @@ from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import StandingKind
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
-from node.repair.heal import Healer
-from node.repair.pending import turn_of
+from node.repair.heal import KeyRepairer
+from node.repair.pending import rank_of
 
 COLLECT_PAGE = 256  # tombstones of a set that a node lets go in one turn
 COLLECT_WAITING = 4096  # that were seen everywhere and have not gone yet
-COLLECT_PATIENCE_S = 3600.0  # how long the repair queue may keep them waiting
+COLLECT_MAX_DEFER_S = 3600.0  # how long the repair queue may keep them waiting
 
 Tombstone = tuple[bytes, bytes]  # key, epoch
 
@@ -49,7 +49,7 @@ class CollectObserver(Protocol):
 
 
 @dataclass(slots=True)
-class _Turn:
+class _SetProgress:
     """Where the walk over one set is, and what was seen everywhere, by when it may go.
 
     Each walk goes over another drive of ours: a turn that broke off leaves tombstones on some drives alone.
@@ -60,14 +60,14 @@ class _Turn:
     ripe: dict[Tombstone, float] = field(default_factory=dict)
 
 
-class Collector:
+class TombstoneCollector:
     """Collects the tombstones whose turn falls to this node."""
 
     def __init__(
         self,
         cluster: Cluster,
         gate: DriveGate,
-        healer: Healer,
+        healer: KeyRepairer,
         observer: CollectObserver,
         busy: Callable[[], bool],
     ) -> None:
@@ -79,7 +79,7 @@ class Collector:
         self._observer = observer
         self._busy = busy
         self._busy_since: float | None = None
-        self._turns: dict[int, _Turn] = {}
+        self._turns: dict[int, _SetProgress] = {}
         self.collected = 0
 
     async def run_once(self) -> None:
@@ -89,7 +89,7 @@ class Collector:
             self._busy_since = None
         elif self._busy_since is None:
             self._busy_since = now
-        waits = self._busy_since is not None and now < self._busy_since + COLLECT_PATIENCE_S
+        waits = self._busy_since is not None and now < self._busy_since + COLLECT_MAX_DEFER_S
         depth = 0
         problem: HoldfastError | None = None
         for view in self._cluster.views:
@@ -102,7 +102,7 @@ class Collector:
             raise problem
 
     async def _set(self, view: SetView, *, waits: bool) -> int:
-        turn = self._turns.setdefault(view.index, _Turn())
+        turn = self._turns.setdefault(view.index, _SetProgress())
         page = await self._candidates(view, turn)
         if page is None:
             return 0
@@ -117,7 +117,9 @@ class Collector:
             turn.ripe.update(dict.fromkeys(await self._whole(view, mine), ripe_at))
         return page.depth
 
-    def _mine(self, view: SetView, turn: _Turn, page: drive_ops.TombstonePage) -> list[Tombstone]:
+    def _mine(
+        self, view: SetView, turn: _SetProgress, page: drive_ops.TombstonePage
+    ) -> list[Tombstone]:
         names = [member.node for member in view.members]
         stray_s = self._clock.now() - COLLECT_STRAY_S
         mine = [
@@ -125,7 +127,7 @@ class Collector:
             for key, epoch, since_s in page.entries
             if (key, epoch) not in turn.ripe
             and not self._hides_more(view, key)
-            and (since_s < stray_s or turn_of(key, self._cluster.me, names) == 0)
+            and (since_s < stray_s or rank_of(key, self._cluster.me, names) == 0)
         ]
         return mine[: max(COLLECT_WAITING - len(turn.ripe), 0)]
 
@@ -137,7 +139,9 @@ class Collector:
         # Uploads have their home by the object's name, which is not worth finding out here.
         return bucket == SYSTEM_BUCKET or self._cluster.view(bucket, name).index == view.index
 
-    async def _candidates(self, view: SetView, turn: _Turn) -> drive_ops.TombstonePage | None:
+    async def _candidates(
+        self, view: SetView, turn: _SetProgress
+    ) -> drive_ops.TombstonePage | None:
         """From one drive of our own: what may go is on all of them, or nearly all."""
         drives = [
             drive.drive_id
@@ -187,7 +191,7 @@ class Collector:
             deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
         )
 
-    async def _let_go(self, view: SetView, turn: _Turn) -> None:
+    async def _let_go(self, view: SetView, turn: _SetProgress) -> None:
         now = self._clock.monotonic()
         due = [tombstone for tombstone, ripe_at in turn.ripe.items() if ripe_at <= now][
             :COLLECT_PAGE

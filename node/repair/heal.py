@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from erasure.frame import verified
 from erasure.stripe import StripeLayout
-from node.buckets.pace import Pace
+from node.buckets.pace import Throttle
 from node.buckets.pause import PauseSwitch
 from node.drives.gate import DriveGate
 from node.errors import DataCorrupt, HoldfastError, QuorumLost
@@ -28,8 +28,8 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol.record import Kind, Part, Record
 from node.protocol.register import Repaired
-from node.quorum.batches import Without, ask_slots
-from node.quorum.lookup import Found, Lookup
+from node.quorum.batches import SkipNode, call_slots
+from node.quorum.lookup import Lookup, LookupResult
 from node.quorum.sets import Cluster, SetView
 from node.runtime.arena import Arena, Share
 from node.shards import stripes
@@ -37,13 +37,13 @@ from node.shards.decode import StripeReader
 from node.shards.staging import Row, ShardWriters, Stripe
 from node.shards.streams import ShardSources
 
-HEAL_TOGETHER_BESIDE = 2  # while clients are served, whom a longer burst would keep waiting
-HEAL_TOGETHER_BYTES = 4 * MIB  # of their objects; larger ones are repaired one by one
-HEAL_TOGETHER_S = 5.0  # a step without answers for so long, and they are, too
+BUSY_REPAIR_GROUP_KEYS = 2  # while clients are served, whom a longer burst would keep waiting
+REPAIR_GROUP_BYTES = 4 * MIB  # of their objects; larger ones are repaired one by one
+REPAIR_GROUP_TIMEOUT_S = 5.0  # a step without answers for so long, and they are, too
 
 
 @dataclass(frozen=True, slots=True)
-class Lack:
+class RepairTask:
     """A key, and the slots of its set that lack its version."""
 
     view: SetView
@@ -52,7 +52,7 @@ class Lack:
 
 
 @dataclass(frozen=True, slots=True)
-class Healed:
+class RepairResult:
     """Slots that have the version now, and those that still lack it."""
 
     whole: frozenset[int]
@@ -61,7 +61,7 @@ class Healed:
     unreachable: frozenset[int] = frozenset()  # of `lacking`: their nodes are dead
 
 
-class Healer:
+class KeyRepairer:
     """Rebuilds shards."""
 
     def __init__(
@@ -80,7 +80,7 @@ class Healer:
         self._arena = arena
 
     # ---- what the lookup needs ------------------------------------------------------------------
-    async def forward(self, found: Found, slots: frozenset[int], *, deadline: float) -> None:
+    async def forward(self, found: LookupResult, slots: frozenset[int], *, deadline: float) -> None:
         """Sends an in-doubt version's own commit to `slots`; drives judge it as ever."""
         record = found.record
         assert record is not None
@@ -111,7 +111,7 @@ class Healer:
         adopted: Collection[int] | None = None,
         bare: bool = False,
         deadline: float,
-    ) -> Healed:
+    ) -> RepairResult:
         """Brings the resolved version of `key` to the slots of `missed` that lack it or its data.
 
         A version that nobody holds any more needs nothing. `adopted`: the drives at `missed` have lost their
@@ -134,28 +134,28 @@ class Healer:
 
     async def repair_all(
         self,
-        lacks: Sequence[Lack],
-        pace: Pace,
+        lacks: Sequence[RepairTask],
+        pace: Throttle,
         pause: PauseSwitch,
         *,
         adopted: Collection[int] | None = None,
         bare: bool = False,
         at_once: int,
         until: float,
-    ) -> dict[bytes, Healed | HoldfastError]:
+    ) -> dict[bytes, RepairResult | HoldfastError]:
         """`repair` of each, or why not.
 
         Those whose turn had not come at `until` (monotonic), or when repair was paused, are left out.
 
         What is small and resolved goes together, for one message to each node and step; the rest one by one.
         """
-        done: dict[bytes, Healed | HoldfastError] = {}
+        done: dict[bytes, RepairResult | HoldfastError] = {}
 
-        async def together(piece: Sequence[Lack]) -> None:
+        async def together(piece: Sequence[RepairTask]) -> None:
             view, missed = piece[0].view, piece[0].missed
             done.update(await self._together(view, [lack.key for lack in piece], missed, adopted))
 
-        async def alone(lack: Lack) -> None:
+        async def alone(lack: RepairTask) -> None:
             deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
             try:
                 done[lack.key] = await self.repair(
@@ -169,10 +169,10 @@ class Healer:
             except HoldfastError as error:
                 done[lack.key] = error
 
-        alike: dict[tuple[int, frozenset[int]], list[Lack]] = {}
+        alike: dict[tuple[int, frozenset[int]], list[RepairTask]] = {}
         for lack in lacks:
             alike.setdefault((lack.view.index, lack.missed), []).append(lack)
-        most = HEAL_TOGETHER_BESIDE if pace.busy() else HEAL_TOGETHER
+        most = BUSY_REPAIR_GROUP_KEYS if pace.busy() else HEAL_TOGETHER
         size = min(most, -(-len(lacks) // at_once))
         pieces = [
             some[at : at + size] for some in alike.values() for at in range(0, len(some), size)
@@ -188,10 +188,10 @@ class Healer:
         keys: Sequence[bytes],
         missed: Collection[int],
         adopted: Collection[int] | None,
-    ) -> dict[bytes, Healed]:
+    ) -> dict[bytes, RepairResult]:
         """Of those of `keys` that can be repaired like this."""
-        soon = self._clock.monotonic() + HEAL_TOGETHER_S
-        plans: list[tuple[Found, dict[int, drive_ops.DriveOp]]] = []
+        soon = self._clock.monotonic() + REPAIR_GROUP_TIMEOUT_S
+        plans: list[tuple[LookupResult, dict[int, drive_ops.DriveOp]]] = []
         plain = await self._lookup.find_plain(view, keys, deadline=soon)
         for found in await self._with_shards(view, plain, missed, soon):
             with contextlib.suppress(HoldfastError):  # by itself it has more ways to succeed
@@ -201,9 +201,9 @@ class Healer:
             for slot, op in plan.items():
                 wanted.setdefault(slot, []).append(op)
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        told = await ask_slots(self._cluster, view, wanted, deadline=deadline)
+        told = await call_slots(self._cluster, view, wanted, deadline=deadline)
         answers = {slot: iter(replies) for slot, replies in told.items()}
-        done: dict[bytes, Healed] = {}
+        done: dict[bytes, RepairResult] = {}
         for found, plan in plans:
             mine = {slot: next(answers[slot]) for slot in plan if slot in answers}
             healed = done[found.key] = self._healed(found, missed, plan, mine)
@@ -214,14 +214,14 @@ class Healer:
     async def _with_shards(
         self,
         view: SetView,
-        plain: Mapping[bytes, Found],
+        plain: Mapping[bytes, LookupResult],
         missed: Collection[int],
         deadline: float,
-    ) -> list[Found]:
-        """Those that need no data, and up to HEAL_TOGETHER_BYTES of small objects with k shards of others."""
-        ready: list[Found] = []
-        fetched: list[tuple[Found, list[int]]] = []
-        room = HEAL_TOGETHER_BYTES
+    ) -> list[LookupResult]:
+        """Those that need no data, and up to REPAIR_GROUP_BYTES of small objects with k shards of others."""
+        ready: list[LookupResult] = []
+        fetched: list[tuple[LookupResult, list[int]]] = []
+        room = REPAIR_GROUP_BYTES
         near = [s for m in self._cluster.reachable(view) for s in m.slots if s not in missed]
         for found in plain.values():
             record = found.record
@@ -234,7 +234,7 @@ class Healer:
         for found, slots in fetched:
             for slot in slots:
                 wanted.setdefault(slot, []).append(drive_ops.Read(found.key, True))
-        told = await ask_slots(self._cluster, view, wanted, deadline=deadline) if wanted else {}
+        told = await call_slots(self._cluster, view, wanted, deadline=deadline) if wanted else {}
         answers = {slot: iter(replies) for slot, replies in told.items()}
         for found, slots in fetched:
             for slot in slots:
@@ -249,7 +249,7 @@ class Healer:
 
     def _plan(
         self,
-        found: Found,
+        found: LookupResult,
         missed: Collection[int],
         adopted: Collection[int] | None,
         *,
@@ -281,16 +281,18 @@ class Healer:
 
     def _healed(
         self,
-        found: Found,
+        found: LookupResult,
         missed: Collection[int],
         plan: Mapping[int, drive_ops.DriveOp],
         answers: Mapping[int, drive_ops.Reply],
-    ) -> Healed:
+    ) -> RepairResult:
         """What came of a plan."""
         everyone = frozenset(missed)
         if found.record is None:
             kept = frozenset(s for s, reply in answers.items() if isinstance(reply, drive_ops.Done))
-            return Healed(kept, everyone - kept) if plan else Healed(everyone, frozenset())
+            return (
+                RepairResult(kept, everyone - kept) if plan else RepairResult(everyone, frozenset())
+            )
         whole: set[int] = set()
         below: set[int] = set()
         for slot, reply in answers.items():
@@ -299,10 +301,10 @@ class Healer:
                 (below if refused else whole).add(slot)
         lacking = everyone - whole - below
         living = {slot for m in self._cluster.living(found.view) for slot in m.slots}
-        return Healed(frozenset(whole), lacking, frozenset(below), lacking - living)
+        return RepairResult(frozenset(whole), lacking, frozenset(below), lacking - living)
 
     @staticmethod
-    def _gone(found: Found, slot: int) -> bool:
+    def _gone(found: LookupResult, slot: int) -> bool:
         """A tombstone at or below the floor of a drive that holds nothing is as good as collected there."""
         assert found.record is not None
         state = found.answers.get(slot)
@@ -313,7 +315,7 @@ class Healer:
             and state.floor >= found.record.epoch
         )
 
-    def _decide(self, found: Found) -> None:
+    def _decide(self, found: LookupResult) -> None:
         """Tells the holders what was judged: older versions may go, dead ones must."""
         record = found.record
         if record is not None:
@@ -338,18 +340,18 @@ class Healer:
                 deadline=self._clock.monotonic() + BUFFER_WAIT_S,
             )
 
-    async def look(self, view: SetView, key: bytes, *, deadline: float) -> Found:
+    async def look(self, view: SetView, key: bytes, *, deadline: float) -> LookupResult:
         """The resolved version as all reachable members have it, with its inline shards."""
         return await self._lookup.find(view, key, inline=True, everywhere=True, deadline=deadline)
 
-    async def resolve(self, view: SetView, key: bytes, *, deadline: float) -> Found:
+    async def resolve(self, view: SetView, key: bytes, *, deadline: float) -> LookupResult:
         """Looks the key up everywhere, resolving what is in doubt, and spreads the verdict."""
         found = await self._lookup.find(view, key, everywhere=True, deadline=deadline)
         self._decide(found)
         return found
 
     @staticmethod
-    def inline_shards(found: Found, slots: Iterable[int]) -> dict[int, bytes]:
+    def inline_shards(found: LookupResult, slots: Iterable[int]) -> dict[int, bytes]:
         """The framed shards that belong at `slots`; {} where the version has no inline data. QuorumLost."""
         record = found.record
         assert record is not None
@@ -372,7 +374,9 @@ class Healer:
         return {slot: frames[shard] for slot, shard in wanted.items()}
 
     # ---- shard files ----------------------------------------------------------------------------
-    async def _bring(self, found: Found, slots: Iterable[int], holders: set[int]) -> set[int]:
+    async def _bring(
+        self, found: LookupResult, slots: Iterable[int], holders: set[int]
+    ) -> set[int]:
         """Rebuilds every part's shard files at `slots`; -> the slots that have them all now."""
         record, whole = found.record, set(slots)
         assert record is not None
@@ -467,11 +471,11 @@ class Healer:
         wanted: Mapping[int, drive_ops.DriveOp],
         deadline: float,
         *,
-        without: Without = None,
+        without: SkipNode = None,
     ) -> dict[int, drive_ops.Reply]:
-        """Each slot its verb; the answers that came. `without`: see ask_slots."""
+        """Each slot its verb; the answers that came. `without`: see call_slots."""
         one_each = {slot: (op,) for slot, op in wanted.items()}
-        told = await ask_slots(self._cluster, view, one_each, deadline=deadline, without=without)
+        told = await call_slots(self._cluster, view, one_each, deadline=deadline, without=without)
         return {slot: reply for slot, (reply,) in told.items()}
 
 
@@ -482,7 +486,7 @@ def _has_files(record: Record | None) -> bool:
     return not record.inline and bool(record.parts)
 
 
-def _is_tidy(found: Found, healed: Healed) -> bool:
+def _is_tidy(found: LookupResult, healed: RepairResult) -> bool:
     """Whether its drives need not be told anything: each has this version alone, as a decided one."""
     if found.record is None or found.dead:
         return not found.dead
@@ -492,7 +496,7 @@ def _is_tidy(found: Found, healed: Healed) -> bool:
 
 
 def _promised(
-    found: Found, missed: set[int], adopted: Collection[int] | None, sound: frozenset[int]
+    found: LookupResult, missed: set[int], adopted: Collection[int] | None, sound: frozenset[int]
 ) -> bytes:
     """The highest epoch of the others, for a drive that has lost its own. So few answers: b"", or QuorumLost.
 

@@ -20,15 +20,15 @@ from node.protocol.record import Part, Record
 from node.quorum.commit import ShardsMissing
 from node.quorum.lookup import Lookup
 from node.quorum.sets import Cluster, SetView
-from node.repair.heal import Healer
+from node.repair.heal import KeyRepairer
 
 StoredPart = tuple[bytes, Part]  # the catalog key of its record
 
 
-class PartMender:
+class PartRepairer:
     """Commits what refers to parts that were stored apart."""
 
-    def __init__(self, cluster: Cluster, lookup: Lookup, healer: Healer) -> None:
+    def __init__(self, cluster: Cluster, lookup: Lookup, healer: KeyRepairer) -> None:
         self._clock = cluster.clock
         self._lookup = lookup
         self._healer = healer

@@ -19,11 +19,11 @@ from node.protocol import drive_ops
 from node.quorum.sets import Cluster, SetView
 
 REPAIR_PAGE = 1000
-RESOLVE_TURN_S = 10.0  # what each node in the queue gets before the next one tries
+TAKEOVER_DELAY_S = 10.0  # what each node in the queue gets before the next one tries
 
 
 @dataclass(frozen=True, slots=True)
-class _Outlook:
+class _Candidates:
     """Of the entries that miss the same slots: the nodes that can help, and for how long those to be helped are there.
 
     `there_s` None: none of them is. `able`: in the set's order.
@@ -33,7 +33,7 @@ class _Outlook:
     there_s: float | None
 
 
-class Line:
+class WorkAssignment:
     """Who works on what is pending of a set, as things stood when a page of it was read.
 
     Queues grow to millions of entries, and nearly all of them miss the same few slots.
@@ -44,15 +44,15 @@ class Line:
         self._view = view
         self._alive = frozenset(member.node for member in cluster.living(view))
         self._filling = cluster.filling(view)
-        self._outlooks: dict[tuple[int, ...], _Outlook] = {}
+        self._outlooks: dict[tuple[int, ...], _Candidates] = {}
 
-    def outlook(self, missed: tuple[int, ...]) -> _Outlook:
+    def outlook(self, missed: tuple[int, ...]) -> _Candidates:
         known = self._outlooks.get(missed)
         if known is None:
             known = self._outlooks[missed] = self._look(missed)
         return known
 
-    def _look(self, missed: tuple[int, ...]) -> _Outlook:
+    def _look(self, missed: tuple[int, ...]) -> _Candidates:
         view, me, membership = self._view, self._cluster.me, self._cluster.membership
         # A drive that is being filled gets all it lacks by that; what it misses meanwhile waits for the end.
         lacking = set(missed) - self._filling
@@ -63,11 +63,11 @@ class Line:
             if member.node in self._alive and not lacking.issuperset(member.slots)
         )
         since_s = [membership.state(node).since_s for node in there - {me}]
-        return _Outlook(able, min(since_s, default=math.inf) if there else None)
+        return _Candidates(able, min(since_s, default=math.inf) if there else None)
 
 
 @dataclass(frozen=True, slots=True)
-class Page:
+class QueuePage:
     """One drive's entries; `cursor` b"": there are no more behind them."""
 
     drive_id: bytes
@@ -75,10 +75,10 @@ class Page:
     entries: tuple[drive_ops.PendingEntry, ...]
     depth: int
     cursor: bytes
-    line: Line
+    line: WorkAssignment
 
 
-class Pending:
+class PendingQueue:
     """Reads the queues: in-doubt writes (`writes`) or repair entries."""
 
     def __init__(self, cluster: Cluster, gate: DriveGate, *, writes: bool) -> None:
@@ -88,7 +88,7 @@ class Pending:
         self._writes = writes
         self.last_error = ""
 
-    async def first(self) -> list[Page]:
+    async def first(self) -> list[QueuePage]:
         """The first page of each drive that serves, asked for at the same moment."""
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         op = self._verb(b"")
@@ -111,7 +111,7 @@ class Pending:
                 self.last_error = f"{reply.fault} {reply.detail}"
         return pages
 
-    async def after(self, page: Page) -> Page | None:
+    async def after(self, page: QueuePage) -> QueuePage | None:
         """The page behind one; None at the end, or when the drive fails."""
         if not page.cursor:
             return None
@@ -128,17 +128,19 @@ class Pending:
     def _verb(self, after: bytes) -> drive_ops.Pending:
         return drive_ops.Pending(after, REPAIR_PAGE, writes=self._writes, repairs=not self._writes)
 
-    def _page(self, drive_id: bytes, view: SetView, page: drive_ops.PendingPage) -> Page:
+    def _page(self, drive_id: bytes, view: SetView, page: drive_ops.PendingPage) -> QueuePage:
         depth = page.depth_in_doubt if self._writes else page.depth_repair
         cursor = page.entries[-1].key if page.more and page.entries else b""
-        return Page(drive_id, view, page.entries, depth, cursor, Line(self._cluster, view))
+        return QueuePage(
+            drive_id, view, page.entries, depth, cursor, WorkAssignment(self._cluster, view)
+        )
 
     def age_s(self, entry: drive_ops.PendingEntry) -> float:
         """By the wall clock. An entry of the future is as old as can be: the clock was set back since."""
         age_s = self._clock.now() - entry.since_s
         return age_s if age_s >= 0 else REPAIR_DEADLINE_S
 
-    def is_due(self, page: Page, entry: drive_ops.PendingEntry, after_s: float = 0.0) -> bool:
+    def is_due(self, page: QueuePage, entry: drive_ops.PendingEntry, after_s: float = 0.0) -> bool:
         """Whether it is for this node to work on an entry now, which is left alone for `after_s` at first.
 
         Those before it in the queue have their time first. It counts from when something could be done: entries grow
@@ -148,13 +150,13 @@ class Pending:
         if entry.decided and outlook.there_s is None:
             return False  # nobody is there to be repaired
         age_s = self.age_s(entry)
-        wait_s = RESOLVE_TURN_S * turn_of(entry.key, self._cluster.me, outlook.able)
+        wait_s = TAKEOVER_DELAY_S * rank_of(entry.key, self._cluster.me, outlook.able)
         if wait_s and outlook.there_s is not None:
             age_s = min(age_s, outlook.there_s)
         return age_s >= after_s + wait_s
 
 
-def turn_of(key: bytes, me: str, nodes: Collection[str]) -> int:
+def rank_of(key: bytes, me: str, nodes: Collection[str]) -> int:
     """My place among `nodes` for this key; behind them all where I am none of them."""
     order = sorted(nodes, key=lambda node: _rank(key, node))
     return order.index(me) if me in order else len(order)

@@ -4,7 +4,7 @@ Theory of operation. Something happened (a repair, a drive that was filled, a no
 the last census worth nothing. The first living node of the list then takes a new one as soon as the queues have
 run dry and every drive is there. What it finds short goes into the repair queue of the drives that hold it,
 and so on, until a census finds nothing: repair ends on a count of shards, never on the absence of errors.
-The share of the time that goes into censuses is bounded by PROOF_REST_FACTOR.
+The share of the time that goes into censuses is bounded by SCAN_INTERVAL_FACTOR.
 """
 
 from __future__ import annotations
@@ -15,30 +15,32 @@ from typing import Protocol
 from node.limits import CENSUS_PAGE, REPAIR_DEADLINE_S
 from node.observe.log import Log
 from node.protocol import drive_ops
-from node.quorum.batches import ask_slots
+from node.quorum.batches import call_slots
 from node.quorum.sets import Cluster
-from node.repair.census import Census, CensusTaker, Short
-from node.repair.queue import Repairs
+from node.repair.census import DegradedKey, RedundancyReport, RedundancyScanner
+from node.repair.queue import RepairQueue
 
-PROOF_PAUSE_S = 15.0  # between two censuses that prove repair
-PROOF_REST_FACTOR = 9.0  # and so many times what the last one took: a tenth of the time at the most
-PROOF_QUEUE_AGE_S = 10.0  # repair has caught up when nothing in its queue is older
+MIN_SCAN_INTERVAL_S = 15.0  # between two censuses that prove repair
+SCAN_INTERVAL_FACTOR = (
+    9.0  # and so many times what the last one took: a tenth of the time at the most
+)
+CAUGHT_UP_AGE_S = 10.0  # repair has caught up when nothing in its queue is older
 
 
-class ProofObserver(Protocol):
+class CompletionObserver(Protocol):
     def census_failures(self, n: int) -> None: ...
 
 
-class Proof:
+class CompletionCheck:
     """One node's part in it."""
 
     def __init__(
         self,
         cluster: Cluster,
-        census: CensusTaker,
-        repairs: Repairs,
+        census: RedundancyScanner,
+        repairs: RepairQueue,
         filling: Callable[[], bool],
-        observer: ProofObserver,
+        observer: CompletionObserver,
         log: Log,
     ) -> None:
         """`filling`: whether any node is known to fill a drive."""
@@ -80,13 +82,15 @@ class Proof:
             and not self._repairs.pause.paused
             and not self._filling()
             and not self._census.running
-            and (not status.queue or status.oldest_s < PROOF_QUEUE_AGE_S)
+            and (not status.queue or status.oldest_s < CAUGHT_UP_AGE_S)
             and self._clock.monotonic() >= self._not_before
         )
 
-    async def _judge(self, census: Census) -> None:
+    async def _judge(self, census: RedundancyReport) -> None:
         took_s = census.finished_s - census.began_s
-        self._not_before = self._clock.monotonic() + max(PROOF_PAUSE_S, took_s * PROOF_REST_FACTOR)
+        self._not_before = self._clock.monotonic() + max(
+            MIN_SCAN_INTERVAL_S, took_s * SCAN_INTERVAL_FACTOR
+        )
         if census.whole:
             self._log.info("a census found every object whole", objects=census.objects)
             return
@@ -102,7 +106,7 @@ class Proof:
         for begin in range(0, len(census.lacking), CENSUS_PAGE):
             await self._enqueue(census.lacking[begin : begin + CENSUS_PAGE])
 
-    async def _enqueue(self, lacking: list[Short]) -> None:
+    async def _enqueue(self, lacking: list[DegradedKey]) -> None:
         for view in self._cluster.views:
             wanted: dict[int, list[drive_ops.DriveOp]] = {}
             for short in lacking:
@@ -112,4 +116,4 @@ class Proof:
                         wanted.setdefault(slot, []).append(entry)
             if wanted:
                 deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-                await ask_slots(self._cluster, view, wanted, deadline=deadline)
+                await call_slots(self._cluster, view, wanted, deadline=deadline)

@@ -17,9 +17,9 @@ from typing import Protocol
 
 from node import limits
 from node.buckets.documents import DocumentConflict
-from node.buckets.pace import Pace
+from node.buckets.pace import Throttle
 from node.buckets.pause import PauseSwitch
-from node.buckets.registry import Buckets, write_renewed
+from node.buckets.registry import BucketRegistry, write_renewed
 from node.drives.gate import DriveGate
 from node.errors import HoldfastError
 from node.limits import HEAL_TOGETHER, REPAIR_AT_ONCE, REPAIR_DEADLINE_S, REPAIR_TURN_S
@@ -28,19 +28,19 @@ from node.observe.log import Log
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
-from node.quorum.coordinator import Writer
+from node.quorum.coordinator import Coordinator
 from node.quorum.sets import Cluster, SetView
-from node.repair.heal import Healed, Healer, Lack
-from node.repair.pending import Page, Pending
+from node.repair.heal import KeyRepairer, RepairResult, RepairTask
+from node.repair.pending import PendingQueue, QueuePage
 from node.runtime.ports import Clock
 
 # so long at least what could not be repaired stands behind all that was not tried,
-REPAIR_AGAIN_S = 10.0
-REPAIR_AGAIN_MOST_S = 3600.0  # and at most
-SETBACKS_KEPT = 65_536  # objects that could not be repaired, of which a node knows since when
+REPAIR_BACKOFF_S = 10.0
+MAX_REPAIR_BACKOFF_S = 3600.0  # and at most
+MAX_BACKOFF_ENTRIES = 65_536  # objects that could not be repaired, of which a node knows since when
 
 # So many of the most urgent entries are worked on before the next ones.
-_TOGETHER = REPAIR_AT_ONCE * HEAL_TOGETHER
+_STEP_ENTRIES = REPAIR_AT_ONCE * HEAL_TOGETHER
 
 
 class RepairObserver(Protocol):
@@ -67,7 +67,7 @@ class RepairStatus:
     last_error: str = ""
 
 
-class _Setbacks:
+class _RetryBackoff:
     """Objects that could not be repaired. Each waits for as long as it has been failing, behind all others.
 
     Or those of which too many shards are lost would keep a node from those that it can save.
@@ -81,7 +81,7 @@ class _Setbacks:
         now = self._clock.monotonic()
         since, _ = self._failing.pop(key, (now, now))
         self._failing[key] = (since, now)
-        if len(self._failing) > SETBACKS_KEPT:
+        if len(self._failing) > MAX_BACKOFF_ENTRIES:
             del self._failing[next(iter(self._failing))]
 
     def forget(self, key: bytes) -> None:
@@ -91,12 +91,12 @@ class _Setbacks:
         if key not in self._failing:
             return False
         since, last = self._failing[key]
-        wait_s = min(max(last - since, REPAIR_AGAIN_S), REPAIR_AGAIN_MOST_S)
+        wait_s = min(max(last - since, REPAIR_BACKOFF_S), MAX_REPAIR_BACKOFF_S)
         return self._clock.monotonic() < last + wait_s
 
 
 @dataclass(frozen=True, slots=True)
-class Work:
+class DueRepair:
     """`waits`: it failed lately. `margin`: shards that the object may still lose."""
 
     waits: bool
@@ -106,24 +106,24 @@ class Work:
     entry: drive_ops.PendingEntry
 
 
-class Repairs:
+class RepairQueue:
     """One node's share of the repair work."""
 
     def __init__(
         self,
         cluster: Cluster,
         gate: DriveGate,
-        healer: Healer,
-        writer: Writer,
-        buckets: Buckets,
+        healer: KeyRepairer,
+        writer: Coordinator,
+        buckets: BucketRegistry,
         observer: RepairObserver,
         log: Log,
         pause: PauseSwitch,
-        pace: Pace,
+        pace: Throttle,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
-        self._pending = Pending(cluster, gate, writes=False)
+        self._pending = PendingQueue(cluster, gate, writes=False)
         self._healer = healer
         self._writer = writer
         self._buckets = buckets
@@ -132,7 +132,7 @@ class Repairs:
         self._pace = pace
         self.pause = pause
         self.status = RepairStatus()
-        self._setbacks = _Setbacks(self._clock)
+        self._setbacks = _RetryBackoff(self._clock)
 
     async def round(self, until: float | None = None) -> bool:
         """Works through the queues of this node's drives, up to `until`; -> whether anything was done."""
@@ -142,20 +142,20 @@ class Repairs:
         try:
             work = await self.due()
             done = False
-            for begin in range(0, len(work), _TOGETHER):
+            for begin in range(0, len(work), _STEP_ENTRIES):
                 if self.pause.paused:
                     break
-                done |= await self._heal(work[begin : begin + _TOGETHER], until)
+                done |= await self._heal(work[begin : begin + _STEP_ENTRIES], until)
         finally:
             self.status.working = False
         return done
 
-    async def due(self) -> list[Work]:
+    async def due(self) -> list[DueRepair]:
         """What is due of this node's queues, the smallest margin first; REPAIR_BATCH of it at the most."""
         depth, oldest_s = 0, 0.0
-        found: dict[bytes, Work] = {}
+        found: dict[bytes, DueRepair] = {}
         for first in await self._pending.first():
-            page: Page | None = first
+            page: QueuePage | None = first
             online = self._cluster.online(first.view)
             while page is not None:
                 depth = max(depth, page.depth)
@@ -164,7 +164,7 @@ class Repairs:
                     if entry.key not in found and self._pending.is_due(page, entry):
                         margin = _margin(page.view, entry, online)
                         waits = self._setbacks.waits(entry.key)
-                        found[entry.key] = Work(waits, margin, entry.since_s, page.view, entry)
+                        found[entry.key] = DueRepair(waits, margin, entry.since_s, page.view, entry)
                 if self.pause.paused:
                     break  # a page says how deep the queue is; to read all of it each time would cost clients
                 if len(found) > 2 * limits.REPAIR_BATCH:
@@ -174,13 +174,13 @@ class Repairs:
         self._observer.repair_queue(depth, self.status.oldest_s)
         return list(_most_urgent(found).values())
 
-    async def _heal(self, work: Sequence[Work], until: float) -> bool:
+    async def _heal(self, work: Sequence[DueRepair], until: float) -> bool:
         """-> whether anything was done."""
         lacks = []
         for one in work:
             missed = frozenset(one.entry.missed) - self._cluster.filling(one.view)
             if missed:
-                lacks.append(Lack(one.view, one.entry.key, missed))
+                lacks.append(RepairTask(one.view, one.entry.key, missed))
         healed = await self._healer.repair_all(
             lacks, self._pace, self.pause, at_once=REPAIR_AT_ONCE, until=until
         )
@@ -197,8 +197,8 @@ class Repairs:
 
     async def _note(
         self,
-        work: Work,
-        outcome: Healed | HoldfastError,
+        work: DueRepair,
+        outcome: RepairResult | HoldfastError,
         mended: dict[int, list[drive_ops.DriveOp]],
     ) -> bool:
         """Counts what came of one entry, and adds what its drives may forget; -> whether anything was done."""
@@ -273,13 +273,13 @@ def _margin(view: SetView, entry: drive_ops.PendingEntry, online: frozenset[int]
     return len(online.difference(entry.missed)) - view.geometry_for(bucket).k
 
 
-def _most_urgent(found: dict[bytes, Work]) -> dict[bytes, Work]:
+def _most_urgent(found: dict[bytes, DueRepair]) -> dict[bytes, DueRepair]:
     """The REPAIR_BATCH with the smallest margins, in that order; of equal ones the oldest first.
 
     What failed lately comes behind all that did not.
     """
 
-    def urgency(item: tuple[bytes, Work]) -> tuple[bool, int, float]:
+    def urgency(item: tuple[bytes, DueRepair]) -> tuple[bool, int, float]:
         return item[1].waits, item[1].margin, item[1].since_s
 
     urgent = heapq.nsmallest(limits.REPAIR_BATCH, found.items(), key=urgency)

@@ -26,7 +26,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from node.buckets.pace import Pace
+from node.buckets.pace import Throttle
 from node.buckets.pause import PauseSwitch
 from node.drives.gate import DriveGate, DriveState, LocalDrive
 from node.errors import HoldfastError, QuorumLost
@@ -34,17 +34,17 @@ from node.limits import CENSUS_PAGE, FILL_LACKING, REPAIR_DEADLINE_S
 from node.observe.log import Log
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
-from node.quorum.batches import ask_slots
+from node.quorum.batches import call_slots
 from node.quorum.sets import Cluster, SetView
 from node.repair import survivors
-from node.repair.heal import Healed, Healer, Lack, promises_needed
+from node.repair.heal import KeyRepairer, RepairResult, RepairTask, promises_needed
 
-FILL_AT_ONCE = 4  # keys brought to a replaced drive beside each other
-FILL_TURN_S = 50.0
+REBUILD_CONCURRENCY = 4  # keys brought to a replaced drive beside each other
+REBUILD_RUN_S = 50.0
 
 
 @dataclass(slots=True)
-class Walk:
+class RebuildProgress:
     """How far the filling of one drive is. `problem`: why it does not get on."""
 
     drive: str
@@ -57,17 +57,17 @@ class Walk:
     problem: str = ""
 
 
-class Rebuilder:
+class DriveRebuilder:
     """Fills this node's replaced drives, one after the other."""
 
     def __init__(
         self,
         cluster: Cluster,
         gate: DriveGate,
-        healer: Healer,
+        healer: KeyRepairer,
         log: Log,
         pause: PauseSwitch,
-        pace: Pace,
+        pace: Throttle,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -76,12 +76,12 @@ class Rebuilder:
         self._log = log
         self._pause = pause
         self._pace = pace
-        self.walks: dict[bytes, Walk] = {}
+        self.walks: dict[bytes, RebuildProgress] = {}
         self._filled: set[bytes] = set()  # what the next drive check will say, too
 
     async def run_once(self) -> None:
-        """Works on every drive that is being filled, FILL_TURN_S in all at the most."""
-        until = self._clock.monotonic() + FILL_TURN_S
+        """Works on every drive that is being filled, REBUILD_RUN_S in all at the most."""
+        until = self._clock.monotonic() + REBUILD_RUN_S
         for drive in self._gate.local_drives():
             view = self._cluster.view_of_drive(drive.drive_id)
             if view is None or not self._lacks(drive):
@@ -90,7 +90,9 @@ class Rebuilder:
             walk = self.walks.get(drive.drive_id)
             if walk is None:
                 now = self._clock.monotonic()
-                walk = self.walks[drive.drive_id] = Walk(drive.path, now, self._expected(view))
+                walk = self.walks[drive.drive_id] = RebuildProgress(
+                    drive.path, now, self._expected(view)
+                )
                 self._log.info("filling a replaced drive", drive=drive.path)
             try:
                 await self._fill(view, drive.drive_id, walk, until)
@@ -113,7 +115,9 @@ class Rebuilder:
         drives = (d for d in self._gate.local_drives() if d.drive_id in view.drive_of)
         return max((d.usage.keys_estimate for d in drives if d.usage is not None), default=0)
 
-    async def _fill(self, view: SetView, drive_id: bytes, walk: Walk, until: float) -> None:
+    async def _fill(
+        self, view: SetView, drive_id: bytes, walk: RebuildProgress, until: float
+    ) -> None:
         """Goes on with one drive up to `until`; QuorumLost when too few others take part."""
         slot = view.drive_of.index(drive_id)
         adopted = await self._adopt(view, slot)
@@ -147,14 +151,19 @@ class Rebuilder:
         ]
         for begin in range(0, len(wanted), CENSUS_PAGE):
             page = wanted[begin : begin + CENSUS_PAGE]
-            told = await ask_slots(self._cluster, view, {slot: page}, deadline=self._deadline())
+            told = await call_slots(self._cluster, view, {slot: page}, deadline=self._deadline())
             if [type(reply) for reply in told.get(slot, [])] != [drive_ops.Done] * len(page):
                 raise QuorumLost("the replaced drive does not take the bucket fences")
         return adopted
 
     # ---- keys ---------------------------------------------------------------------------------------
     async def _walk(
-        self, view: SetView, slot: int, adopted: Collection[int], walk: Walk, until: float
+        self,
+        view: SetView,
+        slot: int,
+        adopted: Collection[int],
+        walk: RebuildProgress,
+        until: float,
     ) -> bool:
         """-> whether the walk has come to its end."""
         while self._clock.monotonic() < until and not self._pause.paused and not _is_full(walk):
@@ -197,20 +206,20 @@ class Rebuilder:
         slot: int,
         adopted: Collection[int],
         keys: Sequence[bytes],
-        walk: Walk,
+        walk: RebuildProgress,
         until: float,
         *,
         bare: bool = False,
     ) -> int:
         """-> how many were tried, from the first on; what failed is in `walk.lacking`. `bare`: see Healer.repair."""
-        lacks = [Lack(view, key, frozenset((slot,))) for key in keys]
+        lacks = [RepairTask(view, key, frozenset((slot,))) for key in keys]
         healed = await self._healer.repair_all(
             lacks,
             self._pace,
             self._pause,
             adopted=adopted,
             bare=bare,
-            at_once=FILL_AT_ONCE,
+            at_once=REBUILD_CONCURRENCY,
             until=until,
         )
         for key, outcome in healed.items():
@@ -221,7 +230,12 @@ class Rebuilder:
         return next((at for at, key in enumerate(keys) if key not in healed), len(keys))
 
     async def _try_again(
-        self, view: SetView, slot: int, adopted: Collection[int], walk: Walk, until: float
+        self,
+        view: SetView,
+        slot: int,
+        adopted: Collection[int],
+        walk: RebuildProgress,
+        until: float,
     ) -> None:
         if not walk.lacking or self._pause.paused:
             return
@@ -243,7 +257,7 @@ class Rebuilder:
             raise QuorumLost(f"{len(walk.lacking)} keys cannot be brought, as {name}: {reason}")
 
     async def _end(
-        self, drive_id: bytes, walk: Walk, adopted: Mapping[int, drive_ops.Promised]
+        self, drive_id: bytes, walk: RebuildProgress, adopted: Mapping[int, drive_ops.Promised]
     ) -> None:
         floor = max((promised.floor for promised in adopted.values()), default=ep.ZERO)
         await self._gate.ask(drive_id, drive_ops.Filled(floor), deadline=self._deadline())
@@ -255,12 +269,12 @@ class Rebuilder:
         return self._clock.monotonic() + REPAIR_DEADLINE_S
 
 
-def _is_full(walk: Walk) -> bool:
+def _is_full(walk: RebuildProgress) -> bool:
     """Whether so many keys are lacking that they come first."""
     return len(walk.lacking) >= FILL_LACKING
 
 
-def _why_not(outcome: Healed | HoldfastError) -> str:
+def _why_not(outcome: RepairResult | HoldfastError) -> str:
     """Why a key was not brought; "" when it is there."""
     if isinstance(outcome, HoldfastError):
         return f"{type(outcome).__name__}: {outcome}"

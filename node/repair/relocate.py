@@ -12,7 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from erasure.geometry import Geometry
-from node.buckets.registry import Buckets, write_renewed
+from node.buckets.registry import BucketRegistry, write_renewed
 from node.errors import HoldfastError, NoSuchBucket, TargetFailed
 from node.limits import SYNC_BUDGET_S
 from node.model.conditions import Occupied, vacant
@@ -20,14 +20,14 @@ from node.model.encryption import SEALS
 from node.model.objects import Reading
 from node.protocol import record as records
 from node.protocol.record import Kind, Part, Record
-from node.quorum.coordinator import Writer
-from node.quorum.lookup import Found, Lookup
+from node.quorum.coordinator import Coordinator
+from node.quorum.lookup import Lookup, LookupResult
 from node.quorum.sets import Cluster, SetView
 from node.shards.bodies import ReadingBody
 from node.shards.inline import inline_bytes
 from node.shards.reader import MemoryReading, ObjectReading
 from node.shards.streams import ShardSources
-from node.shards.writer import Intake, Stored
+from node.shards.writer import BodyWriter, StoredBody
 
 _UPLOAD_PARTS = records.catalog_key(records.SYSTEM_BUCKET, "part/")
 
@@ -37,7 +37,7 @@ class _Copy:
     """The parts of a version as they lie in its new home, not committed yet."""
 
     parts: list[Part] = field(default_factory=list)
-    stored: list[Stored] = field(default_factory=list)  # of the parts that have data
+    stored: list[StoredBody] = field(default_factory=list)  # of the parts that have data
 
     def shards(self, n: int) -> dict[int, bytes]:
         """The inline shards by slot."""
@@ -56,10 +56,10 @@ class Relocator:
         self,
         cluster: Cluster,
         lookup: Lookup,
-        writer: Writer,
-        intake: Intake,
+        writer: Coordinator,
+        intake: BodyWriter,
         sources: ShardSources,
-        buckets: Buckets,
+        buckets: BucketRegistry,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -130,7 +130,7 @@ class Relocator:
         return record.size
 
     async def _copied(
-        self, found: Found, home: SetView, geometry: Geometry, turned: int, deadline: float
+        self, found: LookupResult, home: SetView, geometry: Geometry, turned: int, deadline: float
     ) -> _Copy:
         """Each part of the version, durable in `home` or ready to travel with the commit."""
         record, copy = found.record, _Copy()

@@ -21,7 +21,7 @@ from node.runtime.ports import Clock
 REMEDY = "restore its current contents, or accept it as it is with `holdfast drive accept`"
 
 
-class Renewer:
+class RollbackRecovery:
     """Starts the rebuild of this node's rolled-back drives."""
 
     def __init__(

@@ -18,8 +18,8 @@ from node.errors import HoldfastError
 from node.limits import REPAIR_AT_ONCE, RESOLVE_AFTER_S
 from node.protocol import drive_ops
 from node.quorum.sets import Cluster, SetView
-from node.repair.heal import Healer
-from node.repair.pending import Page, Pending
+from node.repair.heal import KeyRepairer
+from node.repair.pending import PendingQueue, QueuePage
 
 RESOLVE_DEADLINE_S = 10.0  # of one key
 
@@ -49,10 +49,10 @@ class Resolver:
     """One node's share of resolving."""
 
     def __init__(
-        self, cluster: Cluster, gate: DriveGate, healer: Healer, observer: ResolverObserver
+        self, cluster: Cluster, gate: DriveGate, healer: KeyRepairer, observer: ResolverObserver
     ) -> None:
         self._clock = cluster.clock
-        self._pending = Pending(cluster, gate, writes=True)
+        self._pending = PendingQueue(cluster, gate, writes=True)
         self._healer = healer
         self._observer = observer
         self.status = ResolverStatus()
@@ -79,7 +79,7 @@ class Resolver:
         self.status.undecided, self.status.oldest_s = depth, oldest_s if depth else 0.0
         self._observer.undecided(depth, self.status.oldest_s)
 
-    def _due(self, page: Page, entry: drive_ops.PendingEntry) -> bool:
+    def _due(self, page: QueuePage, entry: drive_ops.PendingEntry) -> bool:
         if self._pending.age_s(entry) < RESOLVE_AFTER_S:
             return False  # most of them: their coordinators are at work
         return self._pending.is_due(page, entry, RESOLVE_AFTER_S)

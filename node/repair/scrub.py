@@ -17,7 +17,7 @@ from typing import Protocol
 
 import msgspec
 
-from node.buckets.pace import Pace
+from node.buckets.pace import Throttle
 from node.drives.gate import DriveGate, DriveState, LocalDrive
 from node.errors import DriveFailed, HoldfastError
 from node.limits import MIB, REPAIR_DEADLINE_S, SCRUB_EVERY_S
@@ -31,7 +31,7 @@ SCRUB_CHUNK_BYTES = 4 * MIB  # verified in one go
 SCRUB_PAGE_KEYS = 100
 SCRUB_PAGE_PAUSE_S = 0.05  # after a page of rows, however few bytes it was
 SCRUB_MARK_S = 5.0  # how often the progress is kept
-SCRUB_TURN_S = 30.0
+SCRUB_RUN_S = 30.0
 
 _set = msgspec.structs.replace
 
@@ -47,7 +47,7 @@ class ScrubObserver(Protocol):
 
 
 @dataclass(slots=True)
-class _Pass:
+class _ScrubPass:
     """A drive that is being scrubbed in this turn."""
 
     drive: LocalDrive
@@ -66,7 +66,7 @@ class Scrubber:
     """Scrubs this node's drives."""
 
     def __init__(
-        self, cluster: Cluster, gate: DriveGate, pace: Pace, observer: ScrubObserver, log: Log
+        self, cluster: Cluster, gate: DriveGate, pace: Throttle, observer: ScrubObserver, log: Log
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -88,7 +88,7 @@ class Scrubber:
         self._asked = {drive.drive_id for drive in self._gate.local_drives() if drive.drive_id}
 
     async def run_once(self) -> None:
-        """Works on every drive whose pass is due or under way, SCRUB_TURN_S at the most."""
+        """Works on every drive whose pass is due or under way, SCRUB_RUN_S at the most."""
         now = self._clock.monotonic()
         passes = []
         for drive in self._gate.local_drives():
@@ -104,7 +104,7 @@ class Scrubber:
                 continue
             state = self.states.setdefault(drive.drive_id, usage.scrub)
             slot = view.drive_of.index(drive.drive_id)
-            each = _Pass(drive, view, slot, state, now + SCRUB_TURN_S, now)
+            each = _ScrubPass(drive, view, slot, state, now + SCRUB_RUN_S, now)
             if drive.drive_id in self._asked:
                 self._asked.discard(drive.drive_id)
                 self._hurried.add(drive.drive_id)
@@ -122,7 +122,7 @@ class Scrubber:
             elif outcome is not None:
                 raise outcome
 
-    async def _begins(self, each: _Pass) -> bool:
+    async def _begins(self, each: _ScrubPass) -> bool:
         """Whether a pass is due. A drive that was never scrubbed counts as verified when it was taken in."""
         now, state = self._clock.now(), each.state
         if not state.finished_s:
@@ -133,12 +133,12 @@ class Scrubber:
         await self._begin(each)
         return True
 
-    async def _begin(self, each: _Pass) -> None:
+    async def _begin(self, each: _ScrubPass) -> None:
         fresh = ScrubState(started_s=self._clock.now(), finished_s=each.state.finished_s)
         await self._keep(each, fresh)
         self._log.info("a scrub begins", drive=each.place)
 
-    async def _keep(self, each: _Pass, state: ScrubState) -> None:
+    async def _keep(self, each: _ScrubPass, state: ScrubState) -> None:
         each.state = self.states[each.drive.drive_id] = state
         each.marked_at = self._clock.monotonic()
         await self._gate.ask(
@@ -147,7 +147,7 @@ class Scrubber:
             deadline=each.marked_at + REPAIR_DEADLINE_S,
         )
 
-    async def _walk(self, each: _Pass) -> None:
+    async def _walk(self, each: _ScrubPass) -> None:
         while self._clock.monotonic() < each.until:
             ask = drive_ops.Scrub(
                 each.state.after,
@@ -180,14 +180,14 @@ class Scrubber:
                 await self._keep(each, state)
         await self._keep(each, each.state)
 
-    async def _end(self, each: _Pass, state: ScrubState) -> None:
+    async def _end(self, each: _ScrubPass, state: ScrubState) -> None:
         now = self._clock.now()
         self._hurried.discard(each.drive.drive_id)
         await self._keep(each, _set(state, started_s=0.0, finished_s=now))
         self._observer.scrubbed(each.drive.path, now)
         self._log.info("a scrub is over", drive=each.place, keys=state.keys, faults=state.faults)
 
-    async def _files(self, each: _Pass, page: drive_ops.ScrubPage) -> tuple[int, int] | None:
+    async def _files(self, each: _ScrubPass, page: drive_ops.ScrubPage) -> tuple[int, int] | None:
         """-> (faults of the page, bytes read of its files); None when the turn is over in the middle of them."""
         drive_id = each.drive.drive_id
         left = self._left.pop(drive_id, None)
@@ -215,7 +215,7 @@ class Scrubber:
         return faults, total
 
     async def _file(
-        self, each: _Pass, data_id: bytes, size: int, block: int
+        self, each: _ScrubPass, data_id: bytes, size: int, block: int
     ) -> tuple[str, int, int]:
         """-> (what is wrong with a shard file, "" when nothing is; bytes read; the block to go on at, or 0)."""
         read = 0
@@ -238,16 +238,16 @@ class Scrubber:
             if not block or self._clock.monotonic() >= each.until:
                 return "", read, block
 
-    async def _held(self, each: _Pass, key: bytes, epoch: bytes) -> bool:
+    async def _held(self, each: _ScrubPass, key: bytes, epoch: bytes) -> bool:
         """Whether the version is there still: its file may have gone with it while it was looked for."""
         state = await self._ask(each, drive_ops.Read(key))
         return isinstance(state, drive_ops.State) and any(e.epoch == epoch for e in state.entries)
 
-    async def _ask(self, each: _Pass, op: drive_ops.DriveOp) -> drive_ops.Reply:
+    async def _ask(self, each: _ScrubPass, op: drive_ops.DriveOp) -> drive_ops.Reply:
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         return await self._gate.ask(each.drive.drive_id, op, deadline=deadline)
 
-    async def _paced(self, each: _Pass, size_bytes: int, began: float) -> None:
+    async def _paced(self, each: _ScrubPass, size_bytes: int, began: float) -> None:
         self._observer.scrub_read(each.drive.path, size_bytes)
         took_s = self._clock.monotonic() - began
         await self._pace.rest(took_s)
@@ -257,7 +257,7 @@ class Scrubber:
         if left_s > 0:
             await self._clock.sleep(left_s)
 
-    def _report(self, each: _Pass, key: bytes, epoch: bytes, reason: str) -> None:
+    def _report(self, each: _ScrubPass, key: bytes, epoch: bytes, reason: str) -> None:
         """Counted, and queued for repair on the drives of the set, so that no single one's loss forgets it."""
         self._observer.scrub_fault(reason)
         if reason != "missing":

@@ -19,7 +19,7 @@ from node.limits import REPAIR_DEADLINE_S
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Kind
-from node.quorum.batches import ask_slots
+from node.quorum.batches import call_slots
 from node.quorum.sets import Cluster, SetView
 from node.repair.heal import promises_needed
 
@@ -34,7 +34,7 @@ async def resolve_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[b
     sound = frozenset(range(view.n)) - cluster.filling(view)
     reads = [drive_ops.Read(key) for key in keys]
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
-    answers = await ask_slots(cluster, view, dict.fromkeys(sound, reads), deadline=deadline)
+    answers = await call_slots(cluster, view, dict.fromkeys(sound, reads), deadline=deadline)
     if answers.keys() != sound:
         return 0
     wanted: dict[int, list[drive_ops.DriveOp]] = {}
@@ -53,7 +53,7 @@ async def resolve_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[b
             if stands:
                 break  # what is older goes with the word
     if wanted:
-        await ask_slots(cluster, view, wanted, deadline=deadline)
+        await call_slots(cluster, view, wanted, deadline=deadline)
     return dropped
 
 

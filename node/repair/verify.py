@@ -8,12 +8,12 @@ from node.errors import QuorumLost
 from node.limits import REPAIR_DEADLINE_S
 from node.protocol import drive_ops
 from node.protocol.record import Part
-from node.quorum.batches import ask_slots
-from node.quorum.lookup import Found
+from node.quorum.batches import call_slots
+from node.quorum.lookup import LookupResult
 from node.quorum.sets import Cluster
 
 
-async def verify_shards(cluster: Cluster, found: Found, bucket: str) -> None:
+async def verify_shards(cluster: Cluster, found: LookupResult, bucket: str) -> None:
     """Raises QuorumLost unless as many shards pass their checksums as a write to `bucket` needs.
 
     Damaged shards are queued for repair. `found` was looked up on all drives, with its inline shards.
@@ -33,7 +33,7 @@ async def verify_shards(cluster: Cluster, found: Found, bucket: str) -> None:
             raise QuorumLost(f"{len(intact)} of its new shards are verified, {needed} are needed")
 
 
-async def _check(cluster: Cluster, found: Found, part: Part) -> tuple[set[int], set[int]]:
+async def _check(cluster: Cluster, found: LookupResult, part: Part) -> tuple[set[int], set[int]]:
     """Returns the slots whose shard is intact, and those whose shard is damaged or missing."""
     record, view = found.record, found.view
     assert record is not None
@@ -46,7 +46,7 @@ async def _check(cluster: Cluster, found: Found, part: Part) -> tuple[set[int], 
     layout = StripeLayout(part.size, record.k, part.stripe_bytes)
     check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes, deep=True)
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
-    answers = await ask_slots(
+    answers = await call_slots(
         cluster, view, dict.fromkeys(found.holders, (check,)), deadline=deadline
     )
     intact = {slot for slot, (reply,) in answers.items() if isinstance(reply, drive_ops.Count)}

@@ -10,7 +10,7 @@ from node.model.checksums import Digest, new_digest, text_of
 from node.model.objects import BodyResult, Reading
 
 
-class _Digested:
+class _HashingBody:
     """MD5, and the checksums that were asked for."""
 
     checksum = ""  # nobody sent one with it
@@ -33,7 +33,7 @@ class _Digested:
         return BodyResult(md5_hex=self._md5.hexdigest(), checksums=checksums)
 
 
-class BytesBody(_Digested):
+class BytesBody(_HashingBody):
     """node.model.objects.Body over bytes."""
 
     def __init__(self, data: bytes) -> None:
@@ -49,7 +49,7 @@ class BytesBody(_Digested):
         return take
 
 
-class ReadingBody(_Digested):
+class ReadingBody(_HashingBody):
     """node.model.objects.Body over an object that is being read."""
 
     def __init__(self, reading: Reading) -> None:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from erasure import frame
 from node.errors import QuorumLost
-from node.quorum.lookup import Found, Lookup
+from node.quorum.lookup import Lookup, LookupResult
 from node.shards import stripes
 from node.shards.decode import ReadRepair, check_recoverable
 
 
 async def inline_bytes(
     lookup: Lookup,
-    found: Found,
+    found: LookupResult,
     read_repair: ReadRepair = lambda slot, reason: None,
     *,
     deadline: float,
@@ -35,7 +35,7 @@ async def inline_bytes(
             raise QuorumLost(f"the object cannot be read now: {error}") from error
 
 
-def _joined(found: Found, read_repair: ReadRepair) -> bytes:
+def _joined(found: LookupResult, read_repair: ReadRepair) -> bytes:
     record = found.record
     assert record is not None and record.inline
     if not record.size:

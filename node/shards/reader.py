@@ -24,7 +24,7 @@ from node.errors import HoldfastError
 from node.limits import MIB, SHARD_READER_LAG_S, SHARD_READER_PATIENCE_S, SLOW_ROW_S
 from node.model.objects import MemoryCredit
 from node.protocol.record import Part, Record
-from node.quorum.lookup import Found
+from node.quorum.lookup import LookupResult
 from node.shards.decode import ReadRepair, StripeReader
 from node.shards.streams import Frames, ShardSources
 
@@ -54,7 +54,7 @@ def slices(record: Record, start: int, end: int) -> list[PartSlice]:
     return found
 
 
-class _Unbounded:
+class _UnlimitedCredit:
     """The credit of readers that are not clients: a copy, say, has its own place."""
 
     def borrow(self, nbytes: int, recall: object) -> bool:
@@ -64,7 +64,7 @@ class _Unbounded:
         return None
 
 
-class _Pace:
+class _ClientSpeed:
     """How quickly the client takes what it is given."""
 
     def __init__(self) -> None:
@@ -90,7 +90,12 @@ class ObjectReading:
     """node.model.objects.Reading over shard files."""
 
     def __init__(
-        self, sources: ShardSources, found: Found, start: int, end: int, read_repair: ReadRepair
+        self,
+        sources: ShardSources,
+        found: LookupResult,
+        start: int,
+        end: int,
+        read_repair: ReadRepair,
     ) -> None:
         assert found.record is not None
         self.record = found.record
@@ -99,13 +104,13 @@ class ObjectReading:
         self._sources = sources
         self._found = found
         self._read_repair = read_repair
-        self._credit: MemoryCredit = _Unbounded()
+        self._credit: MemoryCredit = _UnlimitedCredit()
         self._ahead: StripeReader | None = None
         self._rows: dict[int, memoryview] = {}  # of the stripe that was read whole
         self._held: list[Frames] = []
         self._row: int | None = None  # that the client has at hand
         self._recalled = False
-        self._pace = _Pace()
+        self._pace = _ClientSpeed()
         self._timer: asyncio.TimerHandle | None = None
         self._end = _nothing_began
         self._doubted: dict[int, int] = {}  # rows whose shards failed: the stripe to ask them again

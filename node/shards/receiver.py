@@ -20,13 +20,13 @@ from node.protocol import drive_ops
 from node.quorum import messages
 from node.runtime.arena import PAGE_BYTES, Arena, Share, Slab
 from node.runtime.ports import Clock
-from node.shards.stripes import stripes_together
+from node.shards.stripes import stripes_per_batch
 
 _SKIPPED = drive_ops.Failed(drive_ops.DriveFault.BAD_REQUEST, "not for a drive here")
 
 
 @dataclass(frozen=True, slots=True)
-class _Run:
+class _StripeBatch:
     """The frames of some stripes: `length` bytes at `offset` of each shard file."""
 
     stripes: range
@@ -34,7 +34,7 @@ class _Run:
     length: int
 
     @classmethod
-    def of(cls, layout: StripeLayout, first: int, most: int) -> _Run:
+    def of(cls, layout: StripeLayout, first: int, most: int) -> _StripeBatch:
         stripes = range(first, min(first + most, layout.stripes))
         return cls(stripes, layout.frame_offset(first), sum(map(layout.frame_bytes, stripes)))
 
@@ -66,7 +66,7 @@ class ShardReceiver:
         self.faults = {row: _SKIPPED for row, (drive, _) in enumerate(header.rows) if not drive}
         self._writing: deque[asyncio.Task[None]] = deque()
         self._stripe = 0  # the first one that has no slab yet
-        self._filling: tuple[_Run, Slab] | None = None
+        self._filling: tuple[_StripeBatch, Slab] | None = None
         self._gaps: deque[memoryview] = deque()  # of that slab, in the order of the bytes to come
 
     async def open(self) -> None:
@@ -95,7 +95,7 @@ class ShardReceiver:
         if self._gaps or self._try_slab():
             await self.send(slab.view[begin:end])
             return
-        run = _Run.of(self._layout, self._stripe, 1)
+        run = _StripeBatch.of(self._layout, self._stripe, 1)
         self._stripe += 1
         await self._write(run, slab, lambda row: begin + row * run.length)
 
@@ -129,21 +129,21 @@ class ShardReceiver:
         """Takes one for the next stripes, if there is one now."""
         if self._stripe >= self._layout.stripes:
             raise TargetFailed("an upload brought more than it announced")
-        run = _Run.of(self._layout, self._stripe, stripes_together(self._layout))
+        run = _StripeBatch.of(self._layout, self._stripe, stripes_per_batch(self._layout))
         slab = self._arena.spare(run.slab_bytes(len(self._rows))) if len(run.stripes) > 1 else None
         if slab is None:
-            run = _Run.of(self._layout, self._stripe, 1)
+            run = _StripeBatch.of(self._layout, self._stripe, 1)
             slab = self._arena.try_alloc(run.slab_bytes(len(self._rows)), Share.PEER)
         if slab is not None:
             self._begin(run, slab)
         return slab is not None
 
     async def _await_slab(self) -> None:
-        run = _Run.of(self._layout, self._stripe, 1)
+        run = _StripeBatch.of(self._layout, self._stripe, 1)
         size, deadline = run.slab_bytes(len(self._rows)), self._clock.monotonic() + BUFFER_WAIT_S
         self._begin(run, await self._arena.alloc(size, deadline=deadline, share=Share.PEER))
 
-    def _begin(self, run: _Run, slab: Slab) -> None:
+    def _begin(self, run: _StripeBatch, slab: Slab) -> None:
         self._filling, self._stripe = (run, slab), run.stripes.stop
         starts = list(map(run.start, range(len(self._rows))))
         for size in map(self._layout.frame_bytes, run.stripes):
@@ -161,7 +161,7 @@ class ShardReceiver:
         while len(self._writing) >= STRIPES_IN_FLIGHT:
             await self._writing.popleft()
 
-    async def _write(self, run: _Run, slab: Slab, start: Callable[[int], int]) -> None:
+    async def _write(self, run: _StripeBatch, slab: Slab, start: Callable[[int], int]) -> None:
         """`start(row)`: where its frames lie in the slab."""
         wanted: dict[int, drive_ops.DriveOp] = {
             row: drive_ops.StageWrite(

@@ -27,7 +27,7 @@ from node.limits import PEER_FRAME_BYTES, SHARD_WRITER_LAG_S, STRAGGLER_BOUND_S,
 from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.fan_out import FanOut
-from node.quorum.latencies import Work
+from node.quorum.latencies import RequestKind
 from node.quorum.sets import Cluster, SetView
 from node.rpc.transfer import Upload
 from node.runtime.arena import Arena, Slab
@@ -253,7 +253,7 @@ class ShardWriters:
                     await sink.arrived.wait()
                 began = self._clock.monotonic()
                 await sink.write(sink.queue[0])
-                speeds.note(Work.STORE, sink.node, self._clock.monotonic() - began)
+                speeds.note(RequestKind.STORE, sink.node, self._clock.monotonic() - began)
                 sink.queue.popleft().done()
                 self._progress.set()
         except (HoldfastError, asyncio.CancelledError) as error:
@@ -310,7 +310,7 @@ class ShardWriters:
         if not all(self._cluster.is_quiet(sink.node) for sink in behind):
             return SHARD_WRITER_LAG_S - lagging_s
         worked_s = self._clock.monotonic() - self._began - self._waited_s
-        allowed_s = self._cluster.speeds.bound_s(Work.STORE) + worked_s / 2
+        allowed_s = self._cluster.speeds.bound_s(RequestKind.STORE) + worked_s / 2
         return min(STRAGGLER_BOUND_S - lagging_s, allowed_s - self._waited_s)
 
     def _cancel(self, sinks: Iterable[Sink]) -> None:
@@ -355,7 +355,7 @@ class ShardWriters:
         Nodes that are quiet or were `waited_for` before get hardly any.
         """
         until = self._clock.monotonic() + SHARD_SYNC_GRACE_S
-        patience_s = self._cluster.speeds.bound_s(Work.STORE)
+        patience_s = self._cluster.speeds.bound_s(RequestKind.STORE)
         while (left := until - self._clock.monotonic()) > 0:
             await fan_out.until(lambda: False, min(left, patience_s))
             late = {sink.node for sink in self.sinks if sink.node in fan_out.pending}

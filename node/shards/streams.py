@@ -20,15 +20,15 @@ from node.errors import HoldfastError, TargetFailed
 from node.limits import BUFFER_WAIT_S, PEER_FRAME_BYTES, STRIPES_TOGETHER, TRANSFER_LIMIT_S
 from node.protocol import drive_ops
 from node.quorum import messages
-from node.quorum.latencies import Work
+from node.quorum.latencies import RequestKind
 from node.quorum.sets import Cluster
 from node.runtime.arena import Arena, Share, Slab
 from node.runtime.ports import Clock
-from node.shards.stripes import stripes_together
-from node.shards.under_way import UnderWay
+from node.shards.stripes import stripes_per_batch
+from node.shards.under_way import ActiveReads
 
-ROWS_READ_AT_ONCE = 16  # for clients that are read for row by row
-ROWS_REBUILT_AT_ONCE = 4  # of them
+ROW_READ_CONCURRENCY = 16  # for clients that are read for row by row
+ROW_REBUILD_CONCURRENCY = 4  # of them
 SHARD_READ_AHEAD = 2  # stripes that a shard stream fetches before they are asked for
 _MESSAGE = struct.Struct("<IBBH")
 
@@ -82,7 +82,7 @@ class LocalShards:
         """Each in a slab of its own, to be released after use. `ahead`: the next ones are read meanwhile."""
         read: deque[Frames] = deque()
         fetching: asyncio.Task[list[Frames]] | None = None
-        together = stripes_together(self.layout)
+        together = stripes_per_batch(self.layout)
         try:
             for stripe in range(first, last):
                 if fetching is not None:
@@ -242,11 +242,13 @@ class ShardSources:
 
     def __init__(self, cluster: Cluster, gate: DriveGate, arena: Arena) -> None:
         self.cluster = cluster
-        self.under_way = UnderWay(cluster)
+        self.under_way = ActiveReads(cluster)
         self._gate = gate
         self._arena = arena
-        self.row_reads = asyncio.Semaphore(ROWS_READ_AT_ONCE)  # each is in several hands on its way
-        self.rebuilding = asyncio.Semaphore(ROWS_REBUILT_AT_ONCE)  # each takes a whole stripe
+        self.row_reads = asyncio.Semaphore(
+            ROW_READ_CONCURRENCY
+        )  # each is in several hands on its way
+        self.rebuilding = asyncio.Semaphore(ROW_REBUILD_CONCURRENCY)  # each takes a whole stripe
 
     def open(
         self,
@@ -266,7 +268,7 @@ class ShardSources:
             frames = local.stripes(first, last)
         else:
             frames = self._remote(node, data_id, drives, layout, first, last)
-        stream.start(frames, partial(self.cluster.speeds.note, Work.FETCH, node))
+        stream.start(frames, partial(self.cluster.speeds.note, RequestKind.FETCH, node))
         return stream
 
     async def _remote(

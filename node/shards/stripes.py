@@ -26,7 +26,7 @@ __all__ = [
     "joined",
     "rebuild",
     "row_views",
-    "stripes_together",
+    "stripes_per_batch",
 ]
 
 
@@ -37,7 +37,7 @@ def row_views(buffer: memoryview, rows: int, frame_bytes: int) -> list[memoryvie
     ]
 
 
-def stripes_together(layout: StripeLayout) -> int:
+def stripes_per_batch(layout: StripeLayout) -> int:
     """How many a drive is best given, or asked for, at once."""
     return max(1, min(STRIPES_TOGETHER, DRIVE_RUN_BYTES // layout.full_block_bytes))
 

@@ -12,13 +12,13 @@ from collections.abc import Callable, Sequence
 
 from node.limits import READINGS_TOLD_S
 from node.protocol import drive_ops
-from node.quorum.batches import ask_slots
+from node.quorum.batches import call_slots
 from node.quorum.sets import Cluster, SetView
 
-DATA_TOLD_AT_ONCE = 1024  # ids of shard files in a message
+KEEP_BATCH_SIZE = 1024  # ids of shard files in a message
 
 
-class UnderWay:
+class ActiveReads:
     """The readings of this node."""
 
     def __init__(self, cluster: Cluster) -> None:
@@ -51,7 +51,7 @@ class UnderWay:
                 for data_id in data_ids
             }
             data_ids = tuple(wanted)
-            for at in range(0, len(data_ids), DATA_TOLD_AT_ONCE):
-                keep = drive_ops.ShardKeep(data_ids[at : at + DATA_TOLD_AT_ONCE])
+            for at in range(0, len(data_ids), KEEP_BATCH_SIZE):
+                keep = drive_ops.ShardKeep(data_ids[at : at + KEEP_BATCH_SIZE])
                 asked = dict.fromkeys(range(view.n), (keep,))
-                await ask_slots(self._cluster, view, asked, deadline=deadline)
+                await call_slots(self._cluster, view, asked, deadline=deadline)

@@ -36,12 +36,12 @@ from node.shards.staging import Row, ShardWriters, Stripe
 LARGE_OBJECT_BYTES = 32 * MIB
 # of a node that have large stripes at once; further ones get small stripes
 LARGE_STRIPE_UPLOADS = 4
-STAGED_AT_ONCE = 64  # bodies of whatever origin that do
+MAX_STAGING_UPLOADS = 64  # bodies of whatever origin that do
 # the same for an upload: it was admitted, so it is slowed down, not refused
-BUFFER_PATIENCE_S = 60.0
+UPLOAD_BUFFER_TIMEOUT_S = 60.0
 
 
-class Stored(msgspec.Struct, frozen=True, kw_only=True):
+class StoredBody(msgspec.Struct, frozen=True, kw_only=True):
     """A body that was taken in and is durable or travels with the commit; not visible yet."""
 
     part: Part
@@ -53,7 +53,7 @@ class Stored(msgspec.Struct, frozen=True, kw_only=True):
     rotation: int
 
 
-class Intake:
+class BodyWriter:
     """Stores bodies."""
 
     def __init__(self, cluster: Cluster, gate: DriveGate, arena: Arena, cpu: Cpu, rng: Rng) -> None:
@@ -84,13 +84,13 @@ class Intake:
         number: int = 1,
         may_inline: bool = True,
         budget_s: float,
-    ) -> Stored:
+    ) -> StoredBody:
         """Takes `body` in. `budget_s`: what it may take beyond the body's own arrival."""
         self.check_writable(view, geometry)
         data_id = self._rng.bytes(16)
         if body.size == 0 or (may_inline and body.size <= geometry.k * INLINE_SHARD_BYTES):
             return await self._inline(view, geometry, rotation, body, data_id, number)
-        if self._staging >= STAGED_AT_ONCE:
+        if self._staging >= MAX_STAGING_UPLOADS:
             raise Shed(f"{self._staging} uploads are under way")
         # Large stripes cost less CPU, also of every later read, and four times the memory.
         # Clients cut an object into equal parts, so a part's number tells how large it is at least.
@@ -114,7 +114,7 @@ class Intake:
         body: Body,
         data_id: bytes,
         number: int,
-    ) -> Stored:
+    ) -> StoredBody:
         data = bytearray(body.size)
         memory = memoryview(data)
         await body.readinto(memory)
@@ -125,7 +125,7 @@ class Intake:
                 self._cpu.run(_digest_inline, body, memory, data_id, geometry)
             )
         result = await body.finish()
-        return Stored(
+        return StoredBody(
             part=Part(
                 number, body.size, data_id, max(body.size, 1), result.md5_hex, result.checksums
             ),
@@ -146,7 +146,7 @@ class Intake:
         number: int,
         stripe_bytes: int,
         budget_s: float,
-    ) -> Stored:
+    ) -> StoredBody:
         layout = StripeLayout(body.size, geometry.k, stripe_bytes)
         rows = [
             Row(shard, shard, slot)
@@ -172,7 +172,7 @@ class Intake:
             staged = await writers.sync(self._clock.monotonic() + budget_s)
         finally:
             writers.close()
-        return Stored(
+        return StoredBody(
             part=Part(number, body.size, data_id, stripe_bytes, result.md5_hex, result.checksums),
             result=result,
             inline=False,
@@ -193,7 +193,7 @@ class Intake:
                 frame_bytes = layout.frame_bytes(index)
                 slab = await self._arena.alloc(
                     n * frame_bytes,
-                    deadline=self._clock.monotonic() + BUFFER_PATIENCE_S,
+                    deadline=self._clock.monotonic() + UPLOAD_BUFFER_TIMEOUT_S,
                     share=Share.CLIENT,
                 )
                 rows = stripes.row_views(slab.view, layout.k, frame_bytes)
@@ -230,7 +230,7 @@ class Intake:
             raise
         return stripe
 
-    def abandon(self, view: SetView, stored: Stored) -> None:
+    def abandon(self, view: SetView, stored: StoredBody) -> None:
         """What was stored is not going to be committed."""
         if stored.staged:
             drop = drive_ops.StageDrop(stored.part.data_id)

@@ -25,7 +25,7 @@ from node.peer_api.inbound import PeerContext
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.quorum.fan_out import FanOut
-from node.repair.census import CensusTaker
+from node.repair.census import RedundancyScanner
 from node.rpc.methods import Method
 from node.status import departure, diagnosis
 from node.status.departure import AskStanding, Leave
@@ -65,7 +65,7 @@ class FillFacts(msgspec.Struct, array_like=True, frozen=True):
 
 
 class SetCounts(msgspec.Struct, array_like=True, frozen=True):
-    """A set in the last census of a node: see node.repair.census.SetCensus."""
+    """A set in the last census of a node: see node.repair.census.SetRedundancy."""
 
     index: int
     n: int
@@ -453,7 +453,7 @@ class Facts:
         return True
 
 
-def census_facts(taker: CensusTaker, now: float) -> CensusFacts:
+def census_facts(taker: RedundancyScanner, now: float) -> CensusFacts:
     """Of this node; `now` is monotonic."""
     last, walk = taker.last, taker.walk
     sets: tuple[SetCounts, ...] = ()

@@ -6,15 +6,15 @@ from typing import Protocol
 
 from locks.driver import LockService
 from node.buckets.pause import PauseSwitch
-from node.buckets.usage import Usages
-from node.buckets.walks import Walks
+from node.buckets.usage import UsageReader
+from node.buckets.walks import ReplicationScans
 from node.cluster.drive_access import Handshake
-from node.cluster.forming import Forming
+from node.cluster.forming import Bootstrap
 from node.cluster.lock_server import LockServer
 from node.cluster.membership import Membership
-from node.cluster.pools import Pools
+from node.cluster.pools import PoolManager
 from node.cluster.topology import Topology
-from node.cluster.vouching import Vouching
+from node.cluster.vouching import RollbackCheck
 from node.config.settings import Settings
 from node.drives.gate import DriveGate
 from node.guard.guard import Guard
@@ -34,10 +34,10 @@ from node.observe.log import Log
 from node.observe.metrics import Metrics
 from node.observe.recent import Ring, TracedRequest
 from node.quorum.sets import Cluster
-from node.repair.census import CensusTaker
-from node.repair.queue import Repairs
-from node.repair.rebuild import Rebuilder
-from node.repair.renewal import Renewer
+from node.repair.census import RedundancyScanner
+from node.repair.queue import RepairQueue
+from node.repair.rebuild import DriveRebuilder
+from node.repair.renewal import RollbackRecovery
 from node.repair.resolve import Resolver
 from node.repair.scrub import Scrubber
 from node.rpc.client import Peers
@@ -60,20 +60,20 @@ class Engine(Protocol):
     cluster: Cluster
     locks: LockServer
     lock_service: LockService
-    vouching: Vouching
-    pools: Pools
+    vouching: RollbackCheck
+    pools: PoolManager
     parts: Parts
     objects: Objects
     vault_keys: VaultKeys | None
     vault_token: TokenKeeper | None
     pause: PauseSwitch
-    usages: Usages
-    walks: Walks
-    census: CensusTaker
-    repairs: Repairs
+    usages: UsageReader
+    walks: ReplicationScans
+    census: RedundancyScanner
+    repairs: RepairQueue
     resolver: Resolver
-    rebuilder: Rebuilder
-    renewer: Renewer
+    rebuilder: DriveRebuilder
+    renewer: RollbackRecovery
     scrubber: Scrubber
     lifecycle: Lifecycle
     inventories: Inventories
@@ -95,7 +95,7 @@ class Node(Protocol):
     gate: DriveGate
     peers: Peers
     membership: Membership
-    forming: Forming
+    forming: Bootstrap
     handshake: Handshake
     guard: Guard
     health: Health

@@ -15,7 +15,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from iam.model import canonical_id
-from node.buckets.access_log import TARGET, Dates, Target
+from node.buckets.access_log import TARGET, PartitionDateSource, Target
 from tests.contract import object_lock_story
 from tests.contract.test_s3_botocore import client_of, code_of
 from tests.fakes.s3_world import GUEST, GUEST_SECRET, ROOT, ROOT_SECRET, World
@@ -358,10 +358,14 @@ def test_names_of_an_access_log(s3: Any, bucket: str, world: World) -> None:
         return msgspec.json.decode(info.settings[TARGET], type=Target)
 
     place = f"log/000000000000/us-east-1/{bucket}/"
-    forms: tuple[tuple[dict[str, Any], str, Dates | None], ...] = (
+    forms: tuple[tuple[dict[str, Any], str, PartitionDateSource | None], ...] = (
         ({"SimplePrefix": {}}, "log/", None),
-        ({"PartitionedPrefix": {}}, place, Dates.EVENT),
-        ({"PartitionedPrefix": {"PartitionDateSource": "DeliveryTime"}}, place, Dates.DELIVERY),
+        ({"PartitionedPrefix": {}}, place, PartitionDateSource.EVENT),
+        (
+            {"PartitionedPrefix": {"PartitionDateSource": "DeliveryTime"}},
+            place,
+            PartitionDateSource.DELIVERY,
+        ),
     )
     for form, prefix, dates in forms:
         wanted = target(**form)

@@ -19,7 +19,7 @@ from node.protocol.drive_ops import DriveFault
 from node.protocol.read_rules import Outcome, Verdict, judge
 from node.protocol.record import Kind
 from node.quorum.lookup import Lookup
-from node.repair.heal import Healed, Healer
+from node.repair.heal import KeyRepairer, RepairResult
 from node.shards.receiver import ShardReceiver
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.keys import Keys
@@ -262,10 +262,12 @@ def test_parts_that_stay(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_shards_that_stay_away(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def say_so(self: Healer, view: Any, key: bytes, missed: Any, **_: Any) -> Healed:
-        return Healed(frozenset(missed), frozenset())
+    async def say_so(
+        self: KeyRepairer, view: Any, key: bytes, missed: Any, **_: Any
+    ) -> RepairResult:
+        return RepairResult(frozenset(missed), frozenset())
 
-    monkeypatch.setattr(Healer, "repair", say_so)
+    monkeypatch.setattr(KeyRepairer, "repair", say_so)
     assert "short of shards" in complaint(STORIES["repair"], None)
 
 

@@ -11,7 +11,7 @@ from node.limits import COLLECT_AFTER_S, COLLECT_SETTLE_S, COLLECT_STRAY_S
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
-from node.repair.pending import turn_of
+from node.repair.pending import rank_of
 from node.storage_engine.catalog import rows
 from tests.crash.story import (
     KEY,
@@ -55,7 +55,7 @@ def _key_repaired_by(world: CrashWorld, number: int) -> str:
     for count in range(1000):
         key = f"key{count}"
         encoded = records.catalog_key("bucket", key)
-        if turn_of(encoded, world.names[number - 1], world.names) == 0:
+        if rank_of(encoded, world.names[number - 1], world.names) == 0:
             return key
     raise AssertionError("no such key")
 

@@ -45,9 +45,9 @@ from node.model.objects import NewObject
 from node.objects.service import Objects
 from node.observe.condition import Step
 from node.peer_api.inbound import PeerContext
-from node.quorum.epochs import KnownEpochs
+from node.quorum.epochs import EpochCache
 from node.quorum.sets import DRIVES_ONLINE, VIEW
-from node.repair.census import Census
+from node.repair.census import RedundancyReport
 from node.rpc.methods import Method
 from node.runtime.arena import Arena
 from node.runtime.http import Answer
@@ -410,7 +410,7 @@ class FakeNode:
         self.machine: Any = SimpleNamespace(
             post=lambda url, data: world.post(name, url, data), request=world.request
         )
-        self.number, self.epochs = 0, KnownEpochs()
+        self.number, self.epochs = 0, EpochCache()
         self.tell_of_bucket = self.tell_of_identities = None
         self.workers_go_by = lambda: (1 << 62, 1 << 62)
         self.forming: Any = SimpleNamespace(end_of_move=world.end_of_move, is_stored=True)
@@ -778,7 +778,7 @@ class ClusterWorld:
             for drive in node.drives
         ]
 
-    async def census(self, number: int = 1) -> Census:
+    async def census(self, number: int = 1) -> RedundancyReport:
         node = self.node(number)
         deadline = self.clock.monotonic() + TICKET_S
         return await self.spawn(node.life, node.engine.census.take(deadline=deadline))

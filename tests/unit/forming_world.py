@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from node.cluster.forming import Forming
+from node.cluster.forming import Bootstrap
 from node.config.options import Secret
 from node.config.settings import Settings
 from node.config.volumes import node_names, parse_volumes
@@ -127,14 +127,14 @@ class World:
 
     def node(
         self, node: str, access: Any = None, **changes: Any
-    ) -> tuple[Forming, SteppedClock, KeptLog]:
+    ) -> tuple[Bootstrap, SteppedClock, KeptLog]:
         self.seed += 1
         clock, log = SteppedClock(), KeptLog()
 
         async def may_be_taken(path: str) -> bool:
             return path in self.mounts
 
-        forming = Forming(
+        forming = Bootstrap(
             settings=self.settings(node, **changes),
             access=access or self,
             clock=clock,

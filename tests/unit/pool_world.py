@@ -9,10 +9,10 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable
 
-from node.cluster.forming import Forming
+from node.cluster.forming import Bootstrap
 from node.cluster.lock_server import LOCKS_RECOVERING
 from node.cluster.membership import PeerState, Status
-from node.cluster.pools import CAPACITY, FREE, LEVEL, LISTED, REVISION, Pools
+from node.cluster.pools import CAPACITY, FREE, LEVEL, LISTED, REVISION, PoolManager
 from node.cluster.topology import Topology, build_topology
 from node.config.levels import NEWEST
 from node.config.volumes import digest_of
@@ -35,14 +35,14 @@ class PoolNode:
         drives = World(volumes)
         drives.content = world.drives.content
         self.settings = drives.settings(name)
-        self.forming: Forming
+        self.forming: Bootstrap
         world.drives.seed += 1
         self.clock = SteppedClock()
 
         async def may_be_taken(path: str) -> bool:
             return path in world.drives.mounts
 
-        self.forming = Forming(
+        self.forming = Bootstrap(
             settings=self.settings,
             access=world.drives,
             clock=self.clock,
@@ -50,7 +50,7 @@ class PoolNode:
             may_be_taken=may_be_taken,
             log=KeptLog(),
         )
-        self.pools = Pools(
+        self.pools = PoolManager(
             settings=self.settings,
             forming=self.forming,
             access=world.drives,

@@ -6,7 +6,7 @@ import asyncio
 import re
 
 from node import limits
-from node.buckets.access_log import TARGET, AccessLog, Dates, Target, target_setting
+from node.buckets.access_log import TARGET, AccessLog, PartitionDateSource, Target, target_setting
 from node.errors import NoSuchBucket, QuorumLost
 from node.model.buckets import BucketInfo
 from tests.fakes.cluster_world import ClusterWorld, Notes, simulate
@@ -35,7 +35,7 @@ class Receiver:
             raise self.failure
         self.objects[f"{bucket}/{key}"] = data
 
-    def note(self, text: str, *, on: bool = True, dates: Dates | None = None) -> None:
+    def note(self, text: str, *, on: bool = True, dates: PartitionDateSource | None = None) -> None:
         target = Target("logs", "photos/", dates)
         settings = {TARGET: target_setting(target) if on else ""}
         info = BucketInfo(
@@ -71,8 +71,8 @@ def test_partitioned_names_have_the_day_of_the_requests_or_of_the_delivery() -> 
     async def story() -> None:
         there = Receiver()
         for text in ("first", "second"):
-            there.note(text, dates=Dates.EVENT)
-            there.note(text, dates=Dates.DELIVERY)
+            there.note(text, dates=PartitionDateSource.EVENT)
+            there.note(text, dates=PartitionDateSource.DELIVERY)
             await asyncio.sleep(day_s)
         await there.log.deliver()
         form = r"logs/photos/(\d{4}/\d\d/\d\d)/(\d{4}-\d\d-\d\d)-(\d\d-\d\d-\d\d)-[0-9A-F]{16}"

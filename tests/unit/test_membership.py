@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from node.cluster.detector import Detector, DetectorRules, Status
+from node.cluster.detector import DetectorRules, FailureDetector, Status
 from node.cluster.membership import TICK_S, Membership
 from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
@@ -29,8 +29,10 @@ RULES = DetectorRules()
 
 
 # ---- the detector -------------------------------------------------------------------------------------------
-def beating(until_s: float, gaps: Callable[[], float] = lambda: 0.5) -> tuple[Detector, float]:
-    detector = Detector(RULES, 0.0)
+def beating(
+    until_s: float, gaps: Callable[[], float] = lambda: 0.5
+) -> tuple[FailureDetector, float]:
+    detector = FailureDetector(RULES, 0.0)
     now = 0.0
     while now < until_s:
         now += gaps()
@@ -38,7 +40,7 @@ def beating(until_s: float, gaps: Callable[[], float] = lambda: 0.5) -> tuple[De
     return detector, now
 
 
-def silence(detector: Detector, since: float) -> dict[Status, float]:
+def silence(detector: FailureDetector, since: float) -> dict[Status, float]:
     """When each status began, in seconds of silence, judged every 100 ms."""
     began: dict[Status, float] = {}
     for tick in range(60):
@@ -63,7 +65,7 @@ def test_ragged_heartbeats_buy_patience_but_the_promise_holds() -> None:
 @pytest.mark.parametrize("seed", range(5))
 def test_a_starved_machine_gives_no_false_verdict(seed: int) -> None:
     rng = random.Random(seed)
-    detector = Detector(RULES, 0.0)
+    detector = FailureDetector(RULES, 0.0)
     now = next_beat = 0.0
     for _ in range(36_000):  # an hour of ticks
         now += TICK_S
@@ -99,7 +101,7 @@ def test_a_peer_that_does_not_hear_us_is_as_good_as_dead() -> None:
 
 
 def test_who_has_just_begun_to_talk_is_not_offended_to_be_unheard() -> None:
-    fresh = Detector(RULES, 100.0)
+    fresh = FailureDetector(RULES, 100.0)
     assert fresh.beat(100.2, 0.0, 3600.0) is Status.UP
     thawed, now = beating(10.0)
     thawed.forgive(60.0, now + 60.0)
@@ -124,7 +126,7 @@ def test_suspicion_grows_from_nothing_to_certainty() -> None:
     steps = [detector.suspicion(now + s) for s in (0.0, 0.5, 1.5, 2.4)]
     assert steps == sorted(steps) and steps[0] == 0.0 and steps[-1] < 1.0
     assert detector.suspicion(now + 100) == 1.0
-    assert Detector(RULES, 0.0).suspicion(0.0) == 1.0
+    assert FailureDetector(RULES, 0.0).suspicion(0.0) == 1.0
 
 
 # ---- the membership -----------------------------------------------------------------------------------------

@@ -7,27 +7,27 @@ from types import SimpleNamespace
 from typing import Any
 
 from node.protocol import drive_ops
-from node.quorum.batches import ask_slots
-from node.quorum.sets import Members
+from node.quorum.batches import call_slots
+from node.quorum.sets import SetMember
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
 
 def test_a_slot_that_answers_too_little_counts_as_silent() -> None:
     done = drive_ops.encode(drive_ops.Done())
 
-    def verbs_at(member: Members, items: Any, *, deadline: float) -> asyncio.Future[Any]:
+    def verbs_at(member: SetMember, items: Any, *, deadline: float) -> asyncio.Future[Any]:
         answer = asyncio.get_running_loop().create_future()
         answer.set_result((done,) * (len(items) - 1))  # the last one is missing
         return answer
 
     async def story() -> None:
-        members = [Members("n1", (0, 1), (b"a", b"b"))]
+        members = [SetMember("n1", (0, 1), (b"a", b"b"))]
         cluster: Any = SimpleNamespace(
             clock=LoopClock(), reachable=lambda view: members, verbs_at=verbs_at
         )
         view: Any = SimpleNamespace(drive_of=(b"a", b"b"))
         two = [drive_ops.Read(b"b\0k"), drive_ops.Read(b"b\0l")]
-        told = await ask_slots(
+        told = await call_slots(
             cluster, view, {0: two, 1: two}, deadline=LoopClock().monotonic() + 9
         )
         assert told == {0: [drive_ops.Done()] * 2}

@@ -12,7 +12,7 @@ from node.errors import NoSuchKey, OutcomeUnknown
 from node.limits import EPOCHS_KEPT, LOCK_LEASE_S, QUIET_AFTER_S
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
-from node.quorum.epochs import KnownEpochs
+from node.quorum.epochs import EpochCache
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.unit.test_objects_tombstones import collect
 
@@ -227,7 +227,7 @@ def test_two_that_write_a_new_key_at_once_both_succeed_while_a_node_is_dark(dark
 
 
 def test_the_memory_is_bounded_and_begins_with_trust() -> None:
-    epochs = KnownEpochs()
+    epochs = EpochCache()
     for number in range(EPOCHS_KEPT + 10):
         epochs.wrote(0, b"b\0%d" % number, ep.make(1, bytes(16)), is_object=True)
     assert epochs.guess(0, "b", b"b\0%d" % 5).base == ep.ZERO, "the oldest went"

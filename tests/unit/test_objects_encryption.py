@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from node.buckets.encryption import Encrypter, ObjectKey, OpenedReading
+from node.buckets.encryption import DecryptedReading, Encrypter, ObjectKey
 from node.errors import DataCorrupt
 from node.limits import MIB
 from node.model.encryption import SEALS, Encryption, Method
@@ -102,7 +102,7 @@ async def test_an_altered_byte_breaks_the_reading() -> None:
     )
 
     async def read(start: int, end: int) -> bytes:
-        reading = OpenedReading(MemoryReading(record, sealed, start, end), key)
+        reading = DecryptedReading(MemoryReading(record, sealed, start, end), key)
         return b"".join([bytes(chunk) async for chunk in reading.chunks()])
 
     assert await read(0, len(data)) == data

@@ -12,8 +12,8 @@ from node import limits
 from node.errors import HoldfastError
 from node.limits import MIB
 from node.protocol import drive_ops
-from node.repair.census import Census
-from node.repair.heal import Healed
+from node.repair.census import RedundancyReport
+from node.repair.heal import RepairResult
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.unit.test_objects_everyday import content
 
@@ -24,11 +24,11 @@ async def at(world: ClusterWorld, number: int, work: Coroutine[Any, Any, Any]) -
     return await world.spawn(world.node(number).life, work)
 
 
-async def background_census(world: ClusterWorld, number: int = 1) -> Census:
+async def background_census(world: ClusterWorld, number: int = 1) -> RedundancyReport:
     taker = world.node(number).engine.census
     taker.request()
     done = await at(world, number, taker.run_once(world.clock.monotonic() + 60))
-    assert isinstance(done, Census)
+    assert isinstance(done, RedundancyReport)
     return done
 
 
@@ -134,7 +134,7 @@ def test_what_is_being_written_is_not_called_short() -> None:
 
 
 # ---- proof ------------------------------------------------------------------------------------------------
-async def prove(world: ClusterWorld, turns: int) -> Census | None:
+async def prove(world: ClusterWorld, turns: int) -> RedundancyReport | None:
     """Turns of repair and proof on every node; -> the last census of the first one."""
     for _ in range(turns):
         for node in world.up():
@@ -316,7 +316,7 @@ def test_a_pause_stops_what_is_under_way() -> None:
         repairs = world.node(1).engine.repairs
         brought, before = [], world.node(1).engine.healer.repair
 
-        async def first_ones(*args: Any, **named: Any) -> Healed:
+        async def first_ones(*args: Any, **named: Any) -> RepairResult:
             brought.append(args)
             if len(brought) == 2:
                 repairs.pause.heard(True)

@@ -8,7 +8,7 @@ import random
 
 import pytest
 
-from node.buckets.pace import Clients, Pace
+from node.buckets.pace import ClientLoad, Throttle
 from node.limits import PACE_REST_FACTOR, PACE_REST_MAX_S
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
@@ -33,7 +33,7 @@ class Work:
 def test_without_clients_work_runs_beside_each_other_and_never_rests() -> None:
     async def story() -> None:
         clock, work = LoopClock(), Work()
-        pace = Pace(clock, lambda: 0)
+        pace = Throttle(clock, lambda: 0)
         began = clock.monotonic()
         done = await pace.each(range(20), work, at_once=4, until=began + 60)
         assert sorted(done) == list(range(20)) and work.most == 4
@@ -45,7 +45,7 @@ def test_without_clients_work_runs_beside_each_other_and_never_rests() -> None:
 def test_with_clients_one_piece_at_a_time_with_rests_three_times_as_long() -> None:
     async def story() -> None:
         clock, work = LoopClock(), Work()
-        pace = Pace(clock, lambda: 1)
+        pace = Throttle(clock, lambda: 1)
         began = clock.monotonic()
         done = await pace.each(range(10), work, at_once=4, until=began + 60)
         took = clock.monotonic() - began
@@ -59,7 +59,7 @@ def test_however_slow_a_piece_was_the_rest_is_bounded() -> None:
     async def story() -> None:
         clock = LoopClock()
         began = clock.monotonic()
-        await Pace(clock, lambda: 7).rest(1000.0)
+        await Throttle(clock, lambda: 7).rest(1000.0)
         assert clock.monotonic() - began <= PACE_REST_MAX_S + 0.01
 
     run_virtual(story())
@@ -69,7 +69,7 @@ def test_work_that_does_not_fit_is_left_for_the_next_turn_in_order() -> None:
     async def story() -> None:
         clock, work = LoopClock(), Work(took_s=1.0)
         until = clock.monotonic() + 2.5
-        done = await Pace(clock, lambda: 0).each(range(100), work, at_once=2, until=until)
+        done = await Throttle(clock, lambda: 0).each(range(100), work, at_once=2, until=until)
         assert work.order == [0, 1, 2, 3, 4, 5] and sorted(done) == work.order
 
     run_virtual(story())
@@ -85,7 +85,7 @@ def test_a_piece_that_fails_ends_the_others() -> None:
             return await work(item)
 
         with pytest.raises(ValueError, match="2"):
-            await Pace(LoopClock(), lambda: 0).each(
+            await Throttle(LoopClock(), lambda: 0).each(
                 range(100), fails_at_two, at_once=3, until=math.inf
             )
         await asyncio.sleep(1)
@@ -99,7 +99,7 @@ def paced(slowed: float, minutes: float = 2.0) -> tuple[float, int]:
 
     async def story() -> tuple[float, int]:
         clock, rng, work = LoopClock(), random.Random(7), Work(took_s=0.03)
-        pace = Pace(clock, lambda: 1)
+        pace = Throttle(clock, lambda: 1)
         until = clock.monotonic() + minutes * 60
 
         async def client() -> None:
@@ -125,7 +125,7 @@ def test_rests_follow_from_what_clients_feel() -> None:
 
 def test_requests_that_end_between_two_looks_are_seen() -> None:
     begun, running, others = 0, 0, [0]
-    clients = Clients(lambda: (running, begun), lambda: others)
+    clients = ClientLoad(lambda: (running, begun), lambda: others)
     assert clients.count() == 0
     begun = 5
     assert clients.tick() == 5 and clients.count() == 5

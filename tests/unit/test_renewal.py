@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from node.limits import RENEWAL_PATIENCE_S
 from node.protocol.drive_ops import DriveFault
-from node.repair.renewal import Renewer
+from node.repair.renewal import RollbackRecovery
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
 FORGETFUL = SimpleNamespace(path="/a", drive_id=b"a", fault=DriveFault.FORGETFUL)
@@ -32,7 +32,7 @@ def test_a_drive_that_waits_is_named_only_when_the_others_had_their_time():
 
     async def story():
         clock = LoopClock()
-        renewer = Renewer(cluster, gate, renew, clock, Log())
+        renewer = RollbackRecovery(cluster, gate, renew, clock, Log())
         await renewer.run_once()
         assert not renewer.stuck and not renewed
         await clock.sleep(RENEWAL_PATIENCE_S)

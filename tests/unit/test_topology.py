@@ -7,7 +7,7 @@ import asyncio
 import msgspec
 import pytest
 
-from node.cluster.drive_access import AskWrite, Handshake, NodeDrives
+from node.cluster.drive_access import ClusterDriveAccess, Handshake, WriteFormatRequest
 from node.cluster.topology import build_topology, compare, fingerprint, topology_hash
 from node.drives.format import Format, State, decode_format, encode_format
 from node.errors import ClientError, DriveFailed, HoldfastError, TargetFailed
@@ -117,7 +117,7 @@ class Mesh:
         self.desks: dict[str, Handshake] = {}
         self.formings = {}
         for name in world.nodes:
-            access = NodeDrives(name, OneGate(world, name), _Calls(self, name))
+            access = ClusterDriveAccess(name, OneGate(world, name), _Calls(self, name))
             forming, _, _ = world.node(name, access)
             self.formings[name] = forming
             self.desks[name] = Handshake(name, OneGate(world, name), forming)
@@ -174,7 +174,9 @@ async def test_a_greeting_of_another_cluster_is_a_difference_on_both_sides() -> 
 
 
 async def _write(mesh: Mesh, drive: int, value: Format) -> None:
-    access = NodeDrives("node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002"))
+    access = ClusterDriveAccess(
+        "node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
+    )
     await access.write("node2:9002", drive, encode_format(value), deadline=1e9)
 
 
@@ -206,10 +208,12 @@ async def test_nonsense_is_refused() -> None:
     desk = mesh.desks["node2:9002"]
     with pytest.raises(ClientError):
         await desk.handle("node1:9002", b"\xff", deadline=1e9)
-    payload = msgspec.msgpack.encode(AskWrite(0, b"{}"))
+    payload = msgspec.msgpack.encode(WriteFormatRequest(0, b"{}"))
     reply = drive_ops.decode_reply(await desk.handle("node1:9002", payload, deadline=1e9))
     assert isinstance(reply, drive_ops.Failed)
-    access = NodeDrives("node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002"))
+    access = ClusterDriveAccess(
+        "node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
+    )
     with pytest.raises(DriveFailed, match="fewer drives"):
         await access.read("node2:9002", 9, deadline=1e9)
 
@@ -217,7 +221,9 @@ async def test_nonsense_is_refused() -> None:
 async def test_a_drive_that_fails_is_told_as_such_over_the_wire() -> None:
     mesh = Mesh(World())
     mesh.world.broken["node2:9002", 1] = DriveFailed("foreign", "there is photos")
-    access = NodeDrives("node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002"))
+    access = ClusterDriveAccess(
+        "node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
+    )
     with pytest.raises(DriveFailed) as caught:
         await access.read("node2:9002", 1, deadline=1e9)
     assert (caught.value.fault, caught.value.detail) == ("foreign", "there is photos")

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from node.cluster.membership import Status
-from node.cluster.vouching import Tell, Vouching
+from node.cluster.vouching import RollbackCheck, WatermarkExchange
 from node.drives.gate import DriveState
 from node.errors import ClientError, DriveFailed, TargetDown
 from node.limits import (
@@ -64,7 +64,7 @@ class Drive:
 class Node:
     name: str
     drive: Drive
-    marks: Vouching | None = None
+    marks: RollbackCheck | None = None
     on: bool = True
     old: bool = False  # a program that does not know the question
     asked: int = 0
@@ -102,7 +102,7 @@ class World:
             state=state,
         )
         peers: Any = SimpleNamespace(call=lambda to, _, data, deadline: self.call(node, to, data))
-        node.marks = Vouching(node.name, gate, peers, members, LoopClock())
+        node.marks = RollbackCheck(node.name, gate, peers, members, LoopClock())
         slots = {
             n.drive.drive_id: SimpleNamespace(node=n.name, drive_id=n.drive.drive_id)
             for n in self.nodes.values()
@@ -111,7 +111,7 @@ class World:
         node.marks.adopt(SimpleNamespace(sets=(one,), slot_of=slots.get))  # type: ignore[arg-type]
         node.task = asyncio.get_running_loop().create_task(self.turns(node.marks))
 
-    async def turns(self, marks: Vouching) -> None:
+    async def turns(self, marks: RollbackCheck) -> None:
         while True:
             if marks.is_due():
                 await marks.run_once()
@@ -126,7 +126,7 @@ class World:
         if asked.old:
             raise ClientError("no question of forming")
         assert asked.marks is not None
-        told = msgspec.msgpack.decode(payload, type=Tell)
+        told = msgspec.msgpack.decode(payload, type=WatermarkExchange)
         return msgspec.msgpack.encode(asked.marks.answer(asking.name, told))
 
     def power_off(self, *names: str) -> None:

@@ -26,8 +26,8 @@ from node.app.workers.owners import owner_process
 from node.app.workers.relay import answer as answer_relayed
 from node.app.workers.told_epochs import ToldEpochs
 from node.app.workers.workplace import Hired, Workplace
-from node.buckets.pace import Pace
-from node.buckets.registry import Buckets
+from node.buckets.pace import Throttle
+from node.buckets.registry import BucketRegistry
 from node.drives.boot import Finding
 from node.drives.format import Format, encode_format
 from node.errors import HoldfastError
@@ -36,7 +36,7 @@ from node.limits import BUCKET_NEWS_S, LOCK_ATTEMPT_S, LOCK_TABLE_ENTRIES, WORKE
 from node.observe.log import get_logger, recent
 from node.observe.shares import Taker
 from node.quorum import messages
-from node.quorum.sets import Members
+from node.quorum.sets import SetMember
 from node.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.memory import shared_bytes
 from node.runtime.turns import in_company
@@ -56,8 +56,8 @@ _NEWS_S = BUCKET_NEWS_S - 1.0  # for workers to hear what the one who asks waits
 class Engine(parts.Engine, Protocol):
     """node.app.engine.Engine."""
 
-    buckets: Buckets
-    pace: Pace
+    buckets: BucketRegistry
+    pace: Throttle
 
 
 class Host(parts.Node, Protocol):
@@ -229,7 +229,7 @@ class Crew:
             owner = entry.owner
             if owner.node == engine.topology.me and owner_process(owner.attempt) == number:
                 held.setdefault(owner, []).append(entry.resource)
-        everybody = [Members(node, (), ()) for node in engine.cluster.not_dead()]
+        everybody = [SetMember(node, (), ()) for node in engine.cluster.not_dead()]
         for owner, resources in held.items():
             release = encode_lock(Release(tuple(sorted(resources)), owner))
             word = messages.Finish(release=release)

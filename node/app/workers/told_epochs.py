@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from node.limits import EPOCHS_KEPT
-from node.quorum.epochs import KnownEpochs
+from node.quorum.epochs import EpochCache
 
 
-class ToldEpochs(KnownEpochs):
+class ToldEpochs(EpochCache):
     """`all_heard`: what was heard is passed on, too, and not only what was written here."""
 
     def __init__(self, *, all_heard: bool) -> None:

@@ -16,7 +16,7 @@ from node.objects.use_cases.replicating import ReplicationQueue
 from node.objects.use_cases.revising import Revisions
 from node.objects.versions import Home
 from node.protocol.record import Record
-from node.quorum.lookup import Found
+from node.quorum.lookup import LookupResult
 
 
 class Announcements:
@@ -102,7 +102,7 @@ class Announcements:
     ) -> None:
         """Notes in the record of a version or a delete marker how its replication went."""
 
-        async def find() -> Found:
+        async def find() -> LookupResult:
             home = Home(self._parts.cluster.view(bucket, key), bucket, key)
             found = await self._parts.versions.find(home, version, inline=True, deadline=deadline)
             if found is None:

@@ -23,10 +23,10 @@ from node.objects.use_cases.revising import Revisions
 from node.objects.versions import Home
 from node.protocol import record as records
 from node.protocol.record import Part, Record
-from node.quorum.lookup import Found
+from node.quorum.lookup import LookupResult
 from node.quorum.sets import SetView
 from node.shards.bodies import ReadingBody
-from node.shards.writer import Stored
+from node.shards.writer import StoredBody
 
 
 class ColdCases:
@@ -38,7 +38,7 @@ class ColdCases:
         self._clock = parts.cluster.clock
         self._revisions = revisions
 
-    async def _find(self, bucket: str, key: str, version: str, deadline: float) -> Found:
+    async def _find(self, bucket: str, key: str, version: str, deadline: float) -> LookupResult:
         home = Home(self._cluster.view(bucket, key), bucket, key)
         found = await self._parts.versions.find(home, version, inline=True, deadline=deadline)
         if found is None or found.record is None:
@@ -106,7 +106,7 @@ class ColdCases:
         view = self._cluster.view(bucket, key)
         geometry = view.geometry_for(bucket)
         rotation = self._cluster.rotation(view, bucket, key)
-        stored: list[Stored] = []
+        stored: list[StoredBody] = []
         parts: list[Part] = []
         begin = 0
         try:
@@ -156,6 +156,6 @@ class ColdCases:
             self._abandon(view, stored)
             raise
 
-    def _abandon(self, view: SetView, stored: Sequence[Stored]) -> None:
+    def _abandon(self, view: SetView, stored: Sequence[StoredBody]) -> None:
         for one in stored:
             self._parts.intake.abandon(view, one)

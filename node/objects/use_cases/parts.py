@@ -9,10 +9,10 @@ from node.buckets.encryption import Encrypter
 from node.buckets.listing import Lister
 from node.buckets.outbox import Outbox
 from node.buckets.quota import Quotas
-from node.buckets.registry import Buckets
-from node.buckets.usage import Usages
+from node.buckets.registry import BucketRegistry
+from node.buckets.usage import UsageReader
 from node.buckets.version_listing import VersionLister
-from node.buckets.walks import Walks
+from node.buckets.walks import ReplicationScans
 from node.objects.commits import Commits
 from node.objects.multipart import Multipart
 from node.objects.object_lock import ObjectLock
@@ -21,12 +21,12 @@ from node.objects.removals import Removals
 from node.objects.same_data import SameData
 from node.objects.upload_records import UploadRecords
 from node.objects.versions import Versions
-from node.quorum.coordinator import Writer
+from node.quorum.coordinator import Coordinator
 from node.quorum.lookup import Lookup
 from node.quorum.sets import Cluster
 from node.repair.relocate import Relocator
 from node.runtime.ports import Rng
-from node.shards.writer import Intake
+from node.shards.writer import BodyWriter
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,10 +35,10 @@ class Parts:
 
     cluster: Cluster
     lookup: Lookup
-    writer: Writer
-    intake: Intake
+    writer: Coordinator
+    intake: BodyWriter
     lister: Lister
-    buckets: Buckets
+    buckets: BucketRegistry
     multipart: Multipart
     uploads: UploadRecords
     same_data: SameData
@@ -51,9 +51,9 @@ class Parts:
     version_lister: VersionLister
     reader: Reader
     outbox: Outbox
-    usages: Usages
+    usages: UsageReader
     quotas: Quotas
     rng: Rng
     observer: Observer
     replication: Outbox
-    walks: Walks
+    walks: ReplicationScans

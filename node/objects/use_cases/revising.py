@@ -20,7 +20,7 @@ from node.objects.use_cases.replicating import ReplicationQueue
 from node.objects.versions import Home, split_kept
 from node.protocol import record as records
 from node.protocol.record import Record
-from node.quorum.lookup import Found
+from node.quorum.lookup import LookupResult
 
 
 class Revisions:
@@ -56,7 +56,7 @@ class Revisions:
         """A client's change. `aspects`: what of it the record does not show."""
         info = await self._parts.buckets.get(bucket, deadline=deadline)
 
-        async def find() -> Found:
+        async def find() -> LookupResult:
             return await self._parts.reader.find(
                 bucket, key, version, inline=True, deadline=deadline
             )
@@ -73,7 +73,7 @@ class Revisions:
         self,
         bucket: str,
         key: str,
-        find: Callable[[], Awaitable[Found]],
+        find: Callable[[], Awaitable[LookupResult]],
         change: Callable[[Record], Record],
         *,
         staged: Collection[int] | None = None,
@@ -103,7 +103,7 @@ class Revisions:
         self,
         info: BucketInfo,
         name: tuple[str, str],
-        found: Found,
+        found: LookupResult,
         change: Callable[[Record], Record],
         staged: Collection[int] | None,
         deadline: float,

@@ -12,7 +12,7 @@ from xml.etree.ElementTree import Element
 
 from node import limits
 from node.buckets import access_log
-from node.buckets.access_log import Dates, Target
+from node.buckets.access_log import PartitionDateSource, Target
 from node.config.levels import COLD
 from node.errors import CodedError, NoSuchBucket
 from node.model import lifecycle_rules, notifications, replication
@@ -312,10 +312,10 @@ def _log_target(document: Element) -> Target | None:
     dates = None
     partitioned = enabled.find("{*}TargetObjectKeyFormat/{*}PartitionedPrefix")
     if partitioned is not None:
-        said = grammar.text(partitioned, "PartitionDateSource", Dates.EVENT)
-        if said not in list(Dates):
-            raise malformed(f"PartitionDateSource is one of {', '.join(Dates)}")
-        dates = Dates(said)
+        said = grammar.text(partitioned, "PartitionDateSource", PartitionDateSource.EVENT)
+        if said not in list(PartitionDateSource):
+            raise malformed(f"PartitionDateSource is one of {', '.join(PartitionDateSource)}")
+        dates = PartitionDateSource(said)
     return Target(
         grammar.text(enabled, "TargetBucket"), grammar.text(enabled, "TargetPrefix"), dates
     )
