@@ -36,7 +36,7 @@ def test_the_image_has_the_manual_and_everything_else_that_the_packages_link_to(
     subprocess.run([*pip, "--no-deps", "--wheel-dir", tmp_path, source], check=True, timeout=300)
     (wheel,) = tmp_path.glob("*.whl")
     with zipfile.ZipFile(wheel) as archive:
-        pages = {name for name in archive.namelist() if name.startswith("node/console/docs/")}
-        assert pages == {f"node/console/docs/{path.name}" for path in ROOT.glob("docs/*.md")}
-        assert b"## WriteQuorumLost" in archive.read("node/console/docs/ALERTS.md")
+        pages = {name for name in archive.namelist() if name.startswith("node/admin_api/docs/")}
+        assert pages == {f"node/admin_api/docs/{path.name}" for path in ROOT.glob("docs/*.md")}
+        assert b"## WriteQuorumLost" in archive.read("node/admin_api/docs/ALERTS.md")
         assert archive.read("node/cli/static/alerts.yml") == (source / "alerts.yml").read_bytes()
