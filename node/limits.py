@@ -22,34 +22,34 @@ MAX_DELETE_KEYS = 1000
 PARTS_MENDED_AT_ONCE = 4  # of an upload that is completed, brought to drives that lack them
 UPLOAD_SWEEP_S = 300.0  # what ended uploads left is looked for this often
 MAX_LIFECYCLE_RULES = 1000
-LIFECYCLE_LOOK_S = 300.0  # how often a node looks whether there is
-LOOK_AFTER_FAILURE_S = 15.0  # for it and other daily jobs, when the cluster could not say
-LIFECYCLE_AT_ONCE = 8  # deletions beside each other while no client is served
-EXPIRED_TOGETHER = 100  # objects that a rule lets go in one group of deletes
+LIFECYCLE_INTERVAL_S = 300.0  # how often a node looks whether there is
+JOB_RETRY_INTERVAL_S = 15.0  # for it and other daily jobs, when the cluster could not say
+LIFECYCLE_CONCURRENCY = 8  # deletions beside each other while no client is served
+EXPIRATION_BATCH = 100  # objects that a rule lets go in one group of deletes
 MAX_INVENTORIES = 1000  # configurations of a bucket
 INVENTORIES_LISTED = 100  # of them in one answer
-INVENTORY_TURN_S = 50.0
-INVENTORY_LOOK_S = 300.0  # how often a node looks whether there is
+INVENTORY_RUN_S = 50.0
+INVENTORY_INTERVAL_S = 300.0  # how often a node looks whether there is
 INVENTORY_FILE_BYTES = 16 * MIB  # compressed; a file is in memory until it is written
 EVENTS_DOCUMENT_BYTES = 64 * KIB  # of events that wait together
 EVENTS_DOCUMENTS = 512  # of such documents in the cluster, shared by its nodes
 EVENTS_TRIES = 8  # documents that are looked at for a free one
 EVENTS_WRITE_S = 5.0
-EVENTS_PAUSE_S = 0.5  # between two looks at the outboxes
-EVENTS_AT_ONCE = 8  # keys whose events are sent beside each other
-EVENTS_REST_MOST_S = 300.0
+EVENTS_INTERVAL_S = 0.5  # between two looks at the outboxes
+EVENTS_CONCURRENCY = 8  # keys whose events are sent beside each other
+MAX_EVENTS_BACKOFF_S = 300.0
 EVENTS_KEEP_S = 3 * 86400.0
 REPLICATION_OPEN_S = 15.0  # to find a version, and to note that it arrived
 REMOTE_CREDENTIALS_S = 5.0  # how long credentials are used before their file is read again
-REPLICATION_LOOK_S = 10.0
+RESYNC_POLL_INTERVAL_S = 10.0
 COLD_BLOCK_BYTES = 4 * MIB  # of an object at another endpoint: one request, and one checksum
 COLD_GRACE_S = 6 * 3600.0  # to bring an object there; what no record names by then is deleted there
 MIGRATION_BATCH = 250  # versions that a node takes at once
-MIGRATION_AT_ONCE = 8  # keys beside each other while no client is served
+MIGRATION_CONCURRENCY = 8  # keys beside each other while no client is served
 MIGRATION_DEADLINE_S = 30.0  # of one page, or one document
-MIGRATION_LOOK_S = 10.0  # how often a node looks whether there is, or whether it is paused
+MIGRATION_POLL_INTERVAL_S = 10.0  # how often a node looks whether there is, or whether it is paused
 MIGRATION_BEGIN_S = 300.0  # a start that made no bucket by then was cut short, and is forgotten
-MIGRATION_NAMED = 1000  # versions that a report names
+MAX_MIGRATION_REPORT_LINES = 1000  # versions that a report names
 MAX_XML_BYTES = 4 * MIB  # the longest names MAX_PARTS parts with an SHA512 each
 
 BUCKET_MEMORY_S = 10.0
@@ -192,7 +192,7 @@ RENEWAL_PATIENCE_S = 30.0
 
 # ---- moving to new homes ---------------------------------------------------------------------------
 MOVE_GRACE_S = 60.0  # a former copy outlives its move by so much: longer than any listing takes
-MOVE_WAITING = 50_000  # former copies that wait for that
+MAX_PENDING_MOVE_DELETES = 50_000  # former copies that wait for that
 
 # while clients are served, background work rests so much longer than it worked, at least
 PACE_REST_FACTOR = 3.0

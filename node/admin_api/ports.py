@@ -45,7 +45,7 @@ from node.identity.uses import KeyUses
 from node.model.bucket_import import ImportOptions
 from node.model.buckets import BucketInfo, BucketUsage
 from node.model.listings import Listing
-from node.model.objects import Reading
+from node.model.objects import ObjectReader
 
 
 # ---- who may do what --------------------------------------------------------------------------------
@@ -171,7 +171,7 @@ class Data(Protocol):
 
     async def get(
         self, scope: Scope, caller: Caller, bucket: str, key: str, *, deadline: float
-    ) -> Reading: ...
+    ) -> ObjectReader: ...
 
     async def put(
         self,
@@ -338,7 +338,7 @@ class ClusterView(Protocol):
 
 
 class Migrations(Protocol):
-    """Buckets that are migrated from other endpoints (node.migration.migrations). What is refused is a ClientError."""
+    """Buckets that are migrated from other endpoints (node.migration.admin). What is refused is a ClientError."""
 
     async def buckets_there(self, target: str) -> tuple[str, ...]: ...
 

@@ -9,7 +9,7 @@ from node.admin_api.ports import Data
 from node.http.asgi import Receive, Scope
 from node.identity.callers import Caller
 from node.model.buckets import BucketInfo
-from node.model.objects import MetadataEdit, Reading
+from node.model.objects import MetadataEdit, ObjectReader
 
 
 class Answer(Protocol):
@@ -71,7 +71,7 @@ class Storage(Data, Protocol):
         version: str = "",
         byte_range: str = "",
         deadline: float,
-    ) -> Reading:
+    ) -> ObjectReader:
         """`byte_range`: as a Range header has it."""
         ...
 

@@ -297,7 +297,7 @@ class Node:
         engine = self.engine
         if engine is None or not engine.started:
             return None
-        from node.migration.migrations import Migrations  # with the console's models
+        from node.migration.admin import Migrations  # with the console's models
 
         there = engine.migration
         return Migrations(

@@ -56,10 +56,10 @@ from node.limits import (
     WATERMARK_LOOK_S,
 )
 from node.migration.service import MigrationService
-from node.object_jobs.cold import ColdStorage
+from node.object_jobs.cold_storage import ColdStorage
 from node.object_jobs.cold_transfer import ColdReads
 from node.object_jobs.delivery import Delivery
-from node.object_jobs.inventory import Inventories
+from node.object_jobs.inventory import InventoryJob
 from node.object_jobs.lifecycle import Lifecycle
 from node.object_jobs.rebalance import Rebalancer
 from node.object_jobs.replicator import Replicator
@@ -317,7 +317,7 @@ class Engine:
             get_logger("holdfast.lifecycle"),
             node.settings.lifecycle_day_s,
         )
-        self.inventories = Inventories(
+        self.inventories = InventoryJob(
             self.cluster,
             self.objects,
             self.documents,

@@ -9,7 +9,7 @@ from node.app.runner import Job
 from node.drives.gate import DriveState
 from node.limits import (
     COLLECT_INTERVAL_S,
-    EVENTS_PAUSE_S,
+    EVENTS_INTERVAL_S,
     FORMING_REPORT_S,
     GAUGES_PAUSE_S,
     KEY_USE_PAUSE_S,
@@ -118,11 +118,14 @@ def jobs(node: Host, engine: Engine, conversion: Conversion) -> tuple[Job, ...]:
         job("cold", LIFECYCLE_PAUSE_S, engine.cold.run_once, once_serving()),
         job("inventory", INVENTORY_PAUSE_S, engine.inventories.run_once, once_serving()),
         job(
-            "events", EVENTS_PAUSE_S, engine.delivery.run_once, once_serving(engine.delivery.is_due)
+            "events",
+            EVENTS_INTERVAL_S,
+            engine.delivery.run_once,
+            once_serving(engine.delivery.is_due),
         ),
         job(
             "replication",
-            EVENTS_PAUSE_S,
+            EVENTS_INTERVAL_S,
             engine.replication.run_once,
             once_serving(engine.replication.is_due),
         ),

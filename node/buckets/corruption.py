@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 
 from node.errors import DataCorrupt
-from node.model.objects import MemoryCredit, Reading
+from node.model.objects import MemoryCredit, ObjectReader
 from node.model.versions import VERSION_PREFIX, public_id
 from node.observe.log import get_logger
 from node.protocol.record import Record, split_catalog_key
@@ -27,9 +27,9 @@ def log_corrupt(name: bytes, record: Record, error: DataCorrupt) -> None:
 
 
 class MonitoredReading:
-    """A node.model.objects.Reading that calls `report` when its data turns out to be corrupt."""
+    """A node.model.objects.ObjectReader that calls `report` when its data turns out to be corrupt."""
 
-    def __init__(self, reading: Reading, report: Callable[[DataCorrupt], None]) -> None:
+    def __init__(self, reading: ObjectReader, report: Callable[[DataCorrupt], None]) -> None:
         self.record = reading.record
         self.start = reading.start
         self.end = reading.end

@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from iam.errors import SealBroken, WrongSecret
 from iam.secrets import KEY_BYTES, NONCE_BYTES, TAG_BYTES, unwrap_key, wrap_key
-from node.config import levels
+from node.config import feature_levels
 from node.errors import CodedError, DataCorrupt
 from node.model.buckets import BucketInfo
 from node.model.encryption import (
@@ -38,7 +38,7 @@ from node.model.encryption import (
     Encryption,
     Method,
 )
-from node.model.objects import Body, BodyResult, MemoryCredit, Reading
+from node.model.objects import Body, BodyResult, MemoryCredit, ObjectReader
 from node.protocol.record import Record
 from node.runtime.ports import Rng
 
@@ -203,10 +203,10 @@ def defaults_to_vault(settings: Mapping[str, str]) -> bool:
 
 
 def require_vault_level(supports: Callable[[int], bool]) -> None:
-    if not supports(levels.VAULT):
+    if not supports(feature_levels.VAULT):
         raise CodedError(
             "InvalidRequest",
-            f"Master keys in Vault need feature level {levels.VAULT} on every node: upgrade the nodes, or "
+            f"Master keys in Vault need feature level {feature_levels.VAULT} on every node: upgrade the nodes, or "
             "unset HOLDFAST_FEATURE_LEVEL.",
         )
 
@@ -229,9 +229,9 @@ def completed(upload: Record, parts: Iterable[Record]) -> dict[str, str]:
 
 
 class DecryptedReading:
-    """node.model.objects.Reading of the plaintext of an encrypted object."""
+    """node.model.objects.ObjectReader of the plaintext of an encrypted object."""
 
-    def __init__(self, sealed: Reading, key: ObjectKey) -> None:
+    def __init__(self, sealed: ObjectReader, key: ObjectKey) -> None:
         self.record = sealed.record
         self.start = sealed.start
         self.end = sealed.end

@@ -2,7 +2,7 @@
 
 Theory of operation. `clients` counts the requests of about the last half second, here or at the busiest other
 node (their drives do most of what repair asks for). While there are none, work goes on as fast as it can,
-`at_once` pieces beside each other. With the first request one piece is left, and after each piece it rests for
+`no_delay` pieces beside each other. With the first request one piece is left, and after each piece it rests for
 PACE_REST_FACTOR times what that took or longer: at most a quarter of one stream of work meets the clients. How much
 longer, this node's clients say: requests that began while a piece was at work are held against those that began in a
 rest. Where they take MAX_CLIENT_SLOWDOWN times as long, rests grow; where they hardly differ, rests shrink again. A rest is

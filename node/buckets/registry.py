@@ -238,7 +238,7 @@ class BucketRegistry:
     ) -> BucketInfo:
         """Changes a bucket's settings; its generation grows with it, which open writes survive by a retry.
 
-        `at_once`: the older generation is closed at the drives, so that no node goes on by what it remembers.
+        `no_delay`: the older generation is closed at the drives, so that no node goes on by what it remembers.
         Changes of one bucket through this node take turns, so that only other nodes can come between.
         """
         turn = self._turns.setdefault(name, asyncio.Lock())

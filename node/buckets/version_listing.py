@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from node.buckets.listing import Lister, decoded
 from node.model.listings import ListedVersion, VersionListing
-from node.model.versions import VERSION_PREFIX, has_id, is_source_id, place_of, public_id
+from node.model.versions import VERSION_PREFIX, has_id, is_source_id, public_id, sort_key_of
 from node.protocol.record import Record
 from node.quorum.sets import SYSTEM_BUCKET
 
@@ -157,7 +157,7 @@ def versions_after(versions: Sequence[ListedVersion], marker: str) -> list[Liste
     # The version was deleted between the pages. Only an id of this cluster says where it stood.
     if is_source_id(marker):
         return list(versions)
-    return [one for one in versions if place_of(one.record) > marker and not one.is_latest]
+    return [one for one in versions if sort_key_of(one.record) > marker and not one.is_latest]
 
 
 def listed(key: bytes, record: Record, *, latest: bool) -> ListedVersion:

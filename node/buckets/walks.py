@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from node.buckets.documents import Documents
-from node.model.replication import Walk
+from node.model.replication import ResyncScan
 from node.runtime.ports import Clock
 
 PREFIX = "replication/walks/"
@@ -18,19 +18,23 @@ class ReplicationScans:
         self._documents = documents
         self._clock = clock
 
-    async def read(self, bucket: str, *, deadline: float) -> Walk:
+    async def read(self, bucket: str, *, deadline: float) -> ResyncScan:
         document = await self._documents.read(PREFIX + bucket, deadline=deadline)
-        return Walk() if document is None else msgspec.json.decode(document.data, type=Walk)
+        return (
+            ResyncScan()
+            if document is None
+            else msgspec.json.decode(document.data, type=ResyncScan)
+        )
 
-    async def begin(self, bucket: str, *, everything: bool, deadline: float) -> Walk:
+    async def begin(self, bucket: str, *, everything: bool, deadline: float) -> ResyncScan:
         """From the bucket's start. One that takes everything and is under way becomes no smaller."""
         there = await self.read(bucket, deadline=deadline)
         everything = everything or (there.is_under_way and there.everything)
-        walk = Walk(begun_s=self._clock.now(), everything=everything)
+        walk = ResyncScan(begun_s=self._clock.now(), everything=everything)
         await self.keep(bucket, walk, deadline=deadline)
         return walk
 
-    async def keep(self, bucket: str, walk: Walk, *, deadline: float) -> None:
+    async def keep(self, bucket: str, walk: ResyncScan, *, deadline: float) -> None:
         data = msgspec.json.encode(walk)
         await self._documents.write(PREFIX + bucket, data, expected=None, deadline=deadline)
 

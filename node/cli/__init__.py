@@ -7,7 +7,7 @@ import sys
 from node.cli.app import app
 from node.cli.client import RequestFailed
 from node.cli.screen import use_known_characters
-from node.config.settings import WrongConfig
+from node.config.settings import InvalidConfig
 from node.errors import ConfigError
 
 EXIT_FAILED = 1
@@ -19,7 +19,7 @@ def main() -> None:
     use_known_characters()
     try:
         app()
-    except WrongConfig as error:
+    except InvalidConfig as error:
         print("holdfast: the configuration is wrong:", file=sys.stderr)
         for problem in error.problems:
             print(f"  - {problem}", file=sys.stderr)

@@ -31,7 +31,7 @@ def ask(
     console: str | None,
     query: tuple[tuple[str, str], ...] = (),
 ) -> Any:
-    """The decoded answer of the administration API; RequestFailed, WrongConfig."""
+    """The decoded answer of the administration API; RequestFailed, InvalidConfig."""
     access = access_from(environment(), endpoint=endpoint, console=console)
     return AdminClient(access).request(method, _API + path, query=query, body=body)
 

@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 from iam.signer import encode_pairs, sign_headers
 from node.config.options import Secret
-from node.config.settings import WrongConfig, parse_values
+from node.config.settings import InvalidConfig, parse_values
 from node.config.sources import resolve
 from node.limits import MAX_ADMIN_ANSWER_BYTES
 from node.runtime.system import SystemClock
@@ -55,7 +55,7 @@ class Access:
 def access_from(
     environ: Mapping[str, str], *, endpoint: str | None = None, console: str | None = None
 ) -> Access:
-    """From HOLDFAST_ENDPOINT and the root credentials; WrongConfig says what is missing."""
+    """From HOLDFAST_ENDPOINT and the root credentials; InvalidConfig says what is missing."""
     resolved = resolve({"endpoint": endpoint}, environ)
     problems: list[str] = []
     parsed = parse_values(resolved, problems)
@@ -67,7 +67,7 @@ def access_from(
         if parsed[name] is None and not any(p.startswith(variable) for p in problems):
             problems.append(f"{variable} is not set: it is the {what} to ask with")
     if problems:
-        raise WrongConfig(tuple(problems))
+        raise InvalidConfig(tuple(problems))
     return Access(
         s3=s3,
         console=(console or console_of(s3)).rstrip("/"),

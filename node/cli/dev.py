@@ -24,9 +24,9 @@ from chaos.running import HELD, PERMIT
 from node.cli.client import get_status
 from node.cli.node_commands import even_sites
 from node.cli.screen import screen
-from node.config.reserve import Reserve
-from node.config.settings import WrongConfig, load, parse_values
-from node.config.sources import Value, environment, resolve
+from node.config.drive_reserve import DriveReserve
+from node.config.settings import InvalidConfig, load, parse_values
+from node.config.sources import SettingValue, environment, resolve
 from node.drives.format import FormatError, decode_format
 from node.errors import ConfigError
 from node.limits import MIB
@@ -153,7 +153,7 @@ def choose_credentials(directory: Path, environ: Mapping[str, str]) -> Credentia
     problems = list(resolved.problems)
     given = parse_values(resolved, problems)
     if problems:
-        raise WrongConfig(tuple(problems))
+        raise InvalidConfig(tuple(problems))
     path = directory / "credentials.json"
     kept: dict[str, str] = {}
     if path.exists():
@@ -238,7 +238,7 @@ def plan_members(
     return tuple(members)
 
 
-def _chosen(environ: Mapping[str, str]) -> dict[str, Value]:
+def _chosen(environ: Mapping[str, str]) -> dict[str, SettingValue]:
     """The settings that a user has made: variables, files that they name, the configuration file."""
     return {name: v for name, v in resolve({}, environ).values.items() if v.origin != "default"}
 
@@ -280,7 +280,7 @@ def _check_directory(directory: Path) -> None:
         raise ConfigError(f"--dir {directory} cannot be made: {error.strerror}") from error
 
 
-def check_room(directory: Path, reserve: Reserve) -> str:
+def check_room(directory: Path, reserve: DriveReserve) -> str:
     """What to say of a disk that is too full to write to; ConfigError where there is no cluster yet to read from."""
     disk = shutil.disk_usage(directory)
     kept = reserve.of(disk.total)

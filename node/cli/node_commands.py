@@ -17,7 +17,7 @@ from node.cli.client import get_status
 from node.cli.declare import declaring
 from node.cli.screen import screen, table
 from node.config.options import parse_listen
-from node.config.settings import WrongConfig, build, check_pool, load
+from node.config.settings import InvalidConfig, build, check_pool, load
 from node.config.sizes import parse_drive_size
 from node.config.sources import environment, resolve
 from node.config.volumes import join_address, node_names, parse_volumes, site_names
@@ -102,10 +102,10 @@ def show_config(
     if context.invoked_subcommand:
         return
     resolved = resolve({"config": config}, environment())
-    problem: WrongConfig | None = None
+    problem: InvalidConfig | None = None
     try:
         build(resolved)
-    except WrongConfig as error:
+    except InvalidConfig as error:
         problem = error
     shown = table("name", "value", "origin")
     for value in resolved.values.values():

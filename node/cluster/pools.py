@@ -28,8 +28,8 @@ from node.cluster.forming import Bootstrap
 from node.cluster.lock_server import LOCKS_RECOVERING
 from node.cluster.membership import PeerState, Status
 from node.cluster.topology import parity_for
-from node.config.levels import OLDEST, POOLS
-from node.config.settings import ListedPool, Settings
+from node.config.feature_levels import OLDEST, POOLS
+from node.config.settings import ConfiguredPool, Settings
 from node.drives.boot import replacements
 from node.drives.format import (
     ID_BYTES,
@@ -271,7 +271,7 @@ class PoolManager:
         return default if state.status is Status.DEAD else state.versions.get(name, default)
 
     # ---- a pool that joins ---------------------------------------------------------------------------
-    def _joining(self, cluster: Format) -> ListedPool:
+    def _joining(self, cluster: Format) -> ConfiguredPool:
         for listed in self._settings.pools:
             if not set(listed.nodes) & set(cluster.nodes):
                 return listed
@@ -280,7 +280,7 @@ class PoolManager:
             "of every node's HOLDFAST_VOLUMES, start them, and restart the others one by one"
         )
 
-    async def _plan(self, cluster: Format, listed: ListedPool, parity: int | None) -> Format:
+    async def _plan(self, cluster: Format, listed: ConfiguredPool, parity: int | None) -> Format:
         """The first step, with the new pool in it."""
         pool = new_pool(
             nodes=listed.dealt,
@@ -336,7 +336,7 @@ class PoolManager:
         """GiB that objects may fill."""
         return max(self._usable(pool, CAPACITY), 1)
 
-    async def _drive_ids(self, cluster: Format, listed: ListedPool) -> tuple[bytes, ...]:
+    async def _drive_ids(self, cluster: Format, listed: ConfiguredPool) -> tuple[bytes, ...]:
         """New ones, or those that an earlier attempt has written."""
         slots = [(node, drive) for node in listed.nodes for drive in range(listed.drives_per_node)]
         deadline = self._clock.monotonic() + FORMING_ASK_S
@@ -372,7 +372,7 @@ class PoolManager:
             for position, drive_id in enumerate(ids)
         )
 
-    async def _write_new(self, plan: Format, listed: ListedPool) -> None:
+    async def _write_new(self, plan: Format, listed: ConfiguredPool) -> None:
         slots = [(node, drive) for node in listed.nodes for drive in range(listed.drives_per_node)]
         deadline = self._clock.monotonic() + FORMING_ASK_S
         answers = await asyncio.gather(

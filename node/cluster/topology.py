@@ -13,7 +13,7 @@ import msgspec
 from erasure.geometry import Geometry, layout
 from erasure.placement import pool_of, set_of
 from erasure.sites import pool_parity
-from node.config.settings import ListedPool, Settings
+from node.config.settings import ConfiguredPool, Settings
 from node.config.volumes import site_names
 from node.drives.boot import places
 from node.drives.format import Format, Pool
@@ -182,7 +182,7 @@ def _sets_of(
     return found
 
 
-def parity_for(pool: ListedPool, configured: int | None) -> int:
+def parity_for(pool: ConfiguredPool, configured: int | None) -> int:
     """The parity a new pool gets: the configured one, or the default of its geometry."""
     if configured is not None:
         return configured

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import unquote
 
-from node.config.levels import NEWEST, OLDEST
-from node.config.reserve import parse_reserve
+from node.config.drive_reserve import parse_reserve
+from node.config.feature_levels import NEWEST, OLDEST
 from node.config.sizes import parse_size
 from node.config.volumes import parse_volumes
 from node.config.workers import parse_workers
@@ -34,7 +34,7 @@ class Secret:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Remote:
+class RemoteTargetConfig:
     """Another S3 endpoint that buckets are replicated to."""
 
     endpoint: str  # http(s)://host:port
@@ -176,7 +176,7 @@ def _parse_webhooks(text: str) -> dict[str, Secret]:
     return found
 
 
-def _parse_remotes(text: str) -> dict[str, Remote]:
+def _parse_remotes(text: str) -> dict[str, RemoteTargetConfig]:
     """A secret may have any character but white space: the host begins behind the last @."""
     found = {}
     for item in _named_urls(text):
@@ -193,7 +193,7 @@ def _parse_remotes(text: str) -> dict[str, Remote]:
         region, token = _parse_remote_query(name, query)
         if name in found:
             raise ValueError(f"the replication target {name} is there twice")
-        found[name] = Remote(
+        found[name] = RemoteTargetConfig(
             endpoint=scheme + host,
             region=region,
             access_key=access_key,

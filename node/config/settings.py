@@ -16,20 +16,20 @@ from typing import Any, Literal, cast
 from erasure.errors import ErasureError
 from erasure.geometry import layout
 from erasure.sites import dealt, pool_parity
-from node.config import levels
-from node.config.options import BY_NAME, Address, OpenIdLogin, Remote, Secret
-from node.config.reserve import DEFAULT_RESERVE, Reserve
-from node.config.sources import Resolved, Value, environment, resolve
+from node.config import feature_levels
+from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
+from node.config.options import BY_NAME, Address, OpenIdLogin, RemoteTargetConfig, Secret
+from node.config.sources import ResolvedSettings, SettingValue, environment, resolve
 from node.config.tls import TlsFiles
 from node.config.volumes import LOCAL_HOST, Volume, join_address, node_names, site_names
-from node.config.workers import shortage, usual, usual_memory
+from node.config.workers import default_memory_limit, default_workers, memory_problem
 from node.errors import ConfigError
 from node.limits import MIB, MIN_PASSWORD_CHARACTERS
 
 Durability = Literal["strict", "relaxed"]
 
 
-class WrongConfig(ConfigError):
+class InvalidConfig(ConfigError):
     """Everything that is wrong with a configuration. `problems`: one sentence each."""
 
     def __init__(self, problems: tuple[str, ...]) -> None:
@@ -38,7 +38,7 @@ class WrongConfig(ConfigError):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ListedPool:
+class ConfiguredPool:
     """Nodes that the volume list names together, each with so many drives. `sites`: one for each, or none at all."""
 
     nodes: tuple[str, ...]
@@ -71,7 +71,7 @@ class Settings:
     website_domain: str | None = None
     s3_url: str | None = None
     webhooks: Mapping[str, Secret] = field(default_factory=dict)  # name -> address
-    replication_targets: Mapping[str, Remote] = field(default_factory=dict)  # by name
+    replication_targets: Mapping[str, RemoteTargetConfig] = field(default_factory=dict)  # by name
     replication_targets_file: str | None = None  # read again for renewed credentials
     storage_classes: Mapping[str, str] = field(default_factory=dict)  # TARGET/BUCKET by name
     openid_logins: Mapping[str, OpenIdLogin] = field(default_factory=dict)  # likewise
@@ -79,9 +79,9 @@ class Settings:
     endpoint: str | None = None
     memory_limit_bytes: int = 512 * MIB
     workers: int = 1  # processes that serve clients; one is the node's own
-    drive_reserve: Reserve = DEFAULT_RESERVE
+    drive_reserve: DriveReserve = DEFAULT_RESERVE
     direct_io: bool = True
-    feature_level: int = levels.NEWEST
+    feature_level: int = feature_levels.NEWEST
     guarded: bool = True  # False: only to measure what the guard costs
     log_level: str = "info"
     trusted_proxies: tuple[str, ...] = ()
@@ -112,7 +112,7 @@ class Settings:
         return tuple(counts[node] for node in self.node_names)
 
     @property
-    def pools(self) -> tuple[ListedPool, ...]:
+    def pools(self) -> tuple[ConfiguredPool, ...]:
         """The listed pools, in order; what the cluster has of them is in the format of its drives."""
         return listed_pools(self.volumes)
 
@@ -125,11 +125,11 @@ class Settings:
 def load(
     flags: Mapping[str, str | None] | None = None, environ: Mapping[str, str] | None = None
 ) -> Settings:
-    """The checked configuration of a node; WrongConfig names every problem."""
+    """The checked configuration of a node; InvalidConfig names every problem."""
     return build(resolve(flags or {}, environment() if environ is None else environ))
 
 
-def parse_values(resolved: Resolved, problems: list[str]) -> dict[str, Any]:
+def parse_values(resolved: ResolvedSettings, problems: list[str]) -> dict[str, Any]:
     """Each option's parsed value, None where it is absent or wrong (then a problem is added)."""
     parsed: dict[str, Any] = {}
     for name, value in resolved.values.items():
@@ -148,8 +148,8 @@ def parse_values(resolved: Resolved, problems: list[str]) -> dict[str, Any]:
     return parsed
 
 
-def build(resolved: Resolved) -> Settings:
-    """Checks what was resolved, alone and together; WrongConfig names every problem."""
+def build(resolved: ResolvedSettings) -> Settings:
+    """Checks what was resolved, alone and together; InvalidConfig names every problem."""
     problems = list(resolved.problems)
     parsed = parse_values(resolved, problems)
     for name, advice in _REQUIRED.items():
@@ -160,7 +160,7 @@ def build(resolved: Resolved) -> Settings:
     if volumes is not None:
         node = _choose_node(volumes, parsed["node"], problems)
         _check_geometry(volumes, parsed["parity"], problems)
-    _place_peer_listen(volumes, node, resolved, parsed)
+    _default_peer_listen(volumes, node, resolved, parsed)
     _check_listens(parsed, problems)
     _check_domains(parsed["domain"], parsed["website_domain"], problems)
     tls = _tls_files(parsed, problems)
@@ -174,11 +174,11 @@ def build(resolved: Resolved) -> Settings:
             "HOLDFAST_VAULT_TOKEN_FILE is not set: name the file with the token for the Vault"
         )
     if resolved.values["memory_limit"].text is None:
-        parsed["memory_limit"] = usual_memory(parsed["workers"])
+        parsed["memory_limit"] = default_memory_limit(parsed["workers"])
     if parsed["workers"] and parsed["memory_limit"]:
-        problems += filter(None, [shortage(parsed["workers"], parsed["memory_limit"])])
+        problems += filter(None, [memory_problem(parsed["workers"], parsed["memory_limit"])])
     if problems:
-        raise WrongConfig(tuple(problems))
+        raise InvalidConfig(tuple(problems))
     assert volumes is not None and node is not None
     return Settings(
         volumes=volumes,
@@ -186,7 +186,7 @@ def build(resolved: Resolved) -> Settings:
         root_user=parsed["root_user"],
         root_password=parsed["root_password"],
         cluster_secret=parsed["cluster_secret"],
-        previous_cluster_secret=parsed["cluster_secret_previous"] or _former_secret(resolved),
+        previous_cluster_secret=parsed["cluster_secret_previous"] or _secret_with_bom(resolved),
         s3_listen=parsed["s3_listen"],
         console_listen=parsed["console_listen"],
         peer_listen=parsed["peer_listen"],
@@ -204,7 +204,7 @@ def build(resolved: Resolved) -> Settings:
         lifecycle_day_s=parsed["lifecycle_day_s"],
         endpoint=parsed["endpoint"],
         memory_limit_bytes=parsed["memory_limit"],
-        workers=parsed["workers"] or usual(parsed["memory_limit"]),
+        workers=parsed["workers"] or default_workers(parsed["memory_limit"]),
         drive_reserve=parsed["drive_reserve"] or DEFAULT_RESERVE,
         direct_io=parsed["direct_io"] != "off",
         log_level=parsed["log_level"],
@@ -236,7 +236,7 @@ _REQUIRED = {
 _PLACEHOLDER = "replace-me"
 
 
-def _former_secret(resolved: Resolved) -> Secret | None:
+def _secret_with_bom(resolved: ResolvedSettings) -> Secret | None:
     """The cluster secret with the byte order mark that earlier versions took for a part of it: as the previous
     secret it opens what they stored, and their nodes are understood."""
     secret = resolved.values["cluster_secret"]
@@ -266,14 +266,14 @@ def _choose_node(volumes: tuple[Volume, ...], node: str | None, problems: list[s
     return None
 
 
-def listed_pools(volumes: tuple[Volume, ...]) -> tuple[ListedPool, ...]:
+def listed_pools(volumes: tuple[Volume, ...]) -> tuple[ConfiguredPool, ...]:
     """Of a checked list: all nodes of a pool have as many drives."""
     pools = []
     for _, members in groupby(volumes, key=lambda volume: volume.pool):
         listed = tuple(members)
         nodes = node_names(listed)
         pools.append(
-            ListedPool(
+            ConfiguredPool(
                 nodes=nodes,
                 drives_per_node=len(listed) // len(nodes),
                 sites=tuple(site_names(listed).values()),
@@ -313,8 +313,11 @@ def check_pool(volumes: tuple[Volume, ...], parity: int | None, problems: list[s
         )
 
 
-def _place_peer_listen(
-    volumes: tuple[Volume, ...] | None, node: str | None, resolved: Resolved, parsed: dict[str, Any]
+def _default_peer_listen(
+    volumes: tuple[Volume, ...] | None,
+    node: str | None,
+    resolved: ResolvedSettings,
+    parsed: dict[str, Any],
 ) -> None:
     """Peers reach this node at the port of its name, so by default that is where it listens."""
     value = resolved.values["peer_listen"]
@@ -326,7 +329,7 @@ def _place_peer_listen(
     else:
         parsed["peer_listen"], origin = ("0.0.0.0", mine.port), "default (port of this node)"
     text = join_address(*parsed["peer_listen"])
-    resolved.values["peer_listen"] = Value(option=value.option, text=text, origin=origin)
+    resolved.values["peer_listen"] = SettingValue(option=value.option, text=text, origin=origin)
 
 
 def _tls_files(parsed: dict[str, Any], problems: list[str]) -> TlsFiles | None:

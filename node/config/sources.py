@@ -16,7 +16,7 @@ from node.config import text_files
 from node.config.options import BY_NAME, OPTIONS, PREFIX, VARIABLES, Option
 
 # What other servers of this kind call some settings: environments outlive the server that they were written for.
-_ELSEWHERE = {
+_FOREIGN_VARIABLES = {
     "MINIO_ROOT_USER": "root_user",
     "MINIO_ACCESS_KEY": "root_user",
     "RUSTFS_ACCESS_KEY": "root_user",
@@ -37,7 +37,7 @@ _SERVICE_LINKS = ("HOLDFAST_SERVICE_", "HOLDFAST_PORT")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Value:
+class SettingValue:
     """An effective value. `origin` is for people: "flag --node", "environment HOLDFAST_NODE", ...
 
     `former`: what earlier versions took for the value, where that differs: a file's byte order mark was part of it.
@@ -58,10 +58,10 @@ class Value:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Resolved:
+class ResolvedSettings:
     """What the sources say, before it is checked as a whole."""
 
-    values: dict[str, Value]
+    values: dict[str, SettingValue]
     problems: tuple[str, ...]
     warnings: tuple[str, ...]
 
@@ -71,37 +71,37 @@ def environment() -> Mapping[str, str]:
     return os.environ
 
 
-def resolve(flags: Mapping[str, str | None], environ: Mapping[str, str]) -> Resolved:
+def resolve(flags: Mapping[str, str | None], environ: Mapping[str, str]) -> ResolvedSettings:
     """Every option's text with its origin. `flags` holds setting names, and "config" for the file."""
     problems: list[str] = []
     warnings: list[str] = []
     _check_names(environ, problems, warnings)
     path = flags.get("config") or environ.get(f"{PREFIX}CONFIG") or None
     from_file = _read_file(Path(path), problems, warnings) if path else {}
-    values: dict[str, Value] = {}
+    values: dict[str, SettingValue] = {}
     for option in OPTIONS:
-        value = Value(option=option, text=option.default, origin="default")
+        value = SettingValue(option=option, text=option.default, origin="default")
         if option.name in from_file:
-            value = Value(option=option, text=from_file[option.name], origin=f"file {path}")
+            value = SettingValue(option=option, text=from_file[option.name], origin=f"file {path}")
         value = _from_environment(option, environ, problems, warnings) or value
         flag = flags.get(option.name)
         if flag is not None:
             origin = f"flag --{option.name.replace('_', '-')}"
-            value = Value(option=option, text=flag, origin=origin)
+            value = SettingValue(option=option, text=flag, origin=origin)
         values[option.name] = value if value.text else replace(value, text=None)
-    _name_ours(environ, values, problems, warnings)
-    return Resolved(values=values, problems=tuple(problems), warnings=tuple(warnings))
+    _report_foreign_variables(environ, values, problems, warnings)
+    return ResolvedSettings(values=values, problems=tuple(problems), warnings=tuple(warnings))
 
 
 def _from_environment(
     option: Option, environ: Mapping[str, str], problems: list[str], warnings: list[str]
-) -> Value | None:
+) -> SettingValue | None:
     text = environ.get(option.variable) or None  # an empty value, as compose files give, is none
     file_variable = f"{option.variable}_FILE"
     path = (environ.get(file_variable) or None) if option.from_file else None
     if path is None:
         origin = f"environment {option.variable}"
-        return None if text is None else Value(option=option, text=text, origin=origin)
+        return None if text is None else SettingValue(option=option, text=text, origin=origin)
     if text is not None:
         problems.append(f"{option.variable} and {file_variable} are both set: unset one of them")
         return None
@@ -122,7 +122,7 @@ def _from_environment(
     if content != content.strip():
         warnings.append(f"{file_variable}: {path} begins or ends with white space, which counts")
     former = f"\ufeff{content}" if data.startswith(text_files.MARK) else None
-    return Value(
+    return SettingValue(
         option=option,
         text=content,
         origin=f"file {path} ({file_variable})",
@@ -141,15 +141,15 @@ def _check_names(environ: Mapping[str, str], problems: list[str], warnings: list
         problems.append(f"{name} is unknown: {_nearest(name, sorted(VARIABLES))}")
 
 
-def _name_ours(
+def _report_foreign_variables(
     environ: Mapping[str, str],
-    values: Mapping[str, Value],
+    values: Mapping[str, SettingValue],
     problems: list[str],
     warnings: list[str],
 ) -> None:
     """Tells which setting stands for a variable of another server. It is not read: nothing is guessed of secrets."""
-    for theirs in sorted(_ELSEWHERE.keys() & environ.keys()):
-        ours = values[_ELSEWHERE[theirs]]
+    for theirs in sorted(_FOREIGN_VARIABLES.keys() & environ.keys()):
+        ours = values[_FOREIGN_VARIABLES[theirs]]
         if ours.text is not None and ours.origin != "default":
             continue
         name = ours.option.variable

@@ -51,7 +51,7 @@ def decode(data: bytes) -> str:
     try:
         text = data.decode(encoding)
     except UnicodeDecodeError as error:
-        raise ValueError(_wrong(data, encoding, error)) from None
+        raise ValueError(_decode_error(data, encoding, error)) from None
     if "\0" in text:
         raise ValueError(_UNMARKED)
     return re.sub("\r\n?", "\n", text)
@@ -62,7 +62,7 @@ def encoding_of(data: bytes) -> str:
     return next((name for mark, name in _MARKS if data.startswith(mark)), "")
 
 
-def _wrong(data: bytes, encoding: str, error: UnicodeDecodeError) -> str:
+def _decode_error(data: bytes, encoding: str, error: UnicodeDecodeError) -> str:
     if encoding != "utf-8":
         return (
             f"it begins as {encoding.upper().removesuffix('-SIG')} and does not go on so: {_REMEDY}"

@@ -15,9 +15,9 @@ from node.admin_api.errors import translate
 from node.console.transfer import disposition, transfer_s
 from node.errors import ClientError, CodedError, DeadlineExceeded
 from node.http.asgi import Receive, Scope, Send
-from node.model.objects import Reading
+from node.model.objects import ObjectReader
 
-Open = Callable[[str], Awaitable[Reading]]
+Open = Callable[[str], Awaitable[ObjectReader]]
 
 _NAMED = 5  # unreadable objects that an error names; the others are counted
 

@@ -21,7 +21,7 @@ from node.admin_api.services import Services, deadline_of
 from node.console.archive import Archive, check_readable, names_in_archive
 from node.console.transfer import Download, announced_size, transfer_s
 from node.errors import CodedError
-from node.model.objects import MetadataEdit, Reading
+from node.model.objects import MetadataEdit, ObjectReader
 
 Key = Annotated[str, Query(min_length=1)]
 
@@ -214,7 +214,7 @@ def add_object_routes(router: APIRouter, services: Services, access: Access) -> 
                 "InvalidRequest", f"an archive has 1 to {limits.ZIP_FILES:,} objects: choose others"
             )
 
-        async def open_object(key: str) -> Reading:
+        async def open_object(key: str) -> ObjectReader:
             deadline = clock.monotonic() + limits.OPEN_TIMEOUT_S
             return await data.get(request.scope, visitor.caller, bucket, key, deadline=deadline)
 

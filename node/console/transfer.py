@@ -13,7 +13,7 @@ from fastapi.responses import Response
 from node import limits
 from node.errors import CodedError, DeadlineExceeded, HoldfastError
 from node.http.asgi import Receive, Scope, Send
-from node.model.objects import Reading
+from node.model.objects import ObjectReader
 
 
 class BrokenDownload(HoldfastError):
@@ -61,7 +61,7 @@ def shown_type(stored: str, name: str) -> str:
 class Download(Response):
     """Sends an open object: as a file, or `shown` in a page. Nothing is sent before its first bytes are there."""
 
-    def __init__(self, reading: Reading, name: str, *, shown: bool = False) -> None:
+    def __init__(self, reading: ObjectReader, name: str, *, shown: bool = False) -> None:
         super().__init__()
         self._reading = reading
         self._length = reading.end - reading.start

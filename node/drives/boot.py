@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from erasure.geometry import MAX_SET_DRIVES
-from node.config.settings import ListedPool, Settings
+from node.config.settings import ConfiguredPool, Settings
 from node.drives.format import Format, FormatError, Pool, State, decode_format, needed_version
 from node.errors import DriveFailed, HoldfastError
 from node.protocol.drive_ops import DriveFault
@@ -167,7 +167,7 @@ def _same_nodes(listed: tuple[str, ...], stored: tuple[str, ...]) -> bool:
     return listed == stored
 
 
-def _is_alike(listed: ListedPool, pool: Pool) -> bool:
+def _is_alike(listed: ConfiguredPool, pool: Pool) -> bool:
     return (len(listed.nodes), listed.drives_per_node) == (len(pool.nodes), pool.drives_per_node)
 
 

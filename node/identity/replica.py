@@ -37,7 +37,7 @@ from iam.model import Directory
 from iam.stored import format_of
 from node import limits
 from node.buckets.documents import DocumentConflict
-from node.config.levels import DIALECT, IDENTITIES, KEYS
+from node.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES
 from node.errors import DeadlineExceeded, HoldfastError, OutcomeUnknown, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN, JOBS
@@ -391,7 +391,7 @@ class Replica:
     def _check_level(self, old: Directory, new: Directory) -> None:
         """A node that cannot read the directory would let nobody in but the root."""
         if (needed := format_of(new)) > format_of(old):
-            self.require_level({2: IDENTITIES, 3: KEYS, 4: DIALECT}[needed])
+            self.require_level({2: IDENTITIES, 3: KEYS, 4: MINIO_POLICIES}[needed])
 
     def require_level(self, level: int) -> None:
         """Raises NodesTooOld unless every node supports the feature level."""

@@ -19,7 +19,7 @@ from iam.evaluate import CompiledPolicy, Decision, Request
 from iam.minio.requests import SERVICE_ACCOUNT
 from iam.model import ROOT, Directory, Ids
 from iam.sigv4 import Authentication, PostPolicy, RequestParts
-from node.config.levels import DIALECT
+from node.config.feature_levels import MINIO_POLICIES
 from node.config.options import Secret
 from node.config.settings import Settings
 from node.guard.guard import Guard
@@ -224,7 +224,7 @@ class Identity:
 
     def check_dialect_level(self) -> None:
         """Raises NodesTooOld unless every node can read policies in MinIO's dialect."""
-        self.replica.require_level(DIALECT)
+        self.replica.require_level(MINIO_POLICIES)
 
     def account_of(self, owner: str) -> str:
         """The id of the account that an owner of buckets and objects belongs to."""

@@ -15,7 +15,7 @@ from node.protocol.record import Kind, Record
 from node.runtime.ports import Clock
 
 
-def _is_one_like_any_other(settings: dict[str, str]) -> None:
+def _clear_migration_setting(settings: dict[str, str]) -> None:
     settings.pop(MIGRATION, None)
 
 
@@ -34,7 +34,7 @@ class Cleanup:
     async def run(self, job: Job) -> None:
         try:
             info = await self._objects.configure_bucket(
-                job.bucket, _is_one_like_any_other, at_once=True, deadline=self._deadline()
+                job.bucket, _clear_migration_setting, at_once=True, deadline=self._deadline()
             )
         except NoSuchBucket:
             pass

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 from node.model.cold import STANDARD, own_headers
 from node.model.encryption import KEY_ID, METHOD, Method
-from node.model.protection import Protection, at_birth, parsed
+from node.model.protection import Protection, initial_protection, parse_protection
 from node.protocol import record as records
 from node.protocol.record import CLASS_HEADER, Record
 
@@ -79,7 +79,11 @@ def same_protection(first: Protection, second: Protection, now_s: float) -> bool
 
 def agreed_protection(record: Record) -> Protection:
     """Returns the last protection that both sides had. The side that differs from it is the one that changed."""
-    return parsed(record.system[_AGREED]) if _AGREED in record.system else at_birth(record)
+    return (
+        parse_protection(record.system[_AGREED])
+        if _AGREED in record.system
+        else initial_protection(record)
+    )
 
 
 def agreeing_on(protection: Protection) -> Callable[[Record], Record]:

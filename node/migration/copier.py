@@ -15,7 +15,7 @@ from functools import partial
 from iam.errors import DirectoryError
 from node.errors import ClientError, CodedError, HoldfastError, NoSuchUpload
 from node.migration.importer import ETAG, LOST, Importer, is_outdated, up_to_date
-from node.migration.source import Changed, Source, SourceReading
+from node.migration.source import Source, SourceChanged, SourceReader
 from node.migration.source_description import encryption_of, kept_headers
 from node.migration.source_parts import part_count
 from node.migration.source_versions import SourceVersion
@@ -24,7 +24,7 @@ from node.model.checksums import COMPOSITE, FULL_OBJECT, combine
 from node.model.encryption import KEY_ID, METHOD, VAULT_PREFIX
 from node.model.listings import CompletedPart
 from node.model.objects import BodyResult, NewObject
-from node.model.replication import Replica, arriving, replica_of
+from node.model.replication import Replica, replica_annotations, replica_of
 from node.model.versions import ORIGIN, public_id
 from node.objects.service import Objects
 from node.objects.upload_records import UploadRecords
@@ -39,7 +39,7 @@ CreateKey = Callable[[str, float], Awaitable[object]]
 
 
 @dataclass(frozen=True, slots=True)
-class Copied:
+class CopyResult:
     """`etag` says whether the copy has the source's ETag. `lost` names the attributes that it lacks."""
 
     size: int
@@ -55,7 +55,7 @@ class _Digests:
     checksum: str
 
 
-class OtherDigest(CodedError):
+class DigestMismatch(CodedError):
     """The data does not have the digests that were expected."""
 
     def __init__(self, found: _Digests) -> None:
@@ -76,7 +76,7 @@ class _Plan:
     def check(self, found: _Digests) -> None:
         is_proven = self.is_etag_opaque and found.checksum == self.expected.checksum != ""
         if found != self.expected and not is_proven:
-            raise OtherDigest(found)
+            raise DigestMismatch(found)
 
     def expecting(self, found: _Digests) -> _Plan:
         """Returns the plan for data that does not have the digests that the source states."""
@@ -96,7 +96,7 @@ class _Body(ReadingBody):
 
     def __init__(
         self,
-        reading: SourceReading,
+        reading: SourceReader,
         algorithm: str,
         check: Callable[[_Digests], None] | None = None,
     ) -> None:
@@ -131,40 +131,40 @@ class Copier:
     def _deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_WRITE_S
 
-    async def copy(self, source: Source, bucket: str, one: SourceVersion) -> Copied:
+    async def copy(self, source: Source, bucket: str, one: SourceVersion) -> CopyResult:
         """Raises Superseded if a client wrote the key here, Changed, or CodedError if either side refuses it."""
         if one.is_marker:
             await self._importer.delete(
                 bucket, one.key, system=self._annotations(one), deadline=self._deadline()
             )
-            return Copied(0, True)
+            return CopyResult(0, True)
         reading = await source.open(one)
         plan = self._plan(one, reading, await source.parts(one))
         return await self._carry_out(self._importer, bucket, reading, plan)
 
     async def repair(
         self, source: Source, bucket: str, one: SourceVersion, record: Record
-    ) -> Copied | None:
+    ) -> CopyResult | None:
         """Stores the copy `record` again if it lacks an attribute that can be kept. Returns None if it lacks none.
 
         The copy keeps its id, and the tags, retention and legal hold that it has here. Raises as `copy` does.
         """
         reading = await source.open(one)
         plan = self._plan(one, reading, await source.parts(one))
-        if _fulfills(cold.whole(record), plan):
+        if _fulfills(cold.with_original_parts(record), plan):
             checked = partial(up_to_date, one=one)
             await self._objects.replicated(
                 bucket, one.key, public_id(record), checked, deadline=self._deadline()
             )
             return None
-        if cold.place_of(record) is not None:
+        if cold.location_of(record) is not None:
             raise CodedError("InvalidObjectState", "its data is in a cold storage class")
         return await self._carry_out(self._importer.over(record), bucket, reading, plan)
 
     def _annotations(self, one: SourceVersion) -> dict[str, str]:
-        return arriving(_replica(one)) | self._importer.identity(one)
+        return replica_annotations(_replica(one)) | self._importer.identity(one)
 
-    def _plan(self, one: SourceVersion, reading: SourceReading, parts: tuple[Part, ...]) -> _Plan:
+    def _plan(self, one: SourceVersion, reading: SourceReader, parts: tuple[Part, ...]) -> _Plan:
         there, lost = reading.record, reading.lost
         algorithm, checksum = next(iter(there.checksums.items()), ("", ""))
         lacks_parts = bool(part_count(one.etag)) and not parts
@@ -191,18 +191,18 @@ class Copier:
         return _Plan(new, parts, _Digests(one.etag, checksum), lost, is_etag_opaque)
 
     async def _carry_out(
-        self, importer: Importer, bucket: str, reading: SourceReading, plan: _Plan
-    ) -> Copied:
+        self, importer: Importer, bucket: str, reading: SourceReader, plan: _Plan
+    ) -> CopyResult:
         try:
             record = await self._store_encrypted(importer, bucket, reading, plan)
-        except OtherDigest as error:
+        except DigestMismatch as error:
             # Nothing else proves this data, so it must read the same twice.
             plan = plan.expecting(error.found)
             record = await self._store_encrypted(importer, bucket, reading.anew(), plan)
-        return Copied(record.size, record.etag == reading.record.etag, plan.lost)
+        return CopyResult(record.size, record.etag == reading.record.etag, plan.lost)
 
     async def _store_encrypted(
-        self, importer: Importer, bucket: str, reading: SourceReading, plan: _Plan
+        self, importer: Importer, bucket: str, reading: SourceReader, plan: _Plan
     ) -> Record:
         """Creates the version's master key if that is missing. Without the key the version is not stored."""
         try:
@@ -220,7 +220,7 @@ class Copier:
         return await self._store(importer, bucket, reading, plan)
 
     async def _store(
-        self, importer: Importer, bucket: str, reading: SourceReading, plan: _Plan
+        self, importer: Importer, bucket: str, reading: SourceReader, plan: _Plan
     ) -> Record:
         new = plan.new
         if plan.lost:
@@ -231,7 +231,7 @@ class Copier:
         return await importer.put(bucket, reading.key, body, new, deadline=self._deadline())
 
     async def _in_parts(
-        self, importer: Importer, bucket: str, reading: SourceReading, plan: _Plan, new: NewObject
+        self, importer: Importer, bucket: str, reading: SourceReader, plan: _Plan, new: NewObject
     ) -> Record:
         key = reading.key
         upload = await importer.create_upload(bucket, key, new, deadline=self._deadline())
@@ -267,14 +267,14 @@ class Copier:
         await self._clear(bucket, reading.version)
         return record
 
-    async def _copied_meanwhile(self, bucket: str, reading: SourceReading) -> Record:
+    async def _copied_meanwhile(self, bucket: str, reading: SourceReader) -> Record:
         """Returns the copy that a concurrent attempt completed before it aborted this one. Raises Changed."""
         there = reading.record
         record = await self._objects.version(
             bucket, reading.key, public_id(there), deadline=self._deadline()
         )
         if record is None or is_outdated(record) or record.system.get(ORIGIN) != there.etag:
-            raise Changed()
+            raise SourceChanged()
         return record
 
     async def _clear(self, bucket: str, one: SourceVersion) -> None:
@@ -320,5 +320,5 @@ def _fulfills(record: Record, plan: _Plan) -> bool:
         and (wanted is None or wanted.method == system.get(METHOD))
         and (wanted is None or wanted.key_id in ("", system.get(KEY_ID)))
         and record.metadata == new.metadata
-        and (record.headers == new.headers or cold.place_of(record) is not None)
+        and (record.headers == new.headers or cold.location_of(record) is not None)
     )

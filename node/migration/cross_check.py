@@ -19,12 +19,12 @@ from urllib.parse import unquote_plus
 import msgspec
 
 from node.errors import ClientError, TargetFailed
-from node.limits import MIB, MIGRATION_DEADLINE_S, MIGRATION_NAMED
+from node.limits import MAX_MIGRATION_REPORT_LINES, MIB, MIGRATION_DEADLINE_S
 from node.migration.importer import origin_of
-from node.migration.job import CrossChecked, Job, Totals
+from node.migration.job import CrossCheckResult, Job, Totals
 from node.migration.job_store import JobStore
 from node.migration.key_diff import marks_of
-from node.migration.source_versions import SourceVersion, placed
+from node.migration.source_versions import SourceVersion, with_sort_keys
 from node.model.listings import ListedVersion
 from node.model.versions import NULL
 from node.objects.service import Objects
@@ -36,18 +36,18 @@ _PAGE = "997"  # a prime, so that these pages end at other entries than those of
 _PAGE_BYTES = 8 * MIB
 
 
-class _Route(NamedTuple):
+class _ListingMethod(NamedTuple):
     """`markers` maps each element of a response to the query parameter that takes its value."""
 
     query: Mapping[str, str]
     markers: Mapping[str, str]
 
 
-_VERSIONS = _Route(
+_VERSIONS = _ListingMethod(
     {"versions": ""}, {"NextKeyMarker": "key-marker", "NextVersionIdMarker": "version-id-marker"}
 )
-_OBJECTS_V2 = _Route({"list-type": "2"}, {"NextContinuationToken": "continuation-token"})
-_OBJECTS = _Route({}, {"NextMarker": "marker"})
+_OBJECTS_V2 = _ListingMethod({"list-type": "2"}, {"NextContinuationToken": "continuation-token"})
+_OBJECTS = _ListingMethod({}, {"NextMarker": "marker"})
 
 
 class _Entry(NamedTuple):
@@ -56,7 +56,7 @@ class _Entry(NamedTuple):
     size: int
 
 
-class _Here(NamedTuple):
+class _LocalKey(NamedTuple):
     """The versions of a key here, newest first, and the marks of those that clients deleted."""
 
     versions: Sequence[ListedVersion] = ()
@@ -64,32 +64,32 @@ class _Here(NamedTuple):
 
 
 @dataclass(slots=True)
-class Walk:
+class CrossCheckScan:
     """The progress of one cross-check. A node that restarts begins a new one."""
 
-    routes: list[_Route]
+    routes: list[_ListingMethod]
     markers: dict[str, str] = field(default_factory=dict)
     counts: dict[str, int] = field(default_factory=dict)  # by the fields of Totals
     findings: dict[str, str] = field(default_factory=dict)  # by key
     unnamed: int = 0
-    last: tuple[str, _Here] = ("", _Here())  # a key's versions may fill many pages
+    last: tuple[str, _LocalKey] = ("", _LocalKey())  # a key's versions may fill many pages
 
     @classmethod
-    def of(cls, job: Job) -> Walk:
+    def of(cls, job: Job) -> CrossCheckScan:
         return cls([_VERSIONS, _OBJECTS_V2] if job.versioned else [_OBJECTS])
 
     @property
-    def result(self) -> CrossChecked | None:
+    def result(self) -> CrossCheckResult | None:
         if self.routes:
             return None
-        return CrossChecked(msgspec.convert(self.counts, Totals), self.findings, self.unnamed)
+        return CrossCheckResult(msgspec.convert(self.counts, Totals), self.findings, self.unnamed)
 
     def count(self, name: str, entries: Sequence[_Entry]) -> None:
         for total, more in ((name, len(entries)), (f"{name}_bytes", sum(e.size for e in entries))):
             self.counts[total] = self.counts.get(total, 0) + more
 
 
-class _Verdict(NamedTuple):
+class _Classification(NamedTuple):
     copied: list[_Entry]
     superseded: list[_Entry]
     missing: list[_Entry]
@@ -104,11 +104,11 @@ class CrossCheck:
     def _deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def advance(self, job: Job, there: RemoteBucket, walk: Walk) -> None:
+    async def advance(self, job: Job, there: RemoteBucket, walk: CrossCheckScan) -> None:
         """Checks the next page. After an error the walk is unchanged, so the call can be repeated."""
         route = walk.routes[0]
         by_key, markers = await _page(there, route, walk.markers)
-        judge = _judge_versions if route is not _OBJECTS_V2 else _judge_current
+        judge = _classify_versions if route is not _OBJECTS_V2 else _classify_current
         here = await self._keys_here(job.bucket, sorted(by_key, key=str.encode), walk.last)
         verdicts = {key: judge(by_key[key], here[key]) for key in by_key}
         for key in [key for key, verdict in verdicts.items() if verdict.missing]:
@@ -123,8 +123,8 @@ class CrossCheck:
             del walk.routes[0]
 
     async def _keys_here(
-        self, bucket: str, keys: Sequence[str], known: tuple[str, _Here]
-    ) -> dict[str, _Here]:
+        self, bucket: str, keys: Sequence[str], known: tuple[str, _LocalKey]
+    ) -> dict[str, _LocalKey]:
         if not keys:
             return {}
         first, last = keys[0], keys[-1]
@@ -133,14 +133,14 @@ class CrossCheck:
             versions = await self._versions(bucket, "", first, last)
             deleted = await self._job_store.deleted(bucket, first, last, deadline=self._deadline())
             for key in keys[1:]:
-                found[key] = _Here(versions.get(key, ()), frozenset(deleted.get(key, ())))
+                found[key] = _LocalKey(versions.get(key, ()), frozenset(deleted.get(key, ())))
         return found
 
-    async def _key_here(self, bucket: str, key: str) -> _Here:
+    async def _key_here(self, bucket: str, key: str) -> _LocalKey:
         """Reads the notes last, because a client's delete writes its note first."""
         versions = await self._versions(bucket, key, "", key)
         deleted = await self._job_store.deleted_of(bucket, key, deadline=self._deadline())
-        return _Here(versions.get(key, ()), frozenset(deleted))
+        return _LocalKey(versions.get(key, ()), frozenset(deleted))
 
     async def _versions(
         self, bucket: str, prefix: str, after: str, until: str
@@ -159,7 +159,7 @@ class CrossCheck:
 
 
 async def _page(
-    there: RemoteBucket, route: _Route, markers: Mapping[str, str]
+    there: RemoteBucket, route: _ListingMethod, markers: Mapping[str, str]
 ) -> tuple[dict[str, list[_Entry]], dict[str, str]]:
     """Returns the entries by key, and the markers of the next page if there is one. Raises TargetFailed."""
     query = {**route.query, **markers, "encoding-type": "url", "max-keys": _PAGE}
@@ -194,11 +194,11 @@ async def _page(
     return by_key, following
 
 
-def _judge_versions(entries: Sequence[_Entry], here: _Here) -> _Verdict:
+def _classify_versions(entries: Sequence[_Entry], here: _LocalKey) -> _Classification:
     """Each version must have a copy of the same size, unless a client replaced or deleted it here."""
     by_mark = {mark: one for one in reversed(here.versions) for mark in marks_of(one.record)}
     null = next((one for one in here.versions if one.version_id == NULL), None)
-    verdict = _Verdict([], [], [])
+    verdict = _Classification([], [], [])
     for entry in entries:
         mark = _mark(entry)
         copy = by_mark.get(mark) or (null if entry.version == NULL else None)
@@ -212,22 +212,24 @@ def _judge_versions(entries: Sequence[_Entry], here: _Here) -> _Verdict:
     return verdict
 
 
-def _judge_current(entries: Sequence[_Entry], here: _Here) -> _Verdict:
+def _classify_current(entries: Sequence[_Entry], here: _LocalKey) -> _Classification:
     """The current version here must be a copy of the same size, unless a client changed the key here."""
     newest = here.versions[0] if here.versions else None
     if here.deleted or (newest is not None and origin_of(newest.record) is None):
-        return _Verdict([], [*entries], [])
+        return _Classification([], [*entries], [])
     if newest is not None and not newest.is_marker and newest.size == entries[0].size:
-        return _Verdict([*entries], [], [])
-    return _Verdict([], [], [*entries])
+        return _Classification([*entries], [], [])
+    return _Classification([], [], [*entries])
 
 
 def _mark(entry: _Entry) -> str:
     one = SourceVersion(key=entry.key, version=entry.version, etag="", size=0, mtime_ns=0)
-    return placed([one])[0].mark
+    return with_sort_keys([one])[0].mark
 
 
-def _record(walk: Walk, route: _Route, key: str, verdict: _Verdict) -> None:
+def _record(
+    walk: CrossCheckScan, route: _ListingMethod, key: str, verdict: _Classification
+) -> None:
     entries = [*verdict.copied, *verdict.superseded, *verdict.missing]
     if route is not _VERSIONS:
         walk.count("objects", entries)
@@ -238,7 +240,7 @@ def _record(walk: Walk, route: _Route, key: str, verdict: _Verdict) -> None:
     if not verdict.missing or key in walk.findings:
         return
     what = f"version {verdict.missing[0].version}" if route is _VERSIONS else "the current object"
-    if len(walk.findings) < MIGRATION_NAMED:
+    if len(walk.findings) < MAX_MIGRATION_REPORT_LINES:
         walk.findings[key] = f"a second listing of the source shows {what}, which has no copy here"
     else:
         walk.unnamed += 1

@@ -20,14 +20,14 @@ from node.migration.key_diff import KeyDiff, VersionState
 from node.migration.key_scanner import KeyScanner
 from node.migration.source import Source, Sources
 from node.migration.source_versions import SourceVersion
-from node.model.versions import NULL, place_of
+from node.model.versions import NULL, sort_key_of
 from node.quorum.sets import Cluster
 
 MIGRATION_FETCHES = 64  # versions on their way at once because clients asked for them
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class FetchRequest:
     """`one` is what a client asked for; `first`: what has to come before it."""
 
     source: Source
@@ -82,7 +82,7 @@ class Fetcher:
 
     async def missing(
         self, bucket: str, key: str, version: str, *, deleting: bool = False, deadline: float
-    ) -> Wanted | None:
+    ) -> FetchRequest | None:
         """The version that a client asks for, "" for the current one, where it is there and not here.
 
         None: there is none. Unavailable where nobody knows, unless all had come already. `deleting`: the version is
@@ -103,10 +103,10 @@ class Fetcher:
             if job.whole:
                 return None
             raise
-        wanted = _wanted(source, diff, version)
+        wanted = _fetch_request(source, diff, version)
         return _with_successor(source, diff, wanted) if deleting else wanted
 
-    async def fetch(self, bucket: str, wanted: Wanted, *, deadline: float) -> None:
+    async def fetch(self, bucket: str, wanted: FetchRequest, *, deadline: float) -> None:
         """DeadlineExceeded: it comes all the same."""
         coming = self.begin(bucket, wanted)
         left_s = max(0.0, deadline - self._clock.monotonic())
@@ -117,7 +117,7 @@ class Fetcher:
             )
         coming.result()
 
-    def begin(self, bucket: str, wanted: Wanted) -> asyncio.Future[None]:
+    def begin(self, bucket: str, wanted: FetchRequest) -> asyncio.Future[None]:
         """Shed where too many are under way."""
         name = (bucket, wanted.one.key, wanted.one.place)
         coming = self._under_way.get(name)
@@ -129,30 +129,32 @@ class Fetcher:
             coming.add_done_callback(lambda _: self._under_way.pop(name, None))
         return coming
 
-    async def _copy(self, bucket: str, wanted: Wanted) -> None:
+    async def _copy(self, bucket: str, wanted: FetchRequest) -> None:
         for one in (*wanted.first, wanted.one):
             with suppress(PreconditionFailed):  # a client here was faster, or it changed there
                 await self._copier.copy(wanted.source, bucket, one)
 
 
-def _with_successor(source: Source, diff: KeyDiff, wanted: Wanted | None) -> Wanted | None:
+def _with_successor(
+    source: Source, diff: KeyDiff, wanted: FetchRequest | None
+) -> FetchRequest | None:
     """Adds the newest other missing version if an older one is here, which would become current in its place."""
     coming = (*wanted.first, wanted.one) if wanted else ()
     for one, state, _ in diff.states():
         if state is VersionState.MISSING and one not in coming:
-            if any(place_of(local.record) > one.place for local in diff.local):
-                return Wanted(source, one, coming)
+            if any(sort_key_of(local.record) > one.place for local in diff.local):
+                return FetchRequest(source, one, coming)
             break
     return wanted
 
 
-def _wanted(source: Source, diff: KeyDiff, version: str) -> Wanted | None:
+def _fetch_request(source: Source, diff: KeyDiff, version: str) -> FetchRequest | None:
     """What would be the current version here comes before any older one, or that would be taken for it."""
     missing = [one for one, state, _ in diff.states() if state is VersionState.MISSING]
     if not version:
-        return Wanted(source, missing[0]) if missing and not diff.local else None
+        return FetchRequest(source, missing[0]) if missing and not diff.local else None
     for one in missing:
         if version in ((NULL,) if one.is_null else (one.place, one.version)):
             first = () if diff.local or one is missing[0] else (missing[0],)
-            return Wanted(source, one, first)
+            return FetchRequest(source, one, first)
     return None

@@ -14,14 +14,14 @@ from typing import Any
 from uuid import UUID
 
 from node.buckets.quota import Quotas
-from node.config.levels import SOURCE_NAMES
+from node.config.feature_levels import SOURCE_NAMES
 from node.errors import CodedError, PreconditionFailed
 from node.migration.source_versions import SourceVersion, mark_of
 from node.model.buckets import BucketInfo
 from node.model.conditions import write_condition
 from node.model.encryption import CONTEXT, KEY_ID, METHOD, SEALS, WRAPPED
 from node.model.objects import NO_CONDITIONS, Conditions
-from node.model.replication import arrived, replica_of
+from node.model.replication import as_replica, replica_of
 from node.model.versions import (
     NULL,
     ORIGIN,
@@ -29,7 +29,7 @@ from node.model.versions import (
     SOURCE_ID,
     VERSIONING,
     is_source_id,
-    place_of,
+    sort_key_of,
 )
 from node.objects.commits import Commits
 from node.objects.use_cases.deleting import Deletes
@@ -158,7 +158,7 @@ class _Commits(Commits):
             if ORIGIN not in there.system:
                 raise Superseded()
             has_versions = there.version_id or replica.public_id != NULL
-            if has_versions and place_of(there) < replica.version_id:
+            if has_versions and sort_key_of(there) < replica.version_id:
                 raise CodedError(
                     "InvalidBucketState",
                     "the bucket here has no versioning, so it can hold only the newest version",
@@ -166,7 +166,7 @@ class _Commits(Commits):
 
         how["condition"] = only_ours
         return await super().commit(
-            view, info, key, lambda epoch, base: arrived(exact(epoch, base), replica), **how
+            view, info, key, lambda epoch, base: as_replica(exact(epoch, base), replica), **how
         )
 
 
@@ -184,7 +184,7 @@ class _Rewrites(Commits):
             new = make(epoch, base)
             replica = replica_of(new)
             assert replica is not None
-            new = _with_etag(arrived(new, replica))
+            new = _with_etag(as_replica(new, replica))
             data = {n: text for n, text in new.system.items() if n in _OF_DATA}
             rest = {n: text for n, text in stored.system.items() if n not in _OF_DATA}
             return records.replace(

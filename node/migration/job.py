@@ -12,10 +12,10 @@ from enum import StrEnum
 
 import msgspec
 
-from node.limits import MIGRATION_NAMED
+from node.limits import MAX_MIGRATION_REPORT_LINES
 
-MIGRATION_REST_S = 60.0  # between two rounds, or as long as the last one took
-MIGRATION_MARKS = 20  # shares that the rate is taken from
+MIGRATION_ROUND_INTERVAL_S = 60.0  # between two rounds, or as long as the last one took
+MIGRATION_RATE_SAMPLES = 20  # shares that the rate is taken from
 MIGRATION = "migration"  # the bucket's setting while it migrates: TARGET/BUCKET
 ATTRIBUTES = "attributes"  # the name of a loss: attributes of single versions that cannot be kept
 # Both bounds of the range that stands for the cross-check. An older node that takes it finds no keys in it.
@@ -37,7 +37,7 @@ COMPARISONS = (Task.VERIFY, Task.CONTENT)
 COPYING = (Task.COPY, Task.SWITCH, Task.REPAIR)
 
 
-class Tally(msgspec.Struct, frozen=True):
+class Counters(msgspec.Struct, frozen=True):
     """`versions` and `size_bytes`: looked at. `dropped`: deleted as they were there. `etags`: have another one here."""
 
     versions: int = 0
@@ -49,9 +49,9 @@ class Tally(msgspec.Struct, frozen=True):
     failed: int = 0
     different: int = 0
 
-    def __add__(self, other: Tally) -> Tally:
+    def __add__(self, other: Counters) -> Counters:
         mine, others = msgspec.structs.astuple(self), msgspec.structs.astuple(other)
-        return Tally(*map(int.__add__, mine, others))
+        return Counters(*map(int.__add__, mine, others))
 
 
 class KeyRange(msgspec.Struct, frozen=True):
@@ -67,7 +67,7 @@ class KeyRange(msgspec.Struct, frozen=True):
         return self.after == self.until == _NO_KEYS
 
 
-class Mark(msgspec.Struct, frozen=True):
+class ProgressSample(msgspec.Struct, frozen=True):
     """How far a task was at some time. The rate follows from two of them."""
 
     time_s: float
@@ -92,7 +92,7 @@ class Totals(msgspec.Struct, frozen=True):
     superseded_bytes: int = 0
 
 
-class CrossChecked(msgspec.Struct, frozen=True):
+class CrossCheckResult(msgspec.Struct, frozen=True):
     """The result of node.migration.cross_check. `findings` are by key; `unnamed` counts further ones."""
 
     totals: Totals
@@ -108,13 +108,13 @@ class Report(msgspec.Struct, frozen=True):
 
     begun_s: float
     finished_s: float
-    tally: Tally
+    tally: Counters
     named: tuple[str, ...] = ()
     unnamed: int = 0
     totals: Totals | None = None
 
 
-class Ahead(msgspec.Struct, frozen=True):
+class SourceSize(msgspec.Struct, frozen=True):
     """What the bucket holds there, counted ahead of the first task. `after` None: counted to the end."""
 
     versions: int = 0
@@ -143,12 +143,12 @@ class Job(msgspec.Struct, frozen=True):
     cursor: str | None = None
     numbers: int = 0
     ranges: tuple[KeyRange, ...] = ()
-    tally: Tally = Tally()
+    tally: Counters = Counters()
     named: tuple[str, ...] = ()
-    marks: tuple[Mark, ...] = ()
+    marks: tuple[ProgressSample, ...] = ()
     wanted: tuple[Task, ...] = (Task.COPY,)
     next_s: float = 0.0
-    ahead: Ahead = Ahead()
+    ahead: SourceSize = SourceSize()
     reports: dict[str, Report] = {}
     whole: bool = False
     waits: str = ""
@@ -157,7 +157,7 @@ class Job(msgspec.Struct, frozen=True):
     accepted: tuple[str, ...] = ()  # the names of losses
     of_minio: bool = False
     settings: tuple[str, ...] | None = None  # those that differed when a task was last requested
-    cross_checked: CrossChecked | None = None
+    cross_checked: CrossCheckResult | None = None
     changed_s: float = 0.0  # when a task last found or made a change that no comparison has seen
     retried: bool = False  # the current round was put in front of a comparison
     recheck: bool = False  # the migration had ended: nothing is copied or read through unasked
@@ -181,7 +181,7 @@ def line(key: str, version: str, what: str) -> str:
     return f"{key} (version {version}): {what}" if version not in ("", "null") else f"{key}: {what}"
 
 
-def begun(job: Job, now_s: float) -> Job:
+def start_next_task(job: Job, now_s: float) -> Job:
     """The next task, if it is time for one."""
     if not job.is_resting or (not job.wanted and (job.recheck or now_s < job.next_s)):
         return job
@@ -200,10 +200,10 @@ def begun(job: Job, now_s: float) -> Job:
         numbers=job.numbers + 1,
         ranges=(cross_check,) if task in COMPARISONS else (),
         cross_checked=None,
-        tally=Tally(),
+        tally=Counters(),
         named=(),
         unnamed=0,
-        marks=(Mark(now_s, 0, 0),),
+        marks=(ProgressSample(now_s, 0, 0),),
     )
 
 
@@ -213,7 +213,7 @@ def _should_copy_first(job: Job) -> bool:
     return is_comparison and job.task is Task.COPY and bool(job.tally.failed) and not job.retried
 
 
-def taken(job: Job, node: str, until: str | None) -> tuple[Job, KeyRange]:
+def claim_range(job: Job, node: str, until: str | None) -> tuple[Job, KeyRange]:
     """The keys up to `until` for a node; None: all that are left."""
     assert job.cursor is not None
     key_range = KeyRange(job.numbers, node, job.cursor, until or "")
@@ -222,7 +222,7 @@ def taken(job: Job, node: str, until: str | None) -> tuple[Job, KeyRange]:
     ), key_range
 
 
-def inherited(job: Job, node: str, alive: Collection[str]) -> tuple[Job, KeyRange] | None:
+def take_over_range(job: Job, node: str, alive: Collection[str]) -> tuple[Job, KeyRange] | None:
     """A range that `node` had when it lost power, or that a dead one had."""
     for key_range in job.ranges:
         if key_range.node == node or key_range.node not in alive:
@@ -231,28 +231,28 @@ def inherited(job: Job, node: str, alive: Collection[str]) -> tuple[Job, KeyRang
     return None
 
 
-def given_back(
+def complete_range(
     job: Job,
     key_range: KeyRange,
-    tally: Tally,
+    tally: Counters,
     named: Collection[str],
     now_s: float,
-    cross_checked: CrossChecked | None = None,
+    cross_checked: CrossCheckResult | None = None,
 ) -> Job:
     """The range is done. Somebody else may have been faster: then nothing changes."""
     left = tuple(each for each in job.ranges if each.number != key_range.number)
     if len(left) == len(job.ranges):
         return job
     tally = job.tally + tally
-    mark = Mark(now_s, tally.versions, tally.size_bytes)
+    mark = ProgressSample(now_s, tally.versions, tally.size_bytes)
     job = _with(
         job,
         ranges=left,
         tally=tally,
-        named=(*job.named, *named)[:MIGRATION_NAMED],
-        unnamed=job.unnamed + max(0, len(job.named) + len(named) - MIGRATION_NAMED),
+        named=(*job.named, *named)[:MAX_MIGRATION_REPORT_LINES],
+        unnamed=job.unnamed + max(0, len(job.named) + len(named) - MAX_MIGRATION_REPORT_LINES),
         cross_checked=cross_checked or job.cross_checked,
-        marks=(*job.marks[-MIGRATION_MARKS:], mark),
+        marks=(*job.marks[-MIGRATION_RATE_SAMPLES:], mark),
         waits="",
     )
     return _ended(job, now_s) if job.is_resting else job
@@ -266,7 +266,7 @@ def _ended(job: Job, now_s: float) -> Job:
         reports={**job.reports, job.task.value: report},
         cross_checked=None,
         changed_s=now_s if job.task is Task.BACK or _has_changed(job) else job.changed_s,
-        next_s=now_s + max(MIGRATION_REST_S, now_s - job.task_begun_s),
+        next_s=now_s + max(MIGRATION_ROUND_INTERVAL_S, now_s - job.task_begun_s),
         # After the way back clients write there again: what they do is read through until it was copied.
         whole=job.task is not Task.BACK and (job.whole or (copies and not job.tally.failed)),
         paused=job.paused or job.task is Task.BACK,
@@ -292,25 +292,25 @@ def _report(job: Job, now_s: float) -> Report:
         ]
         uncounted = checked.unnamed
     count = len(first) + uncounted
-    more = Tally(failed=count) if job.task is Task.BACK else Tally(different=count)
+    more = Counters(failed=count) if job.task is Task.BACK else Counters(different=count)
     named = (*first, *job.named)
     return Report(
         job.task_begun_s,
         now_s,
         job.tally + more,
-        named[:MIGRATION_NAMED],
-        job.unnamed + uncounted + len(named[MIGRATION_NAMED:]),
+        named[:MAX_MIGRATION_REPORT_LINES],
+        job.unnamed + uncounted + len(named[MAX_MIGRATION_REPORT_LINES:]),
         checked.totals if checked is not None and job.settings is not None else None,
     )
 
 
-def asked(job: Job, task: Task) -> Job:
+def queue_task(job: Job, task: Task) -> Job:
     """Queues the task behind the current one, unless it is queued already."""
     wanted = job.wanted if task in job.wanted else (*job.wanted, task)
     return _with(job, wanted=wanted, paused=False)
 
 
-def clean(job: Job, *, complete: bool = False) -> str:
+def unverified_reason(job: Job, *, complete: bool = False) -> str:
     """Returns why the bucket is not proven to match its source, or "".
 
     `complete` demands a comparison with totals, which only nodes of feature level 4 make.

@@ -17,7 +17,7 @@ from node.migration.source import Source
 from node.migration.source_description import REDUCED
 from node.migration.source_versions import SourceVersion
 from node.model.listings import ListedObject, ListedVersion, Listing, VersionListing
-from node.model.versions import NULL, NULL_PLACE, PLACE, place_of
+from node.model.versions import NULL, NULL_SORT_KEY, NULL_SUFFIX, sort_key_of
 from node.objects.service import Objects
 from node.protocol import epoch as ep
 from node.protocol.record import CLASS_HEADER, Kind, Record, storage_class_of
@@ -26,7 +26,7 @@ Row = str | tuple[ListedVersion, ...]  # a common prefix, or a key with its vers
 
 
 @dataclass(frozen=True, slots=True)
-class _Asked:
+class _ListRequest:
     """What a client wants to see."""
 
     prefix: str
@@ -36,7 +36,7 @@ class _Asked:
 
 
 @dataclass(frozen=True, slots=True)
-class _Merged:
+class _MergedPage:
     """Rows in order. `after` None: the last page."""
 
     rows: tuple[Row, ...]
@@ -90,7 +90,7 @@ class MergedListing:
                 deadline=deadline,
             )
         info = await self._buckets.get(bucket, deadline=deadline)
-        asked = _Asked(prefix, delimiter, limit, deadline)
+        asked = _ListRequest(prefix, delimiter, limit, deadline)
         rows: list[str | ListedObject] = []
         last: str | None = after
         while last is not None and len(rows) <= limit:
@@ -131,7 +131,7 @@ class MergedListing:
                 limit=limit,
                 deadline=deadline,
             )
-        asked = _Asked(prefix, delimiter, limit, deadline)
+        asked = _ListRequest(prefix, delimiter, limit, deadline)
         rows: list[str | ListedVersion] = []
         if after_version:
             rows += await self._rest_of_key(job, asked, after, after_version)
@@ -147,7 +147,7 @@ class MergedListing:
         return _version_page(rows, limit)
 
     async def _rest_of_key(
-        self, job: Job, asked: _Asked, key: str, after_version: str
+        self, job: Job, asked: _ListRequest, key: str, after_version: str
     ) -> tuple[ListedVersion, ...]:
         """The versions of a key behind one of them."""
         cut = key.find(asked.delimiter, len(asked.prefix)) if asked.delimiter else -1
@@ -163,7 +163,7 @@ class MergedListing:
         )
         return tuple(versions_after(self._as_one(diff), after_version))
 
-    async def _page(self, job: Job, asked: _Asked, after: str) -> _Merged:
+    async def _page(self, job: Job, asked: _ListRequest, after: str) -> _MergedPage:
         """Up to where both sides' pages reach."""
         source: Source = self._fetcher.source(job)
         there = await source.page(
@@ -201,7 +201,7 @@ class MergedListing:
                 )
                 if versions := self._as_one(diff):
                     rows[key] = versions
-        return _Merged(tuple(rows[name] for name in sorted(rows, key=str.encode)), until)
+        return _MergedPage(tuple(rows[name] for name in sorted(rows, key=str.encode)), until)
 
     def _as_one(self, diff: KeyDiff) -> tuple[ListedVersion, ...]:
         """All versions of a key, wherever they are now, the newest first."""
@@ -210,7 +210,7 @@ class MergedListing:
             for one, state, _ in diff.states()
             if state is VersionState.MISSING
         ]
-        every = sorted([*missing, *(one.record for one in diff.local)], key=place_of)
+        every = sorted([*missing, *(one.record for one in diff.local)], key=sort_key_of)
         return tuple(
             ListedVersion(
                 key=diff.key,
@@ -237,7 +237,8 @@ def _record_of(one: SourceVersion, system: dict[str, str]) -> Record:
         size=one.size,
         etag=one.etag,
         headers={CLASS_HEADER: REDUCED} if one.storage_class == REDUCED else {},
-        system=system | ({PLACE: one.place.removesuffix(NULL_PLACE)} if one.is_null else {}),
+        system=system
+        | ({NULL_SORT_KEY: one.place.removesuffix(NULL_SUFFIX)} if one.is_null else {}),
     )
 
 

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from node.migration.job import Tally, line
+from node.migration.job import Counters, line
 
 
 class Outcome:
     def __init__(self, key: str) -> None:
-        self.tally = Tally()
+        self.tally = Counters()
         self.named: list[str] = []
         self._key = key
 
     def add(self, **counts: int) -> None:
-        self.tally += Tally(**counts)
+        self.tally += Counters(**counts)
 
     def name(self, version: str, what: str, **counts: int) -> None:
         self.named.append(line(self._key, version, what))

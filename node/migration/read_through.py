@@ -26,8 +26,8 @@ from node.errors import (
     NoSuchVersion,
     Unavailable,
 )
-from node.limits import MIB, MIGRATION_AT_ONCE
-from node.migration.fetcher import Fetcher, Wanted
+from node.limits import MIB, MIGRATION_CONCURRENCY
+from node.migration.fetcher import Fetcher, FetchRequest
 from node.migration.importer import Importer, by_client
 from node.migration.job import MIGRATION
 from node.migration.job_store import JobStore
@@ -35,7 +35,14 @@ from node.migration.key_diff import marks_of
 from node.migration.merged_listing import MergedListing
 from node.migration.source_description import kept_headers
 from node.model.conditions import check_read
-from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, Deletion, Gone, Reading
+from node.model.objects import (
+    NO_CONDITIONS,
+    ByteRange,
+    Conditions,
+    DeleteResult,
+    Deletion,
+    ObjectReader,
+)
 from node.model.versions import NULL, VERSIONING
 from node.objects.reader import resolve_range
 from node.objects.service import Objects
@@ -47,7 +54,7 @@ T = TypeVar("T")
 P = ParamSpec("P")
 # A use case of one key: (bucket, key, ...). It may name a `version`, has its `conditions`, and a `deadline`.
 OfKey = Callable[Concatenate[str, str, P], Awaitable[T]]
-PassOn = Callable[[Wanted], Awaitable[T]]
+PassOn = Callable[[FetchRequest], Awaitable[T]]
 
 
 class ReadThrough:
@@ -159,7 +166,7 @@ class ReadThrough:
                 raise
             raise NoSuchKey(key=key) from None  # see Importer.hide
 
-    def _as_copied(self, wanted: Wanted, there: Record) -> Record:
+    def _as_copied(self, wanted: FetchRequest, there: Record) -> Record:
         """Returns a version at the source as clients will see its copy."""
         system = there.system | self._importer.identity(wanted.one)
         return records.replace(there, headers=kept_headers(there), system=system)
@@ -179,7 +186,7 @@ class ReadThrough:
                 bucket, key, version=version, conditions=conditions, deadline=deadline
             )
 
-        async def pass_on(wanted: Wanted) -> Record:
+        async def pass_on(wanted: FetchRequest) -> Record:
             record = self._as_copied(wanted, await wanted.source.describe(wanted.one))
             check_read(record, conditions)
             return record
@@ -197,7 +204,7 @@ class ReadThrough:
         customer_key: bytes = b"",
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
-    ) -> Reading:
+    ) -> ObjectReader:
         ask = partial(
             self._objects.get,
             bucket,
@@ -210,7 +217,7 @@ class ReadThrough:
             deadline=deadline,
         )
 
-        async def pass_on(wanted: Wanted) -> Reading:
+        async def pass_on(wanted: FetchRequest) -> ObjectReader:
             self._fetcher.begin(bucket, wanted)
             reading = await wanted.source.open(wanted.one)
             reading.record = self._as_copied(wanted, reading.record)
@@ -288,12 +295,12 @@ class ReadThrough:
 
     async def delete_all(
         self, bucket: str, deletions: Sequence[Deletion], *, deadline: float
-    ) -> list[Gone]:
+    ) -> list[DeleteResult]:
         if not await self._migrates(bucket, deadline):
             return await self._objects.delete_all(bucket, deletions, deadline=deadline)
-        permits = asyncio.Semaphore(MIGRATION_AT_ONCE)
+        permits = asyncio.Semaphore(MIGRATION_CONCURRENCY)
 
-        async def delete(one: Deletion) -> Gone:
+        async def delete(one: Deletion) -> DeleteResult:
             async with permits:
                 try:
                     return await self.delete(

@@ -6,6 +6,7 @@ from node.buckets.documents import Documents
 from node.buckets.pace import Throttle
 from node.migration.cleanup import Cleanup
 from node.migration.copier import Copier, CreateKey
+from node.migration.copy_back import CopyBack, WriteBack
 from node.migration.cross_check import CrossCheck
 from node.migration.fetcher import Fetcher
 from node.migration.importer import Importer
@@ -15,8 +16,7 @@ from node.migration.read_through import ReadThrough
 from node.migration.source import Sources
 from node.migration.tasks import TaskRunner
 from node.migration.verifier import Verifier
-from node.migration.way_back import WayBack, WriteBack
-from node.migration.worker import Worker
+from node.migration.worker import MigrationWorker
 from node.objects.service import Objects
 from node.objects.use_cases.parts import Parts
 from node.observe.log import Log
@@ -48,7 +48,7 @@ class MigrationService:
             parts.cluster, parts.buckets, self.job_store, self.sources, scanner, copier
         )
         self.store = ReadThrough(objects, parts.buckets, self.job_store, self.importer, fetcher)
-        self.worker = Worker(
+        self.worker = MigrationWorker(
             parts.cluster,
             objects,
             self.job_store,
@@ -58,7 +58,7 @@ class MigrationService:
                 objects,
                 copier,
                 Verifier(objects, self.job_store, clock),
-                WayBack(objects, self.job_store, write_back, clock),
+                CopyBack(objects, self.job_store, write_back, clock),
                 clock,
             ),
             CrossCheck(objects, self.job_store, clock),

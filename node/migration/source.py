@@ -31,14 +31,14 @@ _GONE = (404, 405, 412)  # the version that was listed is there no more, or is a
 _DENIED = b"<Code>AccessDenied</Code>"
 _WITH_CHECKSUM = {"x-amz-checksum-mode": "ENABLED"}
 
-Rest = Callable[[float], Awaitable[None]]
+ThrottleDelay = Callable[[float], Awaitable[None]]
 
 
-async def at_once(_worked_s: float) -> None:
+async def no_delay(_worked_s: float) -> None:
     """A client waits."""
 
 
-class Changed(PreconditionFailed):
+class SourceChanged(PreconditionFailed):
     """What was listed is there no more, or is another one by now."""
 
 
@@ -52,7 +52,7 @@ class Source:
         way_back: RemoteBucket,
         versioned: bool,
         clock: Clock,
-        rest: Rest,
+        rest: ThrottleDelay,
     ) -> None:
         """`way_back`: to write there, which is not repeated by itself. `versioned`: versions are, or were, on.
         `rest`: after a piece of data that took so long."""
@@ -65,7 +65,7 @@ class Source:
         pages = SourcePages(name, bucket, versioned)
         self.page, self.key = pages.page, pages.key
 
-    async def open(self, one: SourceVersion) -> SourceReading:
+    async def open(self, one: SourceVersion) -> SourceReader:
         """Returns the version with its description. Raises Changed, or CodedError if the source refuses it.
 
         A small object costs one request. A large one starts with a HEAD, because a range comes without the checksum.
@@ -73,9 +73,9 @@ class Source:
         is_small = one.size <= MIGRATION_RANGE_BYTES
         answer = await self._object("GET" if is_small else "HEAD", one, _WITH_CHECKSUM)
         if is_small and len(answer.body) != one.size:
-            raise Changed()
+            raise SourceChanged()
         record = await self._described(one, answer.headers)
-        return SourceReading(self, one, record, 0, one.size, answer.body, losses_in(answer.headers))
+        return SourceReader(self, one, record, 0, one.size, answer.body, losses_in(answer.headers))
 
     async def may_read(self, one: SourceVersion) -> bool:
         answer = await self._ask(one, "HEAD", (), {})
@@ -96,7 +96,7 @@ class Source:
         began = self._clock.monotonic()
         answer = await self._object("GET", one, {"range": f"bytes={start}-{end - 1}"})
         if len(answer.body) != end - start:
-            raise Changed()
+            raise SourceChanged()
         await self._rest(self._clock.monotonic() - began)
         return answer.body
 
@@ -116,7 +116,7 @@ class Source:
         same = {"if-match": f'"{one.etag}"'} if one.etag and not one.version else {}
         answer = self._successful(await self._ask(one, method, (), {**same, **headers}))
         if one.etag and strip_etag(answer.headers.get("etag") or one.etag) != one.etag:
-            raise Changed()
+            raise SourceChanged()
         return answer
 
     def _successful(self, answer: Answer) -> Answer:
@@ -130,7 +130,7 @@ class Source:
         if answer.status == 400:
             hint = "an object with SSE-C cannot be read without the client's key"
             raise CodedError(error.code, f"{self.name} {error}; {hint}")
-        raise Changed() if answer.status in _GONE else error
+        raise SourceChanged() if answer.status in _GONE else error
 
     async def _described(self, one: SourceVersion, headers: Mapping[str, str]) -> Record:
         tags: dict[str, str] = {}
@@ -147,8 +147,8 @@ def _version(one: SourceVersion) -> Pairs:
     return (("versionId", one.version),) if one.version else ()
 
 
-class SourceReading:
-    """node.model.objects.Reading of a version there."""
+class SourceReader:
+    """node.model.objects.ObjectReader of a version there."""
 
     def __init__(
         self,
@@ -174,12 +174,12 @@ class SourceReading:
     def key(self) -> str:
         return self.version.key
 
-    def part(self, start: int, end: int) -> SourceReading:
-        return SourceReading(self._source, self.version, self.record, start, end, self._head)
+    def part(self, start: int, end: int) -> SourceReader:
+        return SourceReader(self._source, self.version, self.record, start, end, self._head)
 
-    def anew(self) -> SourceReading:
+    def anew(self) -> SourceReader:
         """All of it, read once more."""
-        return SourceReading(self._source, self.version, self.record, 0, self.record.size)
+        return SourceReader(self._source, self.version, self.record, 0, self.record.size)
 
     async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
         at = self.start
@@ -204,19 +204,19 @@ class Sources:
         self._endpoints = endpoints
         self._clock = clock
 
-    def of(self, job: Job, rest: Rest = at_once) -> Source:
+    def of(self, job: Job, rest: ThrottleDelay = no_delay) -> Source:
         """`rest`: taken after each piece of data. UnknownEndpoint."""
         return self._source(job.target, job.source, job.versioned, rest)
 
     def named(self, target: str, bucket: str = "", *, versioned: bool = False) -> Source:
         """For a migration that has not begun. CodedError where there is no such endpoint."""
         try:
-            return self._source(target, bucket, versioned, at_once)
+            return self._source(target, bucket, versioned, no_delay)
         except UnknownEndpoint as error:
             raise CodedError("NoSuchTarget", str(error)) from None
 
-    def _source(self, target: str, bucket: str, versioned: bool, rest: Rest) -> Source:
-        row = "ask_source" if rest is at_once else "read_source"
+    def _source(self, target: str, bucket: str, versioned: bool, rest: ThrottleDelay) -> Source:
+        row = "ask_source" if rest is no_delay else "read_source"
         patient = self._endpoints.bucket(target, bucket, row=row)
         way_back = self._endpoints.bucket(target, bucket)
         return Source(f"{target}/{bucket}", patient, way_back, versioned, self._clock, rest)

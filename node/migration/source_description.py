@@ -12,7 +12,7 @@ from node.migration.source_versions import SourceVersion
 from node.model.checksums import ALGORITHMS, COMPOSITE
 from node.model.cold import STANDARD
 from node.model.encryption import KEY_ID, METHOD, Encryption, Method, key_name
-from node.model.protection import UNPROTECTED, Mode, Protection, written_with
+from node.model.protection import UNPROTECTED, Mode, Protection, protection_annotations
 from node.protocol import epoch as ep
 from node.protocol.record import CLASS_HEADER, Kind, Record
 from node.s3.messages import headers as wire
@@ -39,7 +39,7 @@ def record_of(one: SourceVersion, headers: Mapping[str, str], tags: dict[str, st
         metadata=wire.metadata(headers),
         checksums=_checksums(headers, part_count(one.etag)),
         tags=tags,
-        system=written_with(protection_of(headers)) | _encryption(headers),
+        system=protection_annotations(protection_of(headers)) | _encryption(headers),
     )
 
 

@@ -20,7 +20,7 @@ from itertools import pairwise
 from node.errors import TargetFailed
 from node.limits import MIB
 from node.migration.source_listing import Markers, RawPage, page_of
-from node.migration.source_versions import SourceVersion, placed
+from node.migration.source_versions import SourceVersion, with_sort_keys
 from node.remote_s3.client import RemoteBucket
 
 MIGRATION_KEY_VERSIONS = 100_000  # of one key, which are looked at together
@@ -28,7 +28,7 @@ PLAIN = {"accept-encoding": "identity"}
 _LISTING_BYTES = 16 * MIB
 _PAGE = 1000
 _SHORT_PAGE = 10  # for a look at the first entries under a prefix
-_MOST_REQUESTS = 10_000  # for one page, however little each response holds
+_MAX_REQUESTS = 10_000  # for one page, however little each response holds
 _BEFORE_SLASH = tuple(map(chr, range(1, ord("/"))))
 _SEAWEEDFS_ID = re.compile(r"[0-9a-f]{32}")
 
@@ -45,22 +45,22 @@ class Page:
 
 
 @dataclass(slots=True)
-class _Found:
+class _Listed:
     """Everything under a prefix up to and including `until`, or to the end if that is None."""
 
     keys: dict[str, Versions] = field(default_factory=dict)
     prefixes: set[str] = field(default_factory=set)
     until: str | None = None
 
-    def add(self, other: _Found) -> None:
+    def add(self, other: _Listed) -> None:
         self.keys |= other.keys
         self.prefixes |= other.prefixes
         if other.until is not None and self.reaches(other.until):
             self.until = other.until
 
-    def within(self, prefix: str) -> _Found:
+    def within(self, prefix: str) -> _Listed:
         """Returns the entries with this prefix, of a listing that started among them."""
-        return _Found(
+        return _Listed(
             {key: versions for key, versions in self.keys.items() if key.startswith(prefix)},
             {name for name in self.prefixes if name.startswith(prefix)},
             self.until if self.until is not None and self.until.startswith(prefix) else None,
@@ -109,7 +109,7 @@ class SourcePages:
                     )
                 last = max(raw.names, default=key)
                 if raw.markers is None or (last > key and self._has_passed(key, last)):
-                    return placed(found.values())
+                    return with_sort_keys(found.values())
                 if last > key:
                     break  # the markers would skip the key, so only a longer page can reach it
             limit *= 10
@@ -119,7 +119,7 @@ class SourcePages:
     def _has_passed(self, key: str, last: str) -> bool:
         return not (self._versioned and self._walks_directories) or last > key + "/"
 
-    async def _under(self, prefix: str, after: str, delimiter: str, limit: int) -> _Found:
+    async def _under(self, prefix: str, after: str, delimiter: str, limit: int) -> _Listed:
         found = await self._first(prefix, after, delimiter, limit)
         if not self._walks_directories:
             await self._confirm_end(found, prefix, after, delimiter, limit)
@@ -144,7 +144,7 @@ class SourcePages:
         return found
 
     async def _confirm_end(
-        self, found: _Found, prefix: str, after: str, delimiter: str, limit: int
+        self, found: _Listed, prefix: str, after: str, delimiter: str, limit: int
     ) -> None:
         """Adds what follows `after` in each directory above it, with requests that start in no subdirectory."""
         if not after.startswith(prefix):
@@ -163,7 +163,7 @@ class SourcePages:
                 found.add(await self._first(scope, start, delimiter, limit))
             start = scope[:-1] + "0"  # the first possible key after this directory
 
-    async def _first(self, prefix: str, after: str, delimiter: str, limit: int) -> _Found:
+    async def _first(self, prefix: str, after: str, delimiter: str, limit: int) -> _Listed:
         """Returns the first response that has anything after `after`, with all versions of its last key."""
         async for raw in self._responses(
             prefix, after if after >= prefix else "", delimiter, limit
@@ -172,8 +172,8 @@ class SourcePages:
             for one in raw.versions:
                 if one.key > after:
                     listed.setdefault(one.key, []).append(one)
-            found = _Found(
-                {key: placed(versions) for key, versions in listed.items()},
+            found = _Listed(
+                {key: with_sort_keys(versions) for key, versions in listed.items()},
                 {name for name in raw.prefixes if _may_follow(name, after)},
             )
             if raw.markers is None:
@@ -204,7 +204,7 @@ class SourcePages:
         while markers is not None:
             if markers in seen:
                 raise TargetFailed(f"{self._name} repeated a continuation marker of a listing")
-            if len(seen) >= _MOST_REQUESTS:
+            if len(seen) >= _MAX_REQUESTS:
                 raise TargetFailed(f"{self._name} returned {len(seen)} pages without progress")
             seen.add(markers)
             raw = await self._request(prefix, markers, delimiter, limit)

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from node.errors import TargetFailed
-from node.limits import MAX_PARTS, MIGRATION_AT_ONCE
+from node.limits import MAX_PARTS, MIGRATION_CONCURRENCY
 from node.migration.source_listing import document, integer
 from node.protocol.record import Part
 from node.remote_s3.client import Pairs
@@ -19,7 +19,7 @@ from node.runtime.http import Answer
 _PACKAGE_BYTES, _PACKAGE_OVERHEAD = 64 * 1024, 32
 
 # Sends (method, query, headers) for one version, and returns the response whatever its status.
-Ask = Callable[[str, Pairs, Mapping[str, str]], Awaitable[Answer]]
+SendRequest = Callable[[str, Pairs, Mapping[str, str]], Awaitable[Answer]]
 
 
 def part_count(etag: str) -> int:
@@ -28,7 +28,7 @@ def part_count(etag: str) -> int:
     return int(count) if dash and count.isascii() and count.isdigit() and len(count) <= 5 else 0
 
 
-async def parts_of(ask: Ask, size: int, count: int) -> tuple[Part, ...]:
+async def parts_of(ask: SendRequest, size: int, count: int) -> tuple[Part, ...]:
     """Returns the parts in order, or () if the source does not reveal them."""
     sizes = await _listed(ask, count)
     if sum(sizes.values()) > size:
@@ -47,7 +47,7 @@ def _decrypted(stored: int) -> int:
     return max(stored - packages * _PACKAGE_OVERHEAD, 0)
 
 
-async def _listed(ask: Ask, count: int) -> dict[int, int]:
+async def _listed(ask: SendRequest, count: int) -> dict[int, int]:
     """Returns the sizes by part number, as far as GetObjectAttributes gives them."""
     sizes: dict[int, int] = {}
     # The range keeps a source that ignores the subresource from sending the whole object.
@@ -71,12 +71,14 @@ async def _listed(ask: Ask, count: int) -> dict[int, int]:
     return sizes
 
 
-async def _probed(ask: Ask, numbers: Sequence[int], size: int, count: int) -> dict[int, int]:
+async def _probed(
+    ask: SendRequest, numbers: Sequence[int], size: int, count: int
+) -> dict[int, int]:
     """Returns the sizes by part number, from a HEAD for each number until the parts cover the object."""
     sizes: dict[int, int] = {}
     at = 0
     while at < len(numbers) and len(sizes) < count and sum(sizes.values()) < size:
-        batch = numbers[at : at + min(MIGRATION_AT_ONCE, count - len(sizes))]
+        batch = numbers[at : at + min(MIGRATION_CONCURRENCY, count - len(sizes))]
         at += len(batch)
         answers = await asyncio.gather(
             *(ask("HEAD", (("partNumber", str(number)),), {}) for number in batch)

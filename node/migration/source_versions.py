@@ -14,10 +14,10 @@ from dataclasses import dataclass, replace
 from node.model.versions import (
     LAST,
     NULL,
-    NULL_PLACE,
+    NULL_SUFFIX,
     is_own_id,
     mark_in,
-    place_of,
+    sort_key_of,
     source_mark,
     time_of,
 )
@@ -52,10 +52,10 @@ class SourceVersion:
 
 def mark_of(record: Record) -> str:
     """The same of a version here."""
-    return mark_in(place_of(record))
+    return mark_in(sort_key_of(record))
 
 
-def placed(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, ...]:
+def with_sort_keys(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, ...]:
     """Returns all versions of one key, the newest first, each with its place. They come in the listing's order."""
     known = list(versions)
     if all(is_own_id(one.version) for one in known):
@@ -72,7 +72,7 @@ def placed(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, ...]:
             place = one.version
         else:
             place = f"{LAST - moment:016x}{_NO_MARK if one.is_null else source_mark(one.version)}"
-        result.append(replace(one, place=place + (NULL_PLACE if one.is_null else "")))
+        result.append(replace(one, place=place + (NULL_SUFFIX if one.is_null else "")))
     return tuple(reversed(result))
 
 

@@ -9,18 +9,18 @@ from dataclasses import replace
 from node.errors import ClientError, CodedError, HoldfastError
 from node.limits import MIGRATION_DEADLINE_S
 from node.migration import comparison
-from node.migration.copier import Copied, Copier
-from node.migration.existence import source_has
+from node.migration.copier import Copier, CopyResult
+from node.migration.copy_back import CopyBack
 from node.migration.importer import RETURNED, RETURNED_ID, origin_of, source_version_of
 from node.migration.job import Job, Task
 from node.migration.key_diff import KeyDiff, VersionState
 from node.migration.outcome import Outcome
-from node.migration.source import Changed, Source
+from node.migration.source import Source, SourceChanged
+from node.migration.source_existence import source_has
 from node.migration.source_versions import SourceVersion
 from node.migration.verifier import Verifier, is_copy, stored_differences
-from node.migration.way_back import WayBack
-from node.model.objects import Aspect
-from node.model.protection import Protection, at_birth
+from node.model.objects import Subresource
+from node.model.protection import Protection, initial_protection
 from node.model.versions import NULL, SOURCE_ID, VERSIONING, public_id
 from node.objects.service import Objects
 from node.protocol import record as records
@@ -38,7 +38,7 @@ class TaskRunner:
         objects: Objects,
         copier: Copier,
         verifier: Verifier,
-        way_back: WayBack,
+        way_back: CopyBack,
         clock: Clock,
     ) -> None:
         self._objects = objects
@@ -82,7 +82,7 @@ class TaskRunner:
                 if state in (VersionState.MISSING, VersionState.CHANGED):
                     _count(outcome, one, await self._copier.copy(source, job.bucket, one))
                     covered = True
-            except Changed:
+            except SourceChanged:
                 outcome.name(one.version, "changes there; the next round looks again", failed=1)
             except ClientError as error:
                 if error.code != "PreconditionFailed":  # else a client here was faster
@@ -94,7 +94,7 @@ class TaskRunner:
         if not new.is_marker:
             await source.describe(new)  # raises Changed unless it has the listed ETag
         elif await source_has(source, diff.key, "") and new is diff.source[0]:
-            raise Changed()
+            raise SourceChanged()
         for one in diff.local:
             if one.version_id == NULL:
                 await self._drop(job.bucket, diff.key, one.record)
@@ -147,7 +147,7 @@ class TaskRunner:
 
     async def _follow(self, job: Job, key: str, there: Record, record: Record) -> bool:
         """Applies the tags and the protection that changed at the source. Returns whether there were any."""
-        bucket, version, theirs = job.bucket, public_id(record), at_birth(there)
+        bucket, version, theirs = job.bucket, public_id(record), initial_protection(there)
 
         def retag(now: Record) -> Record:
             return records.replace(now, tags=there.tags) if origin_of(now) is not None else now
@@ -168,7 +168,7 @@ class TaskRunner:
             bucket,
             key,
             protect,
-            aspect=Aspect.RETENTION,
+            aspect=Subresource.RETENTION,
             version=version,
             deadline=self._deadline(),
         )
@@ -177,7 +177,7 @@ class TaskRunner:
         return True
 
 
-def _count(outcome: Outcome, one: SourceVersion, copied: Copied) -> None:
+def _count(outcome: Outcome, one: SourceVersion, copied: CopyResult) -> None:
     outcome.add(copied=1, copied_bytes=copied.size, etags=not copied.etag)
     if copied.lost:
         outcome.name(one.version, "; ".join(copied.lost))

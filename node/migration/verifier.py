@@ -17,8 +17,8 @@ from node.migration.outcome import Outcome
 from node.migration.source import Source
 from node.migration.source_versions import SourceVersion
 from node.model import cold
-from node.model.objects import Reading
-from node.model.protection import at_birth
+from node.model.objects import ObjectReader
+from node.model.protection import initial_protection
 from node.model.versions import public_id
 from node.objects.service import Objects
 from node.protocol.record import Kind, Record
@@ -93,7 +93,7 @@ class Verifier:
         self, job: Job, key: str, there: Record, record: Record
     ) -> bool:
         """A retention or legal hold that only a client here has changed is no difference."""
-        theirs, now_s = at_birth(there), self._clock.now()
+        theirs, now_s = initial_protection(there), self._clock.now()
         if comparison.same_protection(theirs, comparison.agreed_protection(record), now_s):
             return False
         ours = await self._objects.protection(job.bucket, key, record, deadline=self._deadline())
@@ -120,7 +120,7 @@ def stored_differences(there: Record, record: Record) -> list[str]:
     if RETURNED in record.system:  # the source chose its ETag, its checksum and its key
         return names
     if not losses_of(record):
-        names += comparison.layout_differences(there, cold.whole(record))
+        names += comparison.layout_differences(there, cold.with_original_parts(record))
     return names if comparison.is_as_encrypted(there, record) else [*names, "encryption"]
 
 
@@ -135,7 +135,7 @@ def _listed_difference(one: SourceVersion, record: Record) -> str:
     return ""
 
 
-async def _digest(reading: Reading) -> str:
+async def _digest(reading: ObjectReader) -> str:
     digest = hashlib.sha256()
     try:
         async for chunk in reading.chunks():

@@ -17,16 +17,16 @@ import msgspec
 from node.buckets.pace import Throttle
 from node.errors import CodedError, HoldfastError, NoSuchBucket, TargetFailed
 from node.limits import (
-    MIGRATION_AT_ONCE,
     MIGRATION_BATCH,
     MIGRATION_BEGIN_S,
+    MIGRATION_CONCURRENCY,
     MIGRATION_DEADLINE_S,
-    MIGRATION_LOOK_S,
+    MIGRATION_POLL_INTERVAL_S,
 )
 from node.migration import job as jobs
 from node.migration.cleanup import Cleanup
-from node.migration.cross_check import CrossCheck, Walk
-from node.migration.job import COPYING, MIGRATION, Ahead, Job, KeyRange, Tally, Task
+from node.migration.cross_check import CrossCheck, CrossCheckScan
+from node.migration.job import COPYING, MIGRATION, Counters, Job, KeyRange, SourceSize, Task
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff
 from node.migration.key_scanner import KeyScanner
@@ -38,11 +38,11 @@ from node.observe.log import Log
 from node.quorum.sets import Cluster
 
 MIGRATION_AHEAD_PAGES = 10  # of the other listing that are counted between two shares
-MIGRATION_TURN_S = 40.0
+MIGRATION_RUN_S = 40.0
 MIGRATION_RETRY_S = 15.0  # after the source could not be asked
 
 
-class Stopped(Exception):
+class MigrationStopped(Exception):
     """The migration was paused or ended."""
 
 
@@ -55,12 +55,12 @@ class _Progress:
     after: str
     is_whole: bool = False
     done: set[str] = field(default_factory=set)
-    tally: Tally = field(default_factory=Tally)
+    tally: Counters = field(default_factory=Counters)
     named: list[str] = field(default_factory=list)
-    walk: Walk | None = None  # of the cross-check
+    walk: CrossCheckScan | None = None  # of the cross-check
 
 
-class Worker:
+class MigrationWorker:
     """See the module."""
 
     def __init__(
@@ -100,14 +100,14 @@ class Worker:
         self._asks_at.clear()
 
     async def run_once(self) -> None:
-        """Begins ranges for MIGRATION_TURN_S at the most. Where there are none it looks now and then."""
+        """Begins ranges for MIGRATION_RUN_S at the most. Where there are none it looks now and then."""
         now = self._clock.monotonic()
         if now < self._looks_at:
             return
-        self._looks_at = now + MIGRATION_LOOK_S
+        self._looks_at = now + MIGRATION_POLL_INTERVAL_S
         buckets = await self._job_store.buckets(deadline=self._deadline())
         self._progress = {name: one for name, one in self._progress.items() if name in buckets}
-        while buckets and self._clock.monotonic() < now + MIGRATION_TURN_S:
+        while buckets and self._clock.monotonic() < now + MIGRATION_RUN_S:
             buckets = [bucket for bucket in buckets if await self._step(bucket)]
         if buckets:
             self._looks_at = 0.0
@@ -119,7 +119,9 @@ class Worker:
         try:
             job = await self._job_store.change(
                 bucket,
-                lambda job: None if job.paused or job.ends else jobs.begun(job, self._clock.now()),
+                lambda job: (
+                    None if job.paused or job.ends else jobs.start_next_task(job, self._clock.now())
+                ),
                 deadline=self._deadline(),
             )
             if job is not None and job.ends and self._cluster.is_in_charge():
@@ -134,7 +136,7 @@ class Worker:
             if key_range is None:
                 return False
             await self._work(job, source, key_range)
-        except Stopped:
+        except MigrationStopped:
             return False
         except HoldfastError as error:
             await self._wait(bucket, reason_of(error))
@@ -190,7 +192,7 @@ class Worker:
 
         def inherit(now: Job) -> Job | None:
             found.clear()
-            if not is_current(now) or (taken := jobs.inherited(now, me, alive)) is None:
+            if not is_current(now) or (taken := jobs.take_over_range(now, me, alive)) is None:
                 return None
             found.append(taken[1])
             return taken[0]
@@ -206,7 +208,7 @@ class Worker:
                 found.clear()
                 if now.cursor != after or not is_current(now):
                     return None  # another node was faster
-                taken, key_range = jobs.taken(now, me, until)
+                taken, key_range = jobs.claim_range(now, me, until)
                 found.append(key_range)
                 return taken
 
@@ -220,7 +222,7 @@ class Worker:
             self._progress[job.bucket] = progress
         checked = None
         if key_range.is_cross_check:
-            progress.walk = progress.walk or Walk.of(job)
+            progress.walk = progress.walk or CrossCheckScan.of(job)
             if progress.walk.result is None:
                 began = self._clock.monotonic()
                 await self._cross_check.advance(job, source.bucket, progress.walk)
@@ -232,7 +234,7 @@ class Worker:
         now_s = self._clock.now()
         await self._job_store.change(
             job.bucket,
-            lambda now: jobs.given_back(
+            lambda now: jobs.complete_range(
                 now, key_range, progress.tally, progress.named, now_s, checked
             ),
             deadline=self._deadline(),
@@ -240,12 +242,12 @@ class Worker:
         del self._progress[job.bucket]
 
     async def _go_through(self, job: Job, source: Source, progress: _Progress) -> None:
-        looks_at = self._clock.monotonic() + MIGRATION_LOOK_S
+        looks_at = self._clock.monotonic() + MIGRATION_POLL_INTERVAL_S
 
         async def one(diff: KeyDiff) -> None:
             nonlocal looks_at
             if self._clock.monotonic() >= looks_at:
-                looks_at = self._clock.monotonic() + MIGRATION_LOOK_S
+                looks_at = self._clock.monotonic() + MIGRATION_POLL_INTERVAL_S
                 await self._check(job)
             outcome = await self._tasks.run(job, source, diff)
             progress.tally += outcome.tally
@@ -255,7 +257,7 @@ class Worker:
         until = progress.key_range.until
         async for batch in self._scanner.batches(source, job, progress.after, until):
             left = [diff for diff in batch.diffs if diff.key not in progress.done]
-            await self._pace.each(left, one, at_once=MIGRATION_AT_ONCE, until=math.inf)
+            await self._pace.each(left, one, at_once=MIGRATION_CONCURRENCY, until=math.inf)
             progress.after = batch.until
             progress.done.clear()
         progress.is_whole = True
@@ -263,7 +265,7 @@ class Worker:
     async def _check(self, job: Job) -> None:
         now = await self._job_store.read(job.bucket, deadline=self._deadline())
         if now is None or now.paused or now.ends or now.begun_s != job.begun_s:
-            raise Stopped()
+            raise MigrationStopped()
 
     async def _count_ahead(self, job: Job, source: Source) -> None:
         """How much there is, for who wants to know when it is done. One node lists for all."""
@@ -275,7 +277,7 @@ class Worker:
                 break
             page = await source.page(ahead.after)
             every = [one for versions in page.keys.values() for one in versions]
-            ahead = Ahead(
+            ahead = SourceSize(
                 ahead.versions + len(every),
                 ahead.size_bytes + sum(one.size for one in every),
                 page.after,

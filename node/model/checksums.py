@@ -12,7 +12,7 @@ from typing import Any, Protocol
 import xxhash
 from awscrt import checksums as crt
 
-from node.config.levels import CHECKSUMS, OLDEST
+from node.config.feature_levels import CHECKSUMS, OLDEST
 from node.errors import CodedError
 from node.protocol.record import Part
 

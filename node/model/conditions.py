@@ -14,11 +14,11 @@ from node.protocol.record import Kind, Record
 Condition = Callable[[Record | None], None]
 
 
-class Occupied(PreconditionFailed):
+class DestinationOccupied(PreconditionFailed):
     """The key's new home has something already, if only a delete."""
 
 
-class Overtaken(PreconditionFailed):
+class ConcurrentWrite(PreconditionFailed):
     """The key was written by somebody else since it was read."""
 
 
@@ -28,7 +28,7 @@ def unchanged(read: Record | None) -> Condition:
 
     def condition(there: Record | None) -> None:
         if (there.epoch if there is not None else b"") != epoch:
-            raise Overtaken()
+            raise ConcurrentWrite()
 
     return condition
 

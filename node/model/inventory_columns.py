@@ -32,7 +32,7 @@ _OF_VERSIONS = ("VersionId", "IsLatest", "IsDeleteMarker")
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class InventoryEntry:
     """A version and what its bucket has for it. `owner`: the bucket's; `rules`: of its lifecycle."""
 
     version: ListedVersion
@@ -46,26 +46,26 @@ class Entry:
         return self.version.record
 
 
-def _moment(time_ns: int) -> str:
+def _timestamp(time_ns: int) -> str:
     """2009-10-12T17:50:30.000Z"""
     when = datetime.fromtimestamp(time_ns // 1_000_000 / 1000, UTC)
     return when.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
-def _retained_until(entry: Entry) -> str:
-    return _moment(entry.protection.until_ns) if entry.protection.mode is not None else ""
+def _retained_until(entry: InventoryEntry) -> str:
+    return _timestamp(entry.protection.until_ns) if entry.protection.mode is not None else ""
 
 
-def _encryption(entry: Entry) -> str:
+def _encryption(entry: InventoryEntry) -> str:
     method = entry.record.system.get(METHOD)
     return "NOT-SSE" if method is None else _ENCRYPTIONS[Method(method)]
 
 
-def _bucket_key(entry: Entry) -> str:
+def _bucket_key(entry: InventoryEntry) -> str:
     return "DISABLED" if entry.record.system.get(METHOD) == Method.KMS else ""
 
 
-def _acl(entry: Entry) -> str:
+def _acl(entry: InventoryEntry) -> str:
     """JSON in base64, in the form of 2022."""
     owner_id = canonical_id(entry.record.owner or entry.owner)
     grants = [
@@ -78,18 +78,18 @@ def _acl(entry: Entry) -> str:
     return base64.b64encode(msgspec.json.encode(document)).decode()
 
 
-def _expires(entry: Entry) -> str:
+def _expires(entry: InventoryEntry) -> str:
     """Of a current version."""
     record, version = entry.record, entry.version
     if not entry.rules or not version.is_latest:
         return ""
     end = expiry(entry.rules, version.key, record.size, record.tags, record.mtime_ns, entry.day_ns)
-    return "" if end is None else _moment(end[0])
+    return "" if end is None else _timestamp(end[0])
 
 
-OPTIONAL: dict[str, Callable[[Entry], str]] = {
+OPTIONAL: dict[str, Callable[[InventoryEntry], str]] = {
     "Size": lambda entry: str(entry.record.size),
-    "LastModifiedDate": lambda entry: _moment(entry.record.mtime_ns),
+    "LastModifiedDate": lambda entry: _timestamp(entry.record.mtime_ns),
     "ETag": lambda entry: entry.record.etag,
     "StorageClass": lambda entry: storage_class(entry.record),
     "IsMultipartUploaded": lambda entry: _flag("-" in entry.record.etag),
@@ -105,8 +105,10 @@ OPTIONAL: dict[str, Callable[[Entry], str]] = {
     "ObjectOwner": lambda entry: canonical_id(entry.record.owner or entry.owner),
     EXPIRATION: _expires,
 }
-OF_MARKERS = frozenset({"LastModifiedDate"})
-OF_LOCKS = frozenset({"ObjectLockRetainUntilDate", "ObjectLockMode", "ObjectLockLegalHoldStatus"})
+DELETE_MARKER_FIELDS = frozenset({"LastModifiedDate"})
+OBJECT_LOCK_FIELDS = frozenset(
+    {"ObjectLockRetainUntilDate", "ObjectLockMode", "ObjectLockLegalHoldStatus"}
+)
 
 
 def schema(fields: tuple[str, ...], *, all_versions: bool) -> str:
@@ -114,7 +116,7 @@ def schema(fields: tuple[str, ...], *, all_versions: bool) -> str:
     return ", ".join((*_BASE, *(_OF_VERSIONS if all_versions else ()), *fields))
 
 
-def row(bucket: str, entry: Entry, fields: tuple[str, ...], *, all_versions: bool) -> str:
+def row(bucket: str, entry: InventoryEntry, fields: tuple[str, ...], *, all_versions: bool) -> str:
     """One line of CSV."""
     version = entry.version
     values = [bucket, quote(version.key, safe="/")]
@@ -122,7 +124,7 @@ def row(bucket: str, entry: Entry, fields: tuple[str, ...], *, all_versions: boo
         version_id = "" if version.version_id == NULL else shown_id(version.record)
         values += (version_id, _flag(version.is_latest), _flag(version.is_marker))
     if version.is_marker:
-        values += (OPTIONAL[name](entry) if name in OF_MARKERS else "" for name in fields)
+        values += (OPTIONAL[name](entry) if name in DELETE_MARKER_FIELDS else "" for name in fields)
     else:
         values += (OPTIONAL[name](entry) for name in fields)
     return '"' + '","'.join(values) + '"\n'

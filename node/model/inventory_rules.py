@@ -55,7 +55,7 @@ def documents_of(settings: Mapping[str, str]) -> dict[str, str]:
     return msgspec.json.decode(text, type=dict[str, str]) if text else {}
 
 
-def keep(settings: dict[str, str], documents: Mapping[str, str]) -> None:
+def store_documents(settings: dict[str, str], documents: Mapping[str, str]) -> None:
     """Changes the setting. TooManyConfigurations."""
     text = msgspec.json.encode(documents, order="sorted").decode()
     if len(documents) > MAX_INVENTORIES or len(text) > MAX_CONFIGURATION_BYTES:
@@ -73,10 +73,10 @@ def keep(settings: dict[str, str], documents: Mapping[str, str]) -> None:
 @lru_cache(maxsize=1024)
 def inventory_of(text: str) -> Inventory:
     """Of a document that was checked when it was written."""
-    return checked(fromstring(text))
+    return parse_configuration(fromstring(text))
 
 
-def checked(document: Element) -> Inventory:
+def parse_configuration(document: Element) -> Inventory:
     """CodedError where it is none, or asks for what is not done."""
     inventory_id = _text(document, "Id")
     if not _ID.fullmatch(inventory_id):
@@ -117,7 +117,7 @@ def _fields(document: Element) -> tuple[str, ...]:
         (field.text or "").strip() for field in document.iterfind("{*}OptionalFields/{*}Field")
     ]
     for name in wanted:
-        if name in _NOT_DONE:
+        if name in _UNSUPPORTED_FIELDS:
             raise CodedError("NotImplemented", f"The field {name} is not implemented")
         if name not in OPTIONAL:
             raise _malformed(f"{name[:100]} is no field of an inventory")
@@ -127,7 +127,7 @@ def _fields(document: Element) -> tuple[str, ...]:
 
 
 # Objects have none of that here.
-_NOT_DONE = (
+_UNSUPPORTED_FIELDS = (
     "ObjectLockEventHoldStatus",
     "ObjectLockEventHoldDuration",
     "IntelligentTieringReferenceDate",

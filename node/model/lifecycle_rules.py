@@ -122,10 +122,10 @@ def class_due(
 @lru_cache(maxsize=256)
 def rules_of(text: str) -> tuple[Rule, ...]:
     """The rules that are on, of a document that was checked when it was written."""
-    return tuple(rule for rule in checked(fromstring(text)) if rule is not None)
+    return tuple(rule for rule in parse_rules(fromstring(text)) if rule is not None)
 
 
-def checked(document: Element) -> tuple[Rule | None, ...]:
+def parse_rules(document: Element) -> tuple[Rule | None, ...]:
     """Every rule, None for one that is off. CodedError where it is none, or asks for what is not done.
 
     A rule without an ID gets one in the document.

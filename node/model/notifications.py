@@ -85,7 +85,7 @@ def _matches(pattern: str, key: str) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class Origin:
+class RequestOrigin:
     """Whose request an event comes from."""
 
     principal: str
@@ -119,10 +119,10 @@ class Event(msgspec.Struct, frozen=True, array_like=True):
 @lru_cache(maxsize=256)
 def rules_of(text: str) -> tuple[Rule, ...]:
     """Of a document that was checked when it was written."""
-    return checked(fromstring(text))
+    return parse_rules(fromstring(text))
 
 
-def checked(document: Element) -> tuple[Rule, ...]:
+def parse_rules(document: Element) -> tuple[Rule, ...]:
     """CodedError where a rule is none, or asks for what is not done."""
     elements = document.findall("{*}QueueConfiguration")
     if len(elements) < len(document):
@@ -168,7 +168,7 @@ def _invalid(message: str) -> CodedError:
 
 
 # ---- events ------------------------------------------------------------------------------------------
-def removal(gone: Record, version: str = "") -> str:
+def removal_event(gone: Record, version: str = "") -> str:
     """The event of a delete. `gone`: as ObjectStore.delete gave it; `version`: what it was asked to delete."""
     marked = gone.kind == Kind.MARKER and not version
     return "ObjectRemoved:DeleteMarkerCreated" if marked else "ObjectRemoved:Delete"
@@ -180,7 +180,7 @@ def is_removed_version(event: str, record: Record) -> bool:
 
 
 def events_of(
-    info: BucketInfo, key: str, event: str, record: Record, origin: Origin, now_s: float
+    info: BucketInfo, key: str, event: str, record: Record, origin: RequestOrigin, now_s: float
 ) -> Iterator[Event]:
     """The messages about a write of `key`: one for each webhook that a rule names.
 
@@ -203,7 +203,7 @@ def _entry(
     key: str,
     event: str,
     record: Record,
-    origin: Origin,
+    origin: RequestOrigin,
     now_s: float,
     order: str,
     rule_id: str,

@@ -113,7 +113,7 @@ class MemoryCredit(Protocol):
         ...
 
 
-class Reading(Protocol):
+class ObjectReader(Protocol):
     """An open object: `start` (inclusive) and `end` (exclusive) are the bytes that `chunks` gives.
 
     `chunks` raises in mid-stream when the bytes cannot be had: the API layer must abort the connection then,
@@ -136,7 +136,7 @@ class Reading(Protocol):
     async def close(self) -> None: ...
 
 
-class Aspect(StrEnum):
+class Subresource(StrEnum):
     """What of a version may be changed after it was written, by the name of its sub-resource."""
 
     TAGS = "tagging"
@@ -155,4 +155,4 @@ class Deletion:
     bypass_governance: bool = False
 
 
-Gone = Record | None | HoldfastError  # what ObjectStore.delete returns, or would raise
+DeleteResult = Record | None | HoldfastError  # what ObjectStore.delete returns, or would raise

@@ -24,7 +24,7 @@ class Mode(StrEnum):
     COMPLIANCE = "COMPLIANCE"
 
 
-class Protected(CodedError):
+class ObjectLocked(CodedError):
     """The version may not be deleted, or its retention not be weakened."""
 
     def __init__(self, message: str) -> None:
@@ -52,13 +52,13 @@ class Protection:
     def check_delete(self, now_ns: int, *, bypass: bool) -> None:
         """Protected where the version must stay. `bypass`: who asks may, and wants to, override GOVERNANCE."""
         if self.legal_hold:
-            raise Protected("The version is under a legal hold")
+            raise ObjectLocked("The version is under a legal hold")
         self._check_weaker(now_ns, bypass=bypass)
 
     def _check_weaker(self, now_ns: int, *, bypass: bool) -> None:
         if self.retains(now_ns) and not (bypass and self.mode is Mode.GOVERNANCE):
             until = datetime.fromtimestamp(self.until_ns // 1_000_000_000, UTC)
-            raise Protected(f"The version is retained in {self.mode} mode until {until:%FT%TZ}")
+            raise ObjectLocked(f"The version is retained in {self.mode} mode until {until:%FT%TZ}")
 
     def retained(
         self, mode: Mode | None, until_ns: int, now_ns: int, *, bypass: bool
@@ -72,7 +72,7 @@ class Protection:
 UNPROTECTED = Protection()
 
 
-def parsed(text: str) -> Protection:
+def parse_protection(text: str) -> Protection:
     """Of `str(protection)`."""
     mode, until_ns, hold = text.split(" ")
     return Protection(
@@ -119,22 +119,22 @@ def default_retention(settings: Mapping[str, str]) -> DefaultRetention | None:
 
 
 # ---- what a version is written with ------------------------------------------------------------------
-def written_with(protection: Protection) -> dict[str, str]:
+def protection_annotations(protection: Protection) -> dict[str, str]:
     """For the record of a new version or of an upload."""
     return {_SYSTEM: str(protection)} if protection else {}
 
 
-def at_birth(record: Record) -> Protection:
+def initial_protection(record: Record) -> Protection:
     """What the version was written with. It never changes: node.objects.object_lock has what was said later."""
     text = record.system.get(_SYSTEM)
-    return parsed(text) if text else UNPROTECTED
+    return parse_protection(text) if text else UNPROTECTED
 
 
 def with_default(record: Record, settings: Mapping[str, str]) -> Record:
     """A new version of a bucket, with the bucket's retention where it brings none."""
     default = default_retention(settings)
-    given = at_birth(record)
+    given = initial_protection(record)
     if default is None or record.kind != Kind.OBJECT or given.mode is not None:
         return record
     kept = replace(given, mode=default.mode, until_ns=default.until_ns(record.mtime_ns))
-    return records.replace(record, system={**record.system, **written_with(kept)})
+    return records.replace(record, system={**record.system, **protection_annotations(kept)})

@@ -20,11 +20,11 @@ from defusedxml.ElementTree import fromstring
 
 from node.errors import CodedError
 from node.model.encryption import METHOD, Method
-from node.model.versions import NULL, NULL_PLACE, PLACE, time_of
+from node.model.versions import NULL, NULL_SORT_KEY, NULL_SUFFIX, time_of
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
 
-REPLICA_AHEAD_S = 86400.0  # how much newer than now a version of another cluster may be
+MAX_REPLICA_CLOCK_SKEW_S = 86400.0  # how much newer than now a version of another cluster may be
 # the bucket's setting, and a version's own among its record's annotations
 REPLICATION = "replication"
 MAX_RULES = 1000
@@ -91,10 +91,10 @@ class Rule:
 @lru_cache(maxsize=256)
 def rules_of(text: str) -> tuple[Rule, ...]:
     """The enabled rules of a document that was checked when it was written, the most important first."""
-    return checked(fromstring(text))
+    return parse_rules(fromstring(text))
 
 
-def checked(document: Element) -> tuple[Rule, ...]:
+def parse_rules(document: Element) -> tuple[Rule, ...]:
     """CodedError where a rule is none, or asks for what is not done."""
     elements = document.findall("{*}Rule")
     if len(elements) > MAX_RULES:
@@ -141,9 +141,9 @@ def _rule(element: Element) -> tuple[bool, Rule, bool]:
 
 
 def _filter(choice: Element) -> Filter:
-    wanted = _inside(choice, "And")
+    wanted = _condition_group(choice, "And")
     excluded = wanted.find("{*}Not")
-    unwanted = Element("Not") if excluded is None else _inside(excluded, "Or")
+    unwanted = Element("Not") if excluded is None else _condition_group(excluded, "Or")
     prefixes = (prefix.text or "" for prefix in unwanted.findall("{*}Prefix"))
     return Filter(
         prefix=wanted.findtext("{*}Prefix") or "",
@@ -162,7 +162,7 @@ def _check_newer(element: Element, choice: Element) -> None:
         raise _malformed("A Filter has one of Prefix, Tag, And and Not")
 
 
-def _inside(element: Element, name: str) -> Element:
+def _condition_group(element: Element, name: str) -> Element:
     """The child of this name, which gathers several conditions, or else the element with its one."""
     found = element.find(f"{{*}}{name}")
     return element if found is None else found
@@ -253,7 +253,7 @@ def status(record: Record) -> str:
     return record.system.get(REPLICATION, "")
 
 
-def marked(record: Record, changes: Mapping[str, State]) -> Record:
+def with_states(record: Record, changes: Mapping[str, State]) -> Record:
     """The record with other states of some destinations."""
     text = " ".join(f"{name}={state}" for name, state in (states(record) | dict(changes)).items())
     return records.replace(record, system={**record.system, REPLICATION: text})
@@ -271,17 +271,17 @@ def with_remote_id(record: Record, destination: str, version_id: str) -> Record:
     return records.replace(record, system={**record.system, _REMOTE_IDS: text})
 
 
-def begun(record: Record, settings: Mapping[str, str], key: str) -> Record:
+def mark_pending(record: Record, settings: Mapping[str, str], key: str) -> Record:
     """A new version of a bucket: pending where it is to go. What says already what it is stays so."""
     if REPLICATION in record.system:
         return record
     wanted = destinations(settings, key, record)
-    return marked(record, dict.fromkeys(wanted, State.PENDING)) if wanted else record
+    return with_states(record, dict.fromkeys(wanted, State.PENDING)) if wanted else record
 
 
 # The annotation of a delete marker that a lifecycle rule makes: the other side has rules of its own.
-STAYS = ""
-STAYS_HERE = {REPLICATION: STAYS}
+NOT_REPLICATED = ""
+LOCAL_ONLY = {REPLICATION: NOT_REPLICATED}
 
 
 # ---- replicas ----------------------------------------------------------------------------------------
@@ -302,16 +302,16 @@ class Replica:
 
     @property
     def public_id(self) -> str:
-        return NULL if self.version_id.endswith(NULL_PLACE) else self.version_id
+        return NULL if self.version_id.endswith(NULL_SUFFIX) else self.version_id
 
     def check(self, now_s: float) -> None:
         """InvalidArgument for one out of the future: later versions of its key could never be newer."""
         latest_s = max(time_of(self.version_id) / 1e6, self.mtime_ns / 1e9)
-        if latest_s > now_s + REPLICA_AHEAD_S:
+        if latest_s > now_s + MAX_REPLICA_CLOCK_SKEW_S:
             raise _invalid("The version is of the future: compare the clocks of both clusters")
 
 
-def parsed_replica(text: str) -> Replica:
+def parse_replica(text: str) -> Replica:
     """Of REPLICA_HEADER. InvalidArgument."""
     match = re.fullmatch(r"([0-9a-f]{48}) ([0-9]{1,19})", text)
     if match is None:
@@ -319,14 +319,14 @@ def parsed_replica(text: str) -> Replica:
     return Replica(match[1], int(match[2]))
 
 
-def arriving(replica: Replica) -> dict[str, str]:
+def replica_annotations(replica: Replica) -> dict[str, str]:
     """Annotations for the record of a new version or of an upload. What moves in may be replicated from here on."""
     own = {} if replica.exact else {REPLICATION: State.REPLICA.value}
     return {_ARRIVING: str(replica), **own}
 
 
 def replica_of(record: Record) -> Replica | None:
-    """Of a record that `arriving` annotated and that is not committed yet."""
+    """Of a record that `replica_annotations` annotated and that is not committed yet."""
     text = record.system.get(_ARRIVING)
     if not text:
         return None
@@ -334,16 +334,16 @@ def replica_of(record: Record) -> Replica | None:
     return Replica(version_id, int(mtime_ns), exact=bool(exact))
 
 
-def arrived(record: Record, replica: Replica) -> Record:
+def as_replica(record: Record, replica: Replica) -> Record:
     """As it is committed."""
-    system = {n: text for n, text in record.system.items() if n not in (_ARRIVING, PLACE)}
+    system = {n: text for n, text in record.system.items() if n not in (_ARRIVING, NULL_SORT_KEY)}
     version_id = replica.version_id
     if replica.public_id == NULL:
-        version_id, system[PLACE] = "", version_id.removesuffix(NULL_PLACE)
+        version_id, system[NULL_SORT_KEY] = "", version_id.removesuffix(NULL_SUFFIX)
     return records.replace(record, version_id=version_id, mtime_ns=replica.mtime_ns, system=system)
 
 
-class Walk(msgspec.Struct, frozen=True):
+class ResyncScan(msgspec.Struct, frozen=True):
     """Over one bucket. It goes on behind `version` of `key`. Times are of the wall clock; 0: not yet.
 
     `everything`: with what was there before the rules, and what has failed. `seen`, `lined_up`: versions so far.

@@ -24,9 +24,9 @@ VERSIONING = "versioning"  # the bucket's setting: one of these, or absent
 
 ENABLED, SUSPENDED = "Enabled", "Suspended"
 
-NULL_PLACE = "n"  # behind the place of a null version
+NULL_SUFFIX = "n"  # behind the place of a null version
 
-PLACE = "place"  # of a null version that was written after others, in its annotations
+NULL_SORT_KEY = "place"  # of a null version that was written after others, in its annotations
 
 # Annotations of a version that a migration copied: its ETag at the source, its id there, and a flag that clients see
 # this id. Commit ebd8a24 wrote only the first.
@@ -93,18 +93,18 @@ def next_id(epoch: bytes, mtime_ns: int, there: Record | None) -> str:
     """48 hex digits, unique by the epoch; later versions come first."""
     moment = mtime_ns // 1000
     if there is not None:
-        moment = max(moment, time_of(place_of(there)) + 1)
+        moment = max(moment, time_of(sort_key_of(there)) + 1)
     return f"{LAST - moment:016x}{epoch[8:].hex()}"
 
 
-def place_of(record: Record) -> str:
+def sort_key_of(record: Record) -> str:
     """Where a version stands among the kept ones of its key."""
     if record.version_id:
         return record.version_id
     by_time = f"{LAST - record.mtime_ns // 1000:016x}{'0' * 32}"
-    return record.system.get(PLACE, by_time) + NULL_PLACE
+    return record.system.get(NULL_SORT_KEY, by_time) + NULL_SUFFIX
 
 
 def age_of(record: Record) -> str:
     """Sorts the versions of a key by their age, the oldest first."""
-    return f"{time_of(place_of(record)):016x}{place_of(record)[16:]}"
+    return f"{time_of(sort_key_of(record)):016x}{sort_key_of(record)[16:]}"

@@ -16,8 +16,8 @@ import xxhash
 
 from node.errors import CodedError, DataCorrupt, TargetFailed
 from node.limits import COLD_BLOCK_BYTES, MIB
-from node.model.cold import Place
-from node.model.objects import Reading
+from node.model.cold import ColdLocation
+from node.model.objects import ObjectReader
 from node.objects.cold import ColdReading
 from node.protocol.record import Record
 from node.remote_s3.client import Endpoints, RemoteBucket, refusal
@@ -25,10 +25,10 @@ from node.remote_s3.client import Endpoints, RemoteBucket, refusal
 _PLAIN = {"accept-encoding": "identity"}
 _RESPONSE_BYTES = COLD_BLOCK_BYTES + MIB
 
-Open = Callable[[], Awaitable[Reading]]
+Open = Callable[[], Awaitable[ObjectReader]]
 
 
-class Missing(TargetFailed):
+class ColdObjectMissing(TargetFailed):
     """The target has no such object. Clients are never told "not found": the object exists in this cluster."""
 
 
@@ -38,7 +38,7 @@ class ColdReads:
     def __init__(self, endpoints: Endpoints) -> None:
         self._endpoints = endpoints
 
-    async def __call__(self, place: Place, start: int, end: int) -> bytes:
+    async def __call__(self, place: ColdLocation, start: int, end: int) -> bytes:
         target, _, bucket = place.target.partition("/")
         there = self._endpoints.bucket(target, bucket, row="read_source")
         headers = {**_PLAIN, "range": f"bytes={start}-{end - 1}"}
@@ -49,14 +49,14 @@ class ColdReads:
             return b""  # the object has become shorter, which the checksum shows
         error = refusal(answer)
         is_missing = isinstance(error, CodedError) and error.code == "NoSuchKey"
-        raise (Missing if is_missing else TargetFailed)(
+        raise (ColdObjectMissing if is_missing else TargetFailed)(
             f"{place.target} {error} for the data of an object"
         )
 
 
 @dataclass(frozen=True, slots=True)
 class Digests:
-    """The checksums of one object's stored bytes. `sums` are those of node.model.cold.Place."""
+    """The checksums of one object's stored bytes. `sums` are those of node.model.cold.ColdLocation."""
 
     md5: str
     sha256: str
@@ -98,7 +98,7 @@ class ColdTransfer:
         return self._endpoints.bucket(name, bucket)
 
     async def upload(
-        self, open_local: Open, record: Record, place: Place, digests: Digests
+        self, open_local: Open, record: Record, place: ColdLocation, digests: Digests
     ) -> None:
         """Returns only when the target is proven to hold the data. Raises CodedError if it refuses or alters it."""
         there = self.bucket(place.target)
@@ -122,12 +122,12 @@ class ColdTransfer:
             except DataCorrupt:
                 raise CodedError("BadDigest", "returned other data than was uploaded") from None
 
-    async def verify(self, record: Record, place: Place) -> None:
+    async def verify(self, record: Record, place: ColdLocation) -> None:
         """Reads the whole object from the target. Raises DataCorrupt or Missing."""
         async for _ in ColdReading(self._read, record, place, 0, record.size).chunks():
             pass
 
 
-async def _bytes_of(reading: Reading) -> AsyncIterator[bytes]:
+async def _bytes_of(reading: ObjectReader) -> AsyncIterator[bytes]:
     async for chunk in reading.chunks():
         yield bytes(chunk)

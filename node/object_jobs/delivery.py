@@ -22,16 +22,16 @@ from node.buckets import outbox
 from node.buckets.documents import DocumentConflict, Documents
 from node.buckets.listing import Lister
 from node.errors import HoldfastError
-from node.limits import EVENTS_AT_ONCE, EVENTS_KEEP_S, EVENTS_REST_MOST_S
+from node.limits import EVENTS_CONCURRENCY, EVENTS_KEEP_S, MAX_EVENTS_BACKOFF_S
 from node.model.notifications import Event
 from node.observe.log import Log
 from node.protocol import epoch as ep
 from node.quorum.sets import SYSTEM_BUCKET, Cluster
 
-EVENTS_LOOK_S = 60.0  # the same at a node that has no webhooks
-EVENTS_TURN_S = 20.0
+EVENTS_IDLE_INTERVAL_S = 60.0  # the same at a node that has no webhooks
+EVENTS_RUN_S = 20.0
 EVENTS_DEADLINE_S = 10.0  # of one document
-EVENTS_REST_S = 1.0  # after the first failure; each further one doubles it
+EVENTS_BACKOFF_S = 1.0  # after the first failure; each further one doubles it
 
 Name = tuple[str, str, str, str]
 Lane = tuple[str, ...]  # a target, or a target and the bucket and key of its events
@@ -45,7 +45,7 @@ class Failure:
     whole: bool
 
 
-class Courier(Protocol):
+class EventSender(Protocol):
     """Who brings an event to its target. Both methods raise nothing but HoldfastError."""
 
     @property
@@ -77,7 +77,7 @@ class Observer(Protocol):
 
 
 @dataclass(slots=True)
-class _Rest:
+class _Backoff:
     """The growing pauses of a webhook or a key that fails."""
 
     until: float = 0.0
@@ -87,12 +87,12 @@ class _Rest:
         if now >= self.until:  # those that fail together count once
             self.failures += 1
             self.until = now + min(
-                EVENTS_REST_S * 2 ** min(self.failures - 1, 20), EVENTS_REST_MOST_S
+                EVENTS_BACKOFF_S * 2 ** min(self.failures - 1, 20), MAX_EVENTS_BACKOFF_S
             )
 
 
 @dataclass(frozen=True, slots=True)
-class _Held:
+class _OutboxDocument:
     """A document of an outbox as it was read."""
 
     version: int
@@ -108,13 +108,13 @@ class DeliveryStatus:
 
 
 @dataclass(slots=True)
-class _Memory:
+class _DeliveryState:
     """What one look leaves for the next."""
 
-    held: dict[str, _Held] = field(default_factory=dict)
+    held: dict[str, _OutboxDocument] = field(default_factory=dict)
     seen: frozenset[Name] = frozenset()
     done: set[Name] = field(default_factory=set)  # and still in a document
-    rests: dict[Lane, _Rest] = field(default_factory=dict)
+    rests: dict[Lane, _Backoff] = field(default_factory=dict)
     problems: dict[str, str] = field(default_factory=dict)  # the last failure of each target
     busy: set[Lane] = field(default_factory=set)
     workers: set[asyncio.Future[None]] = field(default_factory=set)
@@ -129,7 +129,7 @@ class Delivery:
         documents: Documents,
         lister: Lister,
         prefix: str,
-        courier: Courier,
+        courier: EventSender,
         observer: Observer,
         log: Log,
     ) -> None:
@@ -141,7 +141,7 @@ class Delivery:
         self._courier = courier
         self._observer = observer
         self._log = log
-        self._memory = _Memory()
+        self._memory = _DeliveryState()
         self._rests_until = 0.0
         self.status = DeliveryStatus()
 
@@ -158,14 +158,14 @@ class Delivery:
         return self._clock.monotonic() >= self._rests_until
 
     async def run_once(self) -> None:
-        """One look, and EVENTS_TURN_S of sending at the most."""
+        """One look, and EVENTS_RUN_S of sending at the most."""
         if not self.is_due():
             return
         now = self._clock.monotonic()
         if (
             not self._courier.targets
         ):  # it looks now and then, to tell of events that wait for others'
-            self._rests_until = now + EVENTS_LOOK_S
+            self._rests_until = now + EVENTS_IDLE_INTERVAL_S
         try:
             await self._work()
         except* HoldfastError as errors:  # documents are read beside each other
@@ -176,7 +176,7 @@ class Delivery:
         """What is under way ends, and comes again with whoever is in charge next."""
         for worker in self._memory.workers:
             worker.cancel()
-        self._memory = _Memory()
+        self._memory = _DeliveryState()
         self.status = DeliveryStatus()
 
     def _note(self, problem: str) -> None:
@@ -204,7 +204,7 @@ class Delivery:
         self._note_targets()
         if not events:
             return
-        until = self._clock.monotonic() + EVENTS_TURN_S
+        until = self._clock.monotonic() + EVENTS_RUN_S
         turns = iter(lanes.items())
 
         async def worker() -> None:
@@ -217,13 +217,13 @@ class Delivery:
                 finally:
                     memory.busy.discard(lane)
 
-        count = min(EVENTS_AT_ONCE - len(memory.workers), len(lanes))
+        count = min(EVENTS_CONCURRENCY - len(memory.workers), len(lanes))
         workers = {self._cluster.spawn(worker()) for _ in range(count)}
         memory.workers |= workers
         for one in workers:
             one.add_done_callback(memory.workers.discard)
         if workers:  # those of earlier turns go on meanwhile
-            await asyncio.wait(workers, timeout=EVENTS_TURN_S)
+            await asyncio.wait(workers, timeout=EVENTS_RUN_S)
         await self._clear()
         self._count()
 
@@ -246,7 +246,7 @@ class Delivery:
         found = await self._look()
         return [event for held in found.values() for event in held.events]
 
-    async def _look(self) -> dict[str, _Held]:
+    async def _look(self) -> dict[str, _OutboxDocument]:
         """All documents of all nodes. Those that are as they were are not read again."""
         found: dict[str, int] = {}
         after: bytes | None = b""
@@ -259,7 +259,7 @@ class Delivery:
                 deadline=self._deadline(),
             )
             found |= {entry.key.decode(): ep.number(entry.epoch) for entry in entries}
-        looked: dict[str, _Held] = {}
+        looked: dict[str, _OutboxDocument] = {}
         turns = iter(found.items())
 
         async def worker() -> None:
@@ -270,10 +270,10 @@ class Delivery:
                     continue
                 document = await self._documents.read(name, deadline=self._deadline())
                 if document is not None:
-                    looked[name] = _Held(document.version, outbox.decode(document.data))
+                    looked[name] = _OutboxDocument(document.version, outbox.decode(document.data))
 
         async with asyncio.TaskGroup() as group:
-            for _ in range(min(EVENTS_AT_ONCE, len(found))):
+            for _ in range(min(EVENTS_CONCURRENCY, len(found))):
                 group.create_task(worker())
         return looked
 
@@ -314,7 +314,9 @@ class Delivery:
                 ready[lane] = its
         return ready
 
-    async def _send(self, memory: _Memory, lane: Lane, events: list[Event], until: float) -> None:
+    async def _send(
+        self, memory: _DeliveryState, lane: Lane, events: list[Event], until: float
+    ) -> None:
         target = lane[:1]
         for event in events:
             if event.name in memory.done:
@@ -325,13 +327,13 @@ class Delivery:
                 await self._courier.give_up(event)
                 self._end(memory, event, "dropped")
                 continue
-            resting = any(now < memory.rests.get(one, _Rest()).until for one in (target, lane))
+            resting = any(now < memory.rests.get(one, _Backoff()).until for one in (target, lane))
             if now >= until or resting:
                 return
             failure = await self._courier.bring(event)
             if failure is not None:
                 failing = target if failure.whole else lane
-                memory.rests.setdefault(failing, _Rest()).failed(self._clock.monotonic())
+                memory.rests.setdefault(failing, _Backoff()).failed(self._clock.monotonic())
                 self._observer.event_sent("failed")
                 memory.problems[event.target] = failure.text
                 self._note_targets()
@@ -343,6 +345,6 @@ class Delivery:
                 self._note_targets()
             self._end(memory, event, "delivered")
 
-    def _end(self, memory: _Memory, event: Event, outcome: str) -> None:
+    def _end(self, memory: _DeliveryState, event: Event, outcome: str) -> None:
         memory.done.add(event.name)
         self._observer.event_sent(outcome)

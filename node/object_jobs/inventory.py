@@ -32,19 +32,19 @@ from node.buckets.version_listing import listed
 from node.errors import ClientError, HoldfastError
 from node.limits import (
     INVENTORY_FILE_BYTES,
-    INVENTORY_LOOK_S,
-    INVENTORY_TURN_S,
-    LOOK_AFTER_FAILURE_S,
+    INVENTORY_INTERVAL_S,
+    INVENTORY_RUN_S,
+    JOB_RETRY_INTERVAL_S,
 )
 from node.model.buckets import BucketInfo
-from node.model.inventory_columns import EXPIRATION, OF_LOCKS, Entry, row
+from node.model.inventory_columns import EXPIRATION, OBJECT_LOCK_FIELDS, InventoryEntry, row
 from node.model.inventory_manifest import DataFile, data_key, manifests
 from node.model.inventory_rules import Inventory, documents_of, inventory_of
 from node.model.lifecycle_rules import LIFECYCLE, rules_of
 from node.model.listings import ListedVersion
-from node.model.notifications import Origin
+from node.model.notifications import RequestOrigin
 from node.model.objects import NewObject
-from node.model.protection import OBJECT_LOCK, Protection, at_birth
+from node.model.protection import OBJECT_LOCK, Protection, initial_protection
 from node.model.versions import public_id
 from node.objects.object_lock import ObjectLock
 from node.objects.service import Objects
@@ -55,10 +55,10 @@ from node.runtime.ports import Cpu, Rng
 
 INVENTORY_RETRY_S = 3600.0  # after a destination refused a report
 INVENTORY_DEADLINE_S = 30.0  # of one page, or one file
-INVENTORY_AT_ONCE = 8
+INVENTORY_CONCURRENCY = 8
 _PREFIX = "inventory/"  # and the bucket and the id of the configuration
 PAGE_KEYS = 200  # rows are made on the event loop: 3 ms of it
-_ORIGIN = Origin(principal="s3.amazonaws.com")
+_ORIGIN = RequestOrigin(principal="s3.amazonaws.com")
 
 
 class Observer(Protocol):
@@ -118,7 +118,7 @@ class _File:
         return b"".join(self._pieces)
 
 
-class Inventories:
+class InventoryJob:
     """This node's share of the work. `problem`: why a report waits."""
 
     def __init__(
@@ -148,7 +148,7 @@ class Inventories:
         self._observer = observer
         self._log = log
         self._day_s = day_s
-        self._look_s = min(INVENTORY_LOOK_S, day_s / 20)
+        self._look_s = min(INVENTORY_INTERVAL_S, day_s / 20)
         self._retry_s = min(INVENTORY_RETRY_S, day_s / 20)
         self._rests_until = 0.0
         self._last = ""  # the report that had its turn last
@@ -156,7 +156,7 @@ class Inventories:
         self.problem = ""
 
     async def run_once(self) -> None:
-        """Works for INVENTORY_TURN_S at the most. Where there is nothing to do, it looks every INVENTORY_LOOK_S."""
+        """Works for INVENTORY_RUN_S at the most. Where there is nothing to do, it looks every INVENTORY_INTERVAL_S."""
         if not self._cluster.is_in_charge():
             self._put_off.clear()
             self.problem = ""
@@ -166,14 +166,14 @@ class Inventories:
             return
         self._rests_until = now + self._look_s
         try:
-            if await self._work(now + INVENTORY_TURN_S):
+            if await self._work(now + INVENTORY_RUN_S):
                 self._rests_until = 0.0
             self.problem = next((why for _, why in self._put_off.values()), "")
         except HoldfastError as error:
             if self.problem != str(error):
                 self._log.warning("inventories wait", reason=str(error))
             self.problem = str(error)
-            self._rests_until = min(self._rests_until, now + LOOK_AFTER_FAILURE_S)
+            self._rests_until = min(self._rests_until, now + JOB_RETRY_INTERVAL_S)
 
     def _deadline(self) -> float:
         return self._clock.monotonic() + INVENTORY_DEADLINE_S
@@ -305,7 +305,10 @@ class Inventories:
         bucket = inventory_of(report.configuration).bucket
         keys = [file.key for file in report.files] + ([report.writing] if report.writing else [])
         await self._pace.each(
-            keys, lambda key: self._remove(bucket, key), at_once=INVENTORY_AT_ONCE, until=math.inf
+            keys,
+            lambda key: self._remove(bucket, key),
+            at_once=INVENTORY_CONCURRENCY,
+            until=math.inf,
         )
 
     async def _remove(self, bucket: str, key: str) -> None:
@@ -359,19 +362,21 @@ class Inventories:
         current = [listed(entry.key, decoded(entry), latest=True) for entry in entries]
         return current, (cursor or b"").decode(), ""
 
-    async def _entries(self, task: _Task, versions: Sequence[ListedVersion]) -> list[Entry]:
+    async def _entries(
+        self, task: _Task, versions: Sequence[ListedVersion]
+    ) -> list[InventoryEntry]:
         info, fields = task.info, task.inventory.fields
         later: dict[tuple[str, str], Protection] = {}
-        if OBJECT_LOCK in info.settings and not OF_LOCKS.isdisjoint(fields):
+        if OBJECT_LOCK in info.settings and not OBJECT_LOCK_FIELDS.isdisjoint(fields):
             later = await self._said_later(info.name, versions)
         text = info.settings.get(LIFECYCLE) if EXPIRATION in fields else None
         rules = rules_of(text) if text else ()
         day_ns = int(self._day_s * 1e9)
         return [
-            Entry(
+            InventoryEntry(
                 one,
                 info.owner,
-                later.get((one.key, one.version_id), at_birth(one.record)),
+                later.get((one.key, one.version_id), initial_protection(one.record)),
                 rules,
                 day_ns,
             )
@@ -392,7 +397,7 @@ class Inventories:
         changed = await self._object_lock.said_later(
             self._lister, bucket, versions, deadline=self._deadline()
         )
-        found = await self._pace.each(changed, read, at_once=INVENTORY_AT_ONCE, until=math.inf)
+        found = await self._pace.each(changed, read, at_once=INVENTORY_CONCURRENCY, until=math.inf)
         return dict(found)
 
 

@@ -23,23 +23,28 @@ import msgspec
 from node.buckets.documents import Documents
 from node.buckets.pace import Throttle
 from node.errors import ClientError, DataCorrupt, HoldfastError
-from node.limits import EXPIRED_TOGETHER, LIFECYCLE_AT_ONCE, LIFECYCLE_LOOK_S, LOOK_AFTER_FAILURE_S
+from node.limits import (
+    EXPIRATION_BATCH,
+    JOB_RETRY_INTERVAL_S,
+    LIFECYCLE_CONCURRENCY,
+    LIFECYCLE_INTERVAL_S,
+)
 from node.model.buckets import BucketInfo
-from node.model.changes import is_unreplicated
-from node.model.cold import place_of
+from node.model.cold import location_of
 from node.model.lifecycle_rules import LIFECYCLE, Rule, class_due, due_ns, expiry, rules_of
 from node.model.listings import ListedVersion, UploadInfo
-from node.model.protection import Protected
-from node.object_jobs.cold import ColdStorage
+from node.model.protection import ObjectLocked
+from node.model.replication_changes import is_unreplicated
+from node.object_jobs.cold_storage import ColdStorage
 from node.objects.service import Objects
 from node.observe.log import Log
 from node.protocol.record import Kind, Record
 from node.quorum.sets import Cluster
 
-LIFECYCLE_TURN_S = 50.0
-EXPIRED_BESIDE = 10  # while clients are served, whom a longer burst would keep waiting
+LIFECYCLE_RUN_S = 50.0
+BUSY_EXPIRATION_BATCH = 10  # while clients are served, whom a longer burst would keep waiting
 LIFECYCLE_DEADLINE_S = 30.0  # of one deletion, or one page
-COLD_AT_ONCE = 2  # objects that leave beside each other while no client is served
+TRANSITION_CONCURRENCY = 2  # objects that leave beside each other while no client is served
 _NAME = "lifecycle/progress"
 _PAGE = 1000
 
@@ -50,7 +55,7 @@ class Observer(Protocol):
         ...
 
 
-class Place(msgspec.Struct, frozen=True):
+class LifecycleCursor(msgspec.Struct, frozen=True):
     """How far the walk over a bucket is: behind this version of this key.
 
     `older`: how many of the key's versions that are not current were met. `written_ns`: when this version was.
@@ -70,7 +75,7 @@ class Progress(msgspec.Struct):
     """
 
     done: dict[str, str] = {}
-    place: Place = Place()
+    place: LifecycleCursor = LifecycleCursor()
     finished_s: float = 0.0  # wall clock: when every bucket was last found done
     failure: str = ""
     failed: dict[str, str] = {}
@@ -90,14 +95,14 @@ class LifecycleStatus:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Due:
+class _Expiration:
     """One deletion. `version` "": the current one is deleted as a client would. `place`: in front of it."""
 
     what: str
     key: str
     version: str
     still: Callable[[Record, bool], bool]
-    place: Place
+    place: LifecycleCursor
 
 
 class Lifecycle:
@@ -124,7 +129,7 @@ class Lifecycle:
         self._observer = observer
         self._log = log
         self._day_ns = int(day_s * 1e9)
-        self._look_s = min(LIFECYCLE_LOOK_S, day_s / 20)
+        self._look_s = min(LIFECYCLE_INTERVAL_S, day_s / 20)
         self._retry_s = day_s / 24
         self._rests_until = self._retries_at = 0.0
         self._problem = ""  # why no walk can run
@@ -134,7 +139,7 @@ class Lifecycle:
         self.status = LifecycleStatus()
 
     async def run_once(self) -> None:
-        """Works for LIFECYCLE_TURN_S at the most. Where there is nothing to do, it looks every LIFECYCLE_LOOK_S."""
+        """Works for LIFECYCLE_RUN_S at the most. Where there is nothing to do, it looks every LIFECYCLE_INTERVAL_S."""
         status, there = self.status, self._cold.status
         if not self._cluster.is_in_charge():
             status.bucket = status.problem = ""
@@ -148,11 +153,11 @@ class Lifecycle:
         if now >= self._rests_until:
             self._rests_until = now + self._look_s
             try:
-                await self._work(now + LIFECYCLE_TURN_S)
+                await self._work(now + LIFECYCLE_RUN_S)
             except HoldfastError as error:
                 self._problem = str(error)
             if self._problem or self._failed:
-                self._rests_until = min(self._rests_until, now + LOOK_AFTER_FAILURE_S)
+                self._rests_until = min(self._rests_until, now + JOB_RETRY_INTERVAL_S)
         self._report()
 
     def _fail(self, failure: str) -> None:
@@ -197,7 +202,7 @@ class Lifecycle:
         begun = progress.place.bucket
         for name in sorted(left, key=lambda name: (name != begun, name)):
             status.bucket = name
-            place = progress.place if name == begun else Place(bucket=name)
+            place = progress.place if name == begun else LifecycleCursor(bucket=name)
             self._failure = progress.failure if name == begun else ""
             progress.place = await self._walk(with_rules[name], place, until)
             if progress.place.bucket:
@@ -219,7 +224,9 @@ class Lifecycle:
         return msgspec.json.decode(document.data, type=Progress) if document else Progress()
 
     # ---- one bucket ------------------------------------------------------------------------------
-    async def _walk(self, info: BucketInfo, place: Place, until: float) -> Place:
+    async def _walk(
+        self, info: BucketInfo, place: LifecycleCursor, until: float
+    ) -> LifecycleCursor:
         """-> where it goes on; an empty place: it is done."""
         rules = rules_of(info.settings[LIFECYCLE])
         if not place.key and any(rule.upload_days for rule in rules):
@@ -234,7 +241,7 @@ class Lifecycle:
             )
             # The last one of a page waits for the next: whether it is the only version is not known yet.
             versions = page.versions[:-1] if page.next_key else page.versions
-            due: list[_Due] = []
+            due: list[_Expiration] = []
             leaving: list[tuple[ListedVersion, str]] = []
             for version, following in zip(versions, (*page.versions[1:], None), strict=False):
                 lone = version.is_latest and (following is None or following.key != version.key)
@@ -246,14 +253,14 @@ class Lifecycle:
                 if found is None and (name := self._class_due(rules, version, place)):
                     leaving.append((version, name))
                 older = 0 if version.is_latest or version.key != place.key else place.older
-                place = Place(
+                place = LifecycleCursor(
                     info.name,
                     version.key,
                     version.version_id,
                     older + (not version.is_latest),
                     version.mtime_ns,
                 )
-            size = EXPIRED_BESIDE if self._pace.busy() else EXPIRED_TOGETHER
+            size = BUSY_EXPIRATION_BATCH if self._pace.busy() else EXPIRATION_BATCH
             groups = [due[at : at + size] for at in range(0, len(due), size)]
             done = await self._pace.each(
                 groups, lambda group: self._expire(info.name, group), at_once=1, until=until
@@ -261,15 +268,20 @@ class Lifecycle:
             if len(done) < len(groups):
                 return groups[len(done)][0].place
             await self._pace.each(
-                leaving, partial(self._move, info.name), at_once=COLD_AT_ONCE, until=math.inf
+                leaving,
+                partial(self._move, info.name),
+                at_once=TRANSITION_CONCURRENCY,
+                until=math.inf,
             )
             if not page.next_key:
-                return Place()
+                return LifecycleCursor()
         return place
 
-    def _class_due(self, rules: tuple[Rule, ...], version: ListedVersion, place: Place) -> str:
+    def _class_due(
+        self, rules: tuple[Rule, ...], version: ListedVersion, place: LifecycleCursor
+    ) -> str:
         """The storage class that it is to have and does not have yet, "": none."""
-        if version.is_marker or version.record.inline or place_of(version.record) is not None:
+        if version.is_marker or version.record.inline or location_of(version.record) is not None:
             return ""
         if not version.is_latest and place.key != version.key:
             return ""  # since when it is not current is not known
@@ -298,8 +310,8 @@ class Lifecycle:
                 self._fail(f"{bucket}/{version.key}: {error}")
 
     def _due(
-        self, rules: tuple[Rule, ...], version: ListedVersion, place: Place, *, lone: bool
-    ) -> _Due | None:
+        self, rules: tuple[Rule, ...], version: ListedVersion, place: LifecycleCursor, *, lone: bool
+    ) -> _Expiration | None:
         """`place`: behind the version before this one. `lone`: the key has no other version."""
         now_ns, day_ns, key = int(self._clock.now() * 1e9), self._day_ns, version.key
         what, named = "current", ""
@@ -348,15 +360,15 @@ class Lifecycle:
 
         if not is_due:
             return None
-        return _Due(what=what, key=key, version=named, still=still, place=place)
+        return _Expiration(what=what, key=key, version=named, still=still, place=place)
 
-    async def _expire(self, bucket: str, due: Sequence[_Due]) -> None:
+    async def _expire(self, bucket: str, due: Sequence[_Expiration]) -> None:
         """One key must not hold up the others; the next walk tries it again."""
         outcomes = await self._objects.expire_all(bucket, due, deadline=self._deadline())
         for one, outcome in zip(due, outcomes, strict=True):
             if outcome is None:
                 self._count(one.what)
-            elif isinstance(outcome, Protected):
+            elif isinstance(outcome, ObjectLocked):
                 self.status.protected += 1
             elif not _has_changed(outcome):
                 self._fail(f"{bucket}/{one.key}: {outcome}")
@@ -400,11 +412,11 @@ class Lifecycle:
                 deadline=self._deadline(),
             )
             due = [upload for upload in page.uploads if is_due(upload)]
-            await self._pace.each(due, abort, at_once=LIFECYCLE_AT_ONCE, until=until)
+            await self._pace.each(due, abort, at_once=LIFECYCLE_CONCURRENCY, until=until)
             key, upload_id = page.next_key, page.next_upload_id
 
 
-def _once_replicated(due: _Due, info: BucketInfo) -> _Due:
+def _once_replicated(due: _Expiration, info: BucketInfo) -> _Expiration:
     """A resync may mark the version as pending between the listing and its deletion."""
 
     def still(record: Record, current: bool) -> bool:

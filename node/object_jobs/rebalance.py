@@ -26,8 +26,14 @@ from node.buckets.pace import Throttle
 from node.buckets.pause import PauseSwitch
 from node.buckets.registry import BucketRegistry
 from node.errors import HoldfastError, NoSuchBucket, QuorumLost
-from node.limits import CENSUS_PAGE, HEAL_TOGETHER, MOVE_GRACE_S, MOVE_WAITING, REPAIR_DEADLINE_S
-from node.model.versions import PLACE, VERSION_PREFIX, is_version, place_of
+from node.limits import (
+    CENSUS_PAGE,
+    HEAL_TOGETHER,
+    MAX_PENDING_MOVE_DELETES,
+    MOVE_GRACE_S,
+    REPAIR_DEADLINE_S,
+)
+from node.model.versions import NULL_SORT_KEY, VERSION_PREFIX, is_version, sort_key_of
 from node.objects.upload_records import PART_PREFIX, UPLOAD_PREFIX, split_upload
 from node.objects.versions import kept_name, split_kept
 from node.observe.log import Log
@@ -43,8 +49,8 @@ from node.repair.pending import rank_of
 from node.repair.relocate import Relocator
 from node.repair.verify import verify_shards
 
-MOVE_AT_ONCE = 4  # keys that are moved beside each other
-MOVE_TURN_S = 50.0
+MOVE_CONCURRENCY = 4  # keys that are moved beside each other
+MOVE_RUN_S = 50.0
 PLACEMENT = "placement"  # in heartbeats: the revision of the placement that a node knows
 PLACING = "placing"  # likewise: the oldest one that its requests still go by
 _PROVEN = "moved_{}"  # likewise: the revision for which the node proved a set's former keys gone
@@ -70,7 +76,7 @@ class MoveStatus:
 
 
 @dataclass(slots=True)
-class _Walk:
+class _Scan:
     """One walk over a set."""
 
     revision: int
@@ -83,8 +89,8 @@ class _Walk:
 
 
 @dataclass(slots=True)
-class _Set:
-    walk: _Walk | None = None
+class _SetState:
+    walk: _Scan | None = None
     proven: int = 0
     clear: dict[bytes, float] = field(default_factory=dict)  # catalog key -> when (monotonic)
     kept: str = ""  # a former copy that could not be deleted, and why
@@ -126,12 +132,12 @@ class Rebalancer:
         self._expected = expected
         self._end_of_move = end_of_move
         self._is_stored = is_stored
-        self._sets: dict[int, _Set] = {}
+        self._sets: dict[int, _SetState] = {}
         self._uploads: dict[str, tuple[str, str]] = {}  # upload id -> (bucket, key)
         self.status = MoveStatus()
 
     async def run_once(self) -> None:
-        """Works for MOVE_TURN_S at the most."""
+        """Works for MOVE_RUN_S at the most."""
         cluster = self._cluster
         if not cluster.moving:
             self._sets.clear()
@@ -144,11 +150,11 @@ class Rebalancer:
             gc.collect()  # a failed request may still hold its view, in a circle with its own traceback
         try:
             self._check_all_know()
-            until = self._clock.monotonic() + MOVE_TURN_S
+            until = self._clock.monotonic() + MOVE_RUN_S
             for view in cluster.views:
                 alive = [member.node for member in cluster.living(view)]
                 if rank_of(b"set %d" % view.index, cluster.me, alive) == 0:
-                    await self._work(view, self._sets.setdefault(view.index, _Set()), until)
+                    await self._work(view, self._sets.setdefault(view.index, _SetState()), until)
             if cluster.me == cluster.nodes[0] and self._all_proven():
                 await self._end_of_move(cluster.topology.revision)
             kept = max((state.kept for state in self._sets.values()), default="")
@@ -199,7 +205,7 @@ class Rebalancer:
         )
 
     # ---- one set -----------------------------------------------------------------------------------
-    async def _work(self, view: SetView, state: _Set, until: float) -> None:
+    async def _work(self, view: SetView, state: _SetState, until: float) -> None:
         if await self._clear_due(view, state, until):
             return  # a walk would meet tombstones that are not known to be decided yet
         revision = self._cluster.topology.revision
@@ -207,13 +213,13 @@ class Rebalancer:
             state.proven != revision
             and not self._pause.paused
             and self._clock.monotonic() < until
-            and len(state.clear) < MOVE_WAITING
+            and len(state.clear) < MAX_PENDING_MOVE_DELETES
         ):
             if state.walk is None:
                 if state.clear:
                     return  # a walk would only meet them again
                 now = self._clock.monotonic()
-                state.walk = _Walk(revision, self._nothing_older(), now)
+                state.walk = _Scan(revision, self._nothing_older(), now)
                 await self._learn_uploads()
             walk = state.walk
             ended = await self._page(view, state, walk, until)
@@ -231,7 +237,7 @@ class Rebalancer:
                     self._log.info("a set has no keys of others any more", set=view.index)
                 return  # what is left is for the next turn
 
-    async def _page(self, view: SetView, state: _Set, walk: _Walk, until: float) -> bool:
+    async def _page(self, view: SetView, state: _SetState, walk: _Scan, until: float) -> bool:
         """-> whether the walk has come to its end."""
         answers = await call_slots(
             self._cluster,
@@ -270,7 +276,7 @@ class Rebalancer:
                 state.clear[key] = self._clock.monotonic() + MOVE_GRACE_S
 
         done = await self._pace.each(
-            todo, move, at_once=MOVE_AT_ONCE, until=until, pause=self._pause
+            todo, move, at_once=MOVE_CONCURRENCY, until=until, pause=self._pause
         )
         if len(done) < len(todo):
             walk.after = todo[len(done) - 1] if done else walk.after
@@ -293,11 +299,11 @@ class Rebalancer:
         self.status.moved += 1
         self.status.moved_bytes += copied
 
-    async def _clear_due(self, view: SetView, state: _Set, until: float) -> bool:
+    async def _clear_due(self, view: SetView, state: _SetState, until: float) -> bool:
         """-> whether there was anything to clear."""
         now = self._clock.monotonic()
         due = [key for key, at in state.clear.items() if at <= now]
-        checks = asyncio.Semaphore(MOVE_AT_ONCE)  # each makes the drives read a whole object
+        checks = asyncio.Semaphore(MOVE_CONCURRENCY)  # each makes the drives read a whole object
 
         async def clear(group: Sequence[bytes]) -> None:
             """One key must not hold up the others. What is still there the next walk meets again."""
@@ -333,7 +339,9 @@ class Rebalancer:
         found = await self._lookup.find(home, key, inline=True, everywhere=True, deadline=deadline)
         if found.record is not None:
             await verify_shards(self._cluster, found, placed_by[0])
-            if name == placed_by and (found.record.version_id or PLACE in found.record.system):
+            if name == placed_by and (
+                found.record.version_id or NULL_SORT_KEY in found.record.system
+            ):
                 await self._verify_overwritten(home, name, found.record, deadline)
             return True
         try:
@@ -350,9 +358,9 @@ class Rebalancer:
         if former is None:
             return
         left = await self._lookup.freeze(former, records.catalog_key(*name), deadline=deadline)
-        if not is_version(left.record) or place_of(left.record) == place_of(current):
+        if not is_version(left.record) or sort_key_of(left.record) == sort_key_of(current):
             return
-        key = records.catalog_key(SYSTEM_BUCKET, kept_name(*name, place_of(left.record)))
+        key = records.catalog_key(SYSTEM_BUCKET, kept_name(*name, sort_key_of(left.record)))
         found = await self._lookup.find(home, key, inline=True, everywhere=True, deadline=deadline)
         if found.record is not None:  # else a client has deleted it
             await verify_shards(self._cluster, found, name[0])

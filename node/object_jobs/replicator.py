@@ -8,7 +8,7 @@ late version is not sent to them once a newer one has arrived, since they would 
 
 Data is sent with its MD5 and its checksum, and the digests in the response are compared before it counts as replicated.
 
-What was said of a version after it had arrived goes there by itself (node.model.changes), without the data.
+What was said of a version after it had arrived goes there by itself (node.model.replication_changes), without the data.
 
 An object that was uploaded in parts is sent in the same parts, so that its ETag stays what it was.
 """
@@ -26,22 +26,22 @@ from node.errors import CodedError, HoldfastError, TargetDown, TargetFailed
 from node.guard.guard import Guard
 from node.guard.policy import JOBS
 from node.limits import REPLICATION_OPEN_S
-from node.model.changes import changes_of, lacking, told
 from node.model.grants import ACL
 from node.model.notifications import Event
-from node.model.objects import Aspect, Reading
+from node.model.objects import ObjectReader, Subresource
 from node.model.protection import Protection
 from node.model.replication import (
     LATE,
     REPLICA_HEADER,
     Replica,
     State,
-    marked,
     remote_ids,
     states,
     with_remote_id,
+    with_states,
 )
-from node.model.versions import place_of, public_id
+from node.model.replication_changes import changes_of, mark_behind, mark_delivered
+from node.model.versions import public_id, sort_key_of
 from node.object_jobs.delivery import Failure
 from node.objects.service import Objects
 from node.protocol.record import Kind, Part, Record
@@ -67,7 +67,7 @@ class _Sent(NamedTuple):
     version_id: str
 
 
-class MayCopy(Protocol):
+class ReplicationAuthorizer(Protocol):
     """Whether the configuration of the bucket lets this version go to `destination`, the other bucket. Unavailable."""
 
     async def __call__(
@@ -80,7 +80,7 @@ async def _all(bucket: str, key: str, record: Record, destination: str, *, deadl
 
 
 class Replicator:
-    """node.object_jobs.delivery.Courier: an event's target is a destination, its `record` a version's id."""
+    """node.object_jobs.delivery.EventSender: an event's target is a destination, its `record` a version's id."""
 
     def __init__(
         self,
@@ -91,7 +91,7 @@ class Replicator:
         canned: Canned,
     ) -> None:
         self.targets = endpoints.names
-        self.may_copy: MayCopy = _all
+        self.may_copy: ReplicationAuthorizer = _all
         self._objects = objects
         self._endpoints = endpoints
         self._guard = guard
@@ -133,7 +133,7 @@ class Replicator:
             raise CodedError("InvalidRequest", str(error)) from None
 
     async def give_up(self, event: Event) -> None:
-        await self._note(event, lambda record: marked(record, {event.target: State.FAILED}))
+        await self._note(event, lambda record: with_states(record, {event.target: State.FAILED}))
 
     async def _note(self, event: Event, note: Callable[[Record], Record]) -> None:
         await self._objects.replicated(
@@ -167,18 +167,18 @@ class Replicator:
             return
         aspects = changes.aspects
         if not is_there:
-            own_id = place_of(record)[:48]
+            own_id = sort_key_of(record)[:48]
             replica = {REPLICA_HEADER: str(Replica(own_id, record.mtime_ns))}
             sent = await self._bring_whole(event, there, record, replica)
             remote_id = "" if sent.version_id == own_id else sent.version_id
             # Who had it already, from a sender that lost power, has it as it was then.
-            aspects |= {Aspect.ACL} if ACL in record.system else set()
+            aspects |= {Subresource.ACL} if ACL in record.system else set()
 
         def note_id(now: Record) -> Record:
             return with_remote_id(now, event.target, remote_id)
 
         if aspects and not is_there:  # so that a refusal of these does not bring the data again
-            await self._note(event, lambda now: lacking(note_id(now), event.target, aspects))
+            await self._note(event, lambda now: mark_behind(note_id(now), event.target, aspects))
         try:
             if aspects:
                 await self._describe(event, there, record, remote_id, aspects)
@@ -187,7 +187,9 @@ class Replicator:
                 raise
             await self.give_up(event)  # it was deleted there, and newer ones of its key wait
             return
-        await self._note(event, lambda now: told(note_id(now), event.target, changes.count))
+        await self._note(
+            event, lambda now: mark_delivered(note_id(now), event.target, changes.count)
+        )
 
     async def _describe(
         self,
@@ -198,9 +200,9 @@ class Replicator:
         aspects: frozenset[str],
     ) -> None:
         if not remote_id and await there.keeps_ids():
-            remote_id = place_of(record)[:48]
-        elif Aspect.ACL in aspects and await there.is_minio():
-            aspects -= {Aspect.ACL}  # MinIO has no ACLs, and denies the request
+            remote_id = sort_key_of(record)[:48]
+        elif Subresource.ACL in aspects and await there.is_minio():
+            aspects -= {Subresource.ACL}  # MinIO has no ACLs, and denies the request
         named = (("versionId", remote_id),) if remote_id else ()
         protection = await self._protection(event, record)
         await Description(there, event.key, named).tell(record, protection, aspects, self._canned)
@@ -274,7 +276,7 @@ class Replicator:
                 return False
             after, after_version = page.next_key, page.next_version
 
-    async def _open(self, event: Event, part_number: int | None) -> Reading:
+    async def _open(self, event: Event, part_number: int | None) -> ObjectReader:
         return await self._objects.get(
             event.bucket,
             event.key,
@@ -393,6 +395,6 @@ def _version(event: Event) -> str:
     return event.record.removesuffix(LATE)
 
 
-async def _bytes_of(reading: Reading) -> AsyncIterator[bytes]:
+async def _bytes_of(reading: ObjectReader) -> AsyncIterator[bytes]:
     async for chunk in reading.chunks():
         yield bytes(chunk)

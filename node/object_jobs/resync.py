@@ -2,7 +2,7 @@
 
 Theory of operation. A version's record says what it waits for, so nothing depends on the outbox: what one refused
 since it was full, or a write whose node lost power before it answered, is made good by a walk over the bucket's
-versions. There is one every REPLICATION_WALK_S, and another after a refusal. An operator may ask for one that takes
+versions. There is one every RESYNC_INTERVAL_S, and another after a refusal. An operator may ask for one that takes
 along what was there before the rules, and what has failed. The node in charge of delivery walks; where it stands is a
 document, so that another node goes on. It waits while enough is queued, so clients' writes find room there.
 """
@@ -20,19 +20,27 @@ from node.buckets.listing import Lister
 from node.buckets.pace import Throttle
 from node.buckets.walks import PREFIX, ReplicationScans
 from node.errors import HoldfastError, NoSuchBucket, QuorumLost, Undecided
-from node.limits import REPLICATION_LOOK_S, REPLICATION_OPEN_S
+from node.limits import REPLICATION_OPEN_S, RESYNC_POLL_INTERVAL_S
 from node.model.buckets import BucketInfo
 from node.model.listings import ListedVersion
-from node.model.replication import REPLICATION, STAYS, State, Walk, destinations, marked, states
+from node.model.replication import (
+    NOT_REPLICATED,
+    REPLICATION,
+    ResyncScan,
+    State,
+    destinations,
+    states,
+    with_states,
+)
 from node.object_jobs.delivery import Delivery
 from node.objects.service import Objects
 from node.observe.log import Log
 from node.quorum.sets import SYSTEM_BUCKET, Cluster
 
-REPLICATION_LINE = 2000  # versions that wait, above which a resync lines up no more
-REPLICATION_WALK_S = 86400.0  # a replicated bucket's versions are looked through this often
-REPLICATION_WALK_TURN_S = 40.0
-RESYNC_AT_ONCE = 8
+MAX_RESYNC_BACKLOG = 2000  # versions that wait, above which a resync lines up no more
+RESYNC_INTERVAL_S = 86400.0  # a replicated bucket's versions are looked through this often
+RESYNC_RUN_S = 40.0
+RESYNC_CONCURRENCY = 8
 RESYNC_PAGE = 1000
 
 
@@ -63,16 +71,16 @@ class Resync:
         return self._clock.monotonic() + REPLICATION_OPEN_S
 
     async def run_once(self) -> None:
-        """Works for REPLICATION_WALK_TURN_S at the most. Where nothing is to be done it looks now and then."""
+        """Works for RESYNC_RUN_S at the most. Where nothing is to be done it looks now and then."""
         now = self._clock.monotonic()
         if now < self._looks_at:
             return
-        self._looks_at = now + REPLICATION_LOOK_S
+        self._looks_at = now + RESYNC_POLL_INTERVAL_S
         try:
             await self._make_good()
             if self._delivery.is_in_charge():
                 await self._search()
-                if await self._work(now + REPLICATION_WALK_TURN_S):
+                if await self._work(now + RESYNC_RUN_S):
                     self._looks_at = 0.0
         except HoldfastError as error:
             self._log.warning("a resync waits", reason=str(error))
@@ -94,7 +102,7 @@ class Resync:
                 walk = await self._walks.read(info.name, deadline=self._deadline())
                 if not walk.begun_s:
                     await self._walks.begin(info.name, everything=False, deadline=self._deadline())
-        self._searches_at = now + REPLICATION_WALK_S
+        self._searches_at = now + RESYNC_INTERVAL_S
 
     async def _work(self, until: float) -> bool:
         """-> whether there is more to do at once."""
@@ -102,7 +110,7 @@ class Resync:
         async for bucket in self._walked_buckets():
             walk = await self._walks.read(bucket, deadline=self._deadline())
             if not walk.is_under_way:
-                if self._clock.now() - walk.finished_s < REPLICATION_WALK_S:
+                if self._clock.now() - walk.finished_s < RESYNC_INTERVAL_S:
                     continue
                 walk = await self._walks.begin(bucket, everything=False, deadline=self._deadline())
             info = await self._replicated(bucket)
@@ -136,12 +144,12 @@ class Resync:
         return info if REPLICATION in info.settings else None
 
     def _has_room(self) -> bool:
-        return self._delivery.status.waiting.total() < REPLICATION_LINE
+        return self._delivery.status.waiting.total() < MAX_RESYNC_BACKLOG
 
     def _is_a_drive_away(self) -> bool:
         return any(len(self._cluster.online(view)) < view.n for view in self._cluster.views)
 
-    async def _page(self, info: BucketInfo, walk: Walk) -> Walk:
+    async def _page(self, info: BucketInfo, walk: ResyncScan) -> ResyncScan:
         page = await self._objects.list_versions(
             info.name,
             after=walk.key,
@@ -153,7 +161,7 @@ class Resync:
         counts = await self._pace.each(
             keys,
             lambda versions: self._enqueue(info, versions, everything=walk.everything),
-            at_once=RESYNC_AT_ONCE,
+            at_once=RESYNC_CONCURRENCY,
             until=math.inf,
         )
         there = await self._walks.read(info.name, deadline=self._deadline())
@@ -187,7 +195,7 @@ class Resync:
                     raise  # it may be read when that is back
                 self._log.warning("the next resync looks at a key again", reason=str(error))
                 return count
-            if record is None or record.system.get(REPLICATION) in (State.REPLICA, STAYS):
+            if record is None or record.system.get(REPLICATION) in (State.REPLICA, NOT_REPLICATED):
                 continue
             there = states(record)
             wanted = destinations(info.settings, one.key, record) if everything else []
@@ -201,10 +209,10 @@ class Resync:
                     info.name,
                     one.key,
                     one.version_id,
-                    partial(marked, changes=changes),
+                    partial(with_states, changes=changes),
                     deadline=self._deadline(),
                 )
-                record = marked(record, changes)
+                record = with_states(record, changes)
             if State.PENDING in states(record).values():
                 await self._objects.replicate(info.name, one.key, record, late=True)
                 count += 1

@@ -23,7 +23,7 @@ from node.errors import (
     PreconditionFailed,
 )
 from node.limits import MAX_LIST_KEYS
-from node.model.conditions import Overtaken
+from node.model.conditions import ConcurrentWrite
 from node.model.encryption import KEY_ID, WRAPPED
 from node.objects.service import Objects
 from node.objects.use_cases.parts import Parts
@@ -32,7 +32,7 @@ from node.protocol.record import Record
 from node.quorum.sets import SYSTEM_BUCKET
 
 REWRAP_STEP_S = 1.0  # one request of a rewrap takes no new work after this
-REWRAP_AT_ONCE = 16
+REWRAP_CONCURRENCY = 16
 REWRAP_FAILURES = 100  # a step ends early after this many, which bounds its response
 _BUCKETS = b"buckets/"
 # A client changed or deleted it since the listing. The next pass sees what is there now.
@@ -95,8 +95,8 @@ class Rewrapper:
         while step.next is not None:
             entries, behind = await self._page(step.next, deadline)
             wanted = [entry for entry in entries if entry[1].get(KEY_ID) == key_id]
-            for first in range(0, len(wanted), REWRAP_AT_ONCE):
-                batch = wanted[first : first + REWRAP_AT_ONCE]
+            for first in range(0, len(wanted), REWRAP_CONCURRENCY):
+                batch = wanted[first : first + REWRAP_CONCURRENCY]
                 visits = (self._visit(step, *entry, rewrap, deadline) for entry in batch)
                 for outcome in await asyncio.gather(*visits, return_exceptions=True):
                     if outcome is not None:
@@ -128,7 +128,7 @@ class Rewrapper:
 
         def change(record: Record) -> Record:
             if record.system.get(WRAPPED) != listed[WRAPPED]:
-                raise Overtaken()
+                raise ConcurrentWrite()
             return records.replace(record, system={**record.system, WRAPPED: wrapped})
 
         revise = self._parts.uploads.revise if at.is_upload else self._objects.cold.reword

@@ -13,11 +13,11 @@ EVENTS_POST_S = 10.0  # for a webhook's answer
 
 # (address, body) -> the status of the answer; Unavailable where there is none.
 Post = Callable[[str, bytes], Awaitable[int]]
-_AGAIN = frozenset({408, 425, 429})  # 4xx that say nothing about the event
+_RETRYABLE = frozenset({408, 425, 429})  # 4xx that say nothing about the event
 
 
 class Webhooks:
-    """node.object_jobs.delivery.Courier."""
+    """node.object_jobs.delivery.EventSender."""
 
     def __init__(self, targets: Mapping[str, str], post: Post) -> None:
         """`targets`: name -> address."""
@@ -40,7 +40,7 @@ class Webhooks:
             return failure(str(error))
         if 200 <= status < 300:
             return None
-        return failure(f"answered {status}", whole=not 400 <= status < 500 or status in _AGAIN)
+        return failure(f"answered {status}", whole=not 400 <= status < 500 or status in _RETRYABLE)
 
     async def give_up(self, event: Event) -> None:
         """The log has said it."""

@@ -22,21 +22,21 @@ from node.model.listings import (
 )
 from node.model.objects import (
     NO_CONDITIONS,
-    Aspect,
     Body,
     ByteRange,
     Conditions,
+    DeleteResult,
     Deletion,
-    Gone,
     NewObject,
-    Reading,
+    ObjectReader,
+    Subresource,
 )
 from node.model.protection import Protection
 from node.protocol.record import Record
 
 if TYPE_CHECKING:
-    from node.model.notifications import Origin
-    from node.model.replication import Walk
+    from node.model.notifications import RequestOrigin
+    from node.model.replication import ResyncScan
 
 
 class ObjectStore(Protocol):
@@ -80,7 +80,7 @@ class ObjectStore(Protocol):
         key: str,
         event: str,
         record: Record,
-        origin: Origin,
+        origin: RequestOrigin,
         *,
         known: BucketInfo | None = None,
     ) -> None:
@@ -88,12 +88,12 @@ class ObjectStore(Protocol):
         ...
 
     async def announce_all(
-        self, bucket: str, written: Mapping[int, tuple[str, str, Record]], origin: Origin
+        self, bucket: str, written: Mapping[int, tuple[str, str, Record]], origin: RequestOrigin
     ) -> dict[int, HoldfastError]:
         """The same for many (key, event, record); -> those that could not be kept, by their numbers."""
         ...
 
-    async def resync(self, bucket: str, *, deadline: float) -> Walk:
+    async def resync(self, bucket: str, *, deadline: float) -> ResyncScan:
         """Has all versions replicated that the bucket's rules want and that are not at their destinations yet."""
         ...
 
@@ -111,7 +111,7 @@ class ObjectStore(Protocol):
     ) -> BucketInfo:
         """`change` edits a copy of the bucket's settings; it may run again when others were faster.
 
-        `at_once`: no write by the older settings is acknowledged after this.
+        `no_delay`: no write by the older settings is acknowledged after this.
         """
         ...
 
@@ -149,7 +149,7 @@ class ObjectStore(Protocol):
         customer_key: bytes = b"",
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
-    ) -> Reading: ...
+    ) -> ObjectReader: ...
     async def delete(
         self,
         bucket: str,
@@ -170,7 +170,7 @@ class ObjectStore(Protocol):
 
     async def delete_all(
         self, bucket: str, deletions: Sequence[Deletion], *, deadline: float
-    ) -> list[Gone]:
+    ) -> list[DeleteResult]:
         """`delete` of each, in this order, for a small part of the price."""
         ...
 
@@ -220,7 +220,7 @@ class ObjectStore(Protocol):
         key: str,
         change: Callable[[Protection], Protection],
         *,
-        aspect: Aspect,
+        aspect: Subresource,
         version: str = "",
         deadline: float,
     ) -> Protection:

@@ -9,7 +9,7 @@ import xxhash
 
 from node.errors import DataCorrupt
 from node.limits import COLD_BLOCK_BYTES
-from node.model.cold import Place
+from node.model.cold import ColdLocation
 from node.model.objects import MemoryCredit
 from node.protocol.record import Record
 
@@ -19,13 +19,15 @@ _SUM_BYTES = 8
 class ColdData(Protocol):
     """Bytes [start, end) of what lies at a place. Unavailable where they cannot be had now."""
 
-    async def __call__(self, place: Place, start: int, end: int) -> bytes: ...
+    async def __call__(self, place: ColdLocation, start: int, end: int) -> bytes: ...
 
 
 class ColdReading:
-    """node.model.objects.Reading of it."""
+    """node.model.objects.ObjectReader of it."""
 
-    def __init__(self, read: ColdData, record: Record, place: Place, start: int, end: int) -> None:
+    def __init__(
+        self, read: ColdData, record: Record, place: ColdLocation, start: int, end: int
+    ) -> None:
         """`record`: with its parts."""
         self.record = record
         self.start = start

@@ -22,7 +22,7 @@ from node.buckets.listing import Lister
 from node.errors import LockContended, NoSuchVersion
 from node.limits import COMMIT_ATTEMPTS
 from node.model.listings import ListedVersion
-from node.model.protection import Protection, at_birth, parsed
+from node.model.protection import Protection, initial_protection, parse_protection
 from node.protocol.record import Kind, Record
 from node.quorum.sets import SYSTEM_BUCKET
 from node.runtime.ports import Clock
@@ -44,7 +44,11 @@ class ObjectLock:
 
     async def read(self, bucket: str, key: str, record: Record, *, deadline: float) -> Protection:
         document = await self._documents.read(document_name(bucket, key, record), deadline=deadline)
-        return at_birth(record) if document is None else parsed(document.data.decode())
+        return (
+            initial_protection(record)
+            if document is None
+            else parse_protection(document.data.decode())
+        )
 
     async def said_later(
         self, lister: Lister, bucket: str, versions: Sequence[ListedVersion], *, deadline: float
@@ -81,7 +85,11 @@ class ObjectLock:
             record = await find()
             name = document_name(bucket, key, record)
             document = await self._documents.read(name, deadline=deadline)
-            there = at_birth(record) if document is None else parsed(document.data.decode())
+            there = (
+                initial_protection(record)
+                if document is None
+                else parse_protection(document.data.decode())
+            )
             changed = change(there)
             try:
                 written = await self._documents.write(

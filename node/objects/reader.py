@@ -19,7 +19,7 @@ from node.errors import (
 )
 from node.model import cold
 from node.model.encryption import METHOD
-from node.model.objects import ByteRange, Reading
+from node.model.objects import ByteRange, ObjectReader
 from node.model.versions import shown_id
 from node.objects.cold import ColdData, ColdReading
 from node.objects.versions import Home, Versions
@@ -100,7 +100,7 @@ class Reader:
 
     async def open(
         self, found: LookupResult, start: int, end: int, customer_key: bytes, *, deadline: float
-    ) -> Reading:
+    ) -> ObjectReader:
         """The bytes [start, end) of what was found, as the client wrote them."""
         record = found.record
         assert record is not None
@@ -120,7 +120,7 @@ class Reader:
 
     async def stored(
         self, found: LookupResult, start: int, end: int, *, deadline: float
-    ) -> Reading:
+    ) -> ObjectReader:
         """The same as it is stored: what is encrypted stays so."""
         try:
             reading = await self._stored(found, start, end, deadline)
@@ -134,7 +134,9 @@ class Reader:
         self._observer.corrupt_read()
         log_corrupt(found.key, found.record, error)
 
-    async def _stored(self, found: LookupResult, start: int, end: int, deadline: float) -> Reading:
+    async def _stored(
+        self, found: LookupResult, start: int, end: int, deadline: float
+    ) -> ObjectReader:
         record = found.record
         assert record is not None
 
@@ -143,9 +145,9 @@ class Reader:
         if record.inline:
             data = await inline_bytes(self._lookup, found, read_repair, deadline=deadline)
             return MemoryReading(record, data, start, end)
-        place = None if record.parts else cold.place_of(record)
+        place = None if record.parts else cold.location_of(record)
         if place is not None:
-            return ColdReading(self._cold_data, cold.whole(record), place, start, end)
+            return ColdReading(self._cold_data, cold.with_original_parts(record), place, start, end)
         return ObjectReading(self._sources, found, start, end, read_repair)
 
     def _read_repair(self, found: LookupResult, slot: int, reason: str) -> None:

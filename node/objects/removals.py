@@ -15,7 +15,7 @@ from locks.driver import HeldLock
 from node.errors import HoldfastError, LockContended, QuorumLost
 from node.limits import DELETED_TOGETHER, GROUP_LOCK_S, SINGLES_AT_ONCE
 from node.model.buckets import BucketInfo
-from node.model.objects import Gone
+from node.model.objects import DeleteResult
 from node.model.versions import NULL, VERSIONING
 from node.objects.removal import Group, Removal, is_settled_base
 from node.objects.version_removals import VersionRemovals
@@ -50,9 +50,9 @@ class Removals:
 
     async def all(
         self, info: BucketInfo, removals: Sequence[Removal], *, deadline: float
-    ) -> list[Gone]:
+    ) -> list[DeleteResult]:
         """What became of each, in their order."""
-        done: dict[int, Gone] = {}
+        done: dict[int, DeleteResult] = {}
         groups = self._groups(info, removals)
 
         async def worker() -> None:
@@ -91,14 +91,14 @@ class Removals:
 
     async def _remove(
         self, view: SetView, info: BucketInfo, group: Group, deadline: float
-    ) -> dict[int, Gone]:
+    ) -> dict[int, DeleteResult]:
         """Those that are not in the answer are to be deleted alone."""
         versioning = info.settings.get(VERSIONING)
         by_id = {n: one for n, one in group.items() if versioning and one.version}
         current = {
             n: one for n, one in group.items() if one.version in ("", NULL) and n not in by_id
         }
-        done: dict[int, Gone] = {}
+        done: dict[int, DeleteResult] = {}
         if by_id:
             done |= await self._locked(by_id, info, self._versions.by_id, view, deadline)
         if current and versioning:
@@ -111,10 +111,10 @@ class Removals:
         self,
         group: Group,
         info: BucketInfo,
-        remove: Callable[[SetView, BucketInfo, Group, float], Awaitable[dict[int, Gone]]],
+        remove: Callable[[SetView, BucketInfo, Group, float], Awaitable[dict[int, DeleteResult]]],
         view: SetView,
         deadline: float,
-    ) -> dict[int, Gone]:
+    ) -> dict[int, DeleteResult]:
         """Where somebody else holds a lock for long, the group is halved until only that key has to wait."""
         names = {(info.name, one.key) for one in group.values()}
         resources = set(map(resource_of, names))
@@ -126,7 +126,7 @@ class Removals:
             numbers = list(group)
             if len(numbers) == 1:
                 return {}
-            found: dict[int, Gone] = {}
+            found: dict[int, DeleteResult] = {}
             half = len(numbers) // 2
             for some in (numbers[:half], numbers[half:]):
                 part = {number: group[number] for number in some}
@@ -151,11 +151,11 @@ class Removals:
 
     async def _plain(
         self, view: SetView, info: BucketInfo, group: Group, deadline: float
-    ) -> dict[int, Gone]:
+    ) -> dict[int, DeleteResult]:
         keys = {n: records.catalog_key(info.name, one.key) for n, one in group.items()}
         there = await self._lookup.find_many(view, list(keys.values()), deadline=deadline)
         now_ns = int(self._clock.now() * 1e9)
-        done: dict[int, Gone] = {}
+        done: dict[int, DeleteResult] = {}
         drafts: dict[int, PlannedWrite] = {}
         for number, one in group.items():
             found = there.get(keys[number])

@@ -12,20 +12,20 @@ from typing import Any
 
 from node.buckets.listing import Lister
 from node.buckets.registry import BucketRegistry
-from node.config import levels
+from node.config import feature_levels
 from node.errors import HoldfastError
 from node.limits import MIB
 from node.model.buckets import BucketInfo
-from node.model.objects import Gone
-from node.model.protection import OBJECT_LOCK, at_birth
+from node.model.objects import DeleteResult
+from node.model.protection import OBJECT_LOCK, initial_protection
 from node.model.versions import (
     ENABLED,
     VERSION_PREFIX,
     VERSIONING,
     is_own_id,
     is_version,
-    place_of,
     public_id,
+    sort_key_of,
 )
 from node.objects.object_lock import document_name
 from node.objects.removal import Group, Removal, is_settled_base
@@ -72,7 +72,7 @@ class VersionRemovals:
     # ---- delete markers -------------------------------------------------------------------------
     async def behind_markers(
         self, view: SetView, info: BucketInfo, group: Group, deadline: float
-    ) -> dict[int, Gone]:
+    ) -> dict[int, DeleteResult]:
         """Keeps the current versions, then puts a delete marker in the place of each."""
         keys = {n: records.catalog_key(info.name, one.key) for n, one in group.items()}
         there = await self._lookup.find_many(
@@ -84,7 +84,7 @@ class VersionRemovals:
         there = {key: found for key, found in there.items() if not _stays(info, found.record)}
         there |= self._copied_together(staying)
         now_ns = int(self._clock.now() * 1e9)
-        done: dict[int, Gone] = {}
+        done: dict[int, DeleteResult] = {}
         kept: dict[int, PlannedWrite] = {}
         markers: dict[int, PlannedWrite] = {}
         for number, one in group.items():
@@ -123,7 +123,7 @@ class VersionRemovals:
 
     def _copied_together(self, there: Mapping[bytes, LookupResult]) -> dict[bytes, LookupResult]:
         """As many as a drive may copy the inline shards of in one step."""
-        if not self._cluster.supports(levels.COPIES):
+        if not self._cluster.supports(feature_levels.COPIES):
             return {}
         room = DELETED_TOGETHER_BYTES
         chosen: dict[bytes, LookupResult] = {}
@@ -138,7 +138,7 @@ class VersionRemovals:
     # ---- by their ids -----------------------------------------------------------------------------
     async def by_id(
         self, view: SetView, info: BucketInfo, group: Group, deadline: float
-    ) -> dict[int, Gone]:
+    ) -> dict[int, DeleteResult]:
         """Older versions first: then the current one has nothing to make way for, where all of a key's go."""
         versions, absent = await self._find(view, info.name, group, deadline)
         if absent:  # one may have gone from one place to the other meanwhile
@@ -146,7 +146,7 @@ class VersionRemovals:
                 view, info.name, {n: group[n] for n in absent}, deadline
             )
             absent &= still_absent
-        done: dict[int, Gone] = {}
+        done: dict[int, DeleteResult] = {}
         for number in absent:
             done[number] = _checked(group[number], None, False)
         # Read after the versions: who protects one later finds it gone, or touches it in time.
@@ -265,7 +265,7 @@ class VersionRemovals:
 
     def _protected(self, record: Record, *, bypass: bool) -> HoldfastError | None:
         try:
-            at_birth(record).check_delete(int(self._clock.now() * 1e9), bypass=bypass)
+            initial_protection(record).check_delete(int(self._clock.now() * 1e9), bypass=bypass)
         except HoldfastError as error:
             return error
         return None
@@ -330,7 +330,7 @@ def _copy(bucket: str, key: str, found: LookupResult, version: Record) -> Planne
     floor = max(state.floor for state in found.answers.values())
     # Nothing was ever written there, or the drives refuse it (as in node.quorum.epochs).
     base = ep.make(ep.number(floor) + 1, bytes(ep.ATTEMPT_BYTES)) if floor != ep.ZERO else floor
-    name = SYSTEM_BUCKET, kept_name(bucket, key, place_of(version))
+    name = SYSTEM_BUCKET, kept_name(bucket, key, sort_key_of(version))
     return PlannedWrite(
         name, _again(version, bucket_generation=0), base, (found.key, version.epoch)
     )

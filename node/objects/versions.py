@@ -26,22 +26,22 @@ from node.buckets.listing import Lister, decoded
 from node.errors import LockContended, PreconditionFailed
 from node.limits import COMMIT_ATTEMPTS
 from node.model.buckets import BucketInfo
-from node.model.conditions import Condition, Overtaken, unchanged
+from node.model.conditions import ConcurrentWrite, Condition, unchanged
 from node.model.protection import with_default
-from node.model.replication import Replica, arrived, begun, replica_of
+from node.model.replication import Replica, as_replica, mark_pending, replica_of
 from node.model.versions import (
     ENABLED,
     NULL,
-    NULL_PLACE,
-    PLACE,
+    NULL_SORT_KEY,
+    NULL_SUFFIX,
     VERSION_PREFIX,
     VERSIONING,
     has_id,
     is_source_id,
     is_version,
     next_id,
-    place_of,
     public_id,
+    sort_key_of,
 )
 from node.objects.same_data import SameData, Shards
 from node.objects.source_ids import SourceIds
@@ -59,7 +59,7 @@ Judge = Callable[[Record, bool], Awaitable[None]]
 
 
 def is_null_place(place: str) -> bool:
-    return place.endswith(NULL_PLACE)
+    return place.endswith(NULL_SUFFIX)
 
 
 def successor(
@@ -81,12 +81,12 @@ def successor(
             record,
             kind=Kind.MARKER if record.kind == Kind.TOMBSTONE else record.kind,
             version_id=place if enabled else "",
-            system=record.system if enabled else {**record.system, PLACE: place},
+            system=record.system if enabled else {**record.system, NULL_SORT_KEY: place},
             bucket_generation=info.generation,
         )
         if replica is not None:
-            return arrived(record, replica)
-        return begun(record, info.settings, key) if enabled else record
+            return as_replica(record, replica)
+        return mark_pending(record, info.settings, key) if enabled else record
 
     return made
 
@@ -172,7 +172,7 @@ class Versions:
                 if condition is not None:
                     condition(there)
                 made = successor(make, info, home.key, there, replica)
-                if replica is not None and there and place_of(there) < replica.version_id:
+                if replica is not None and there and sort_key_of(there) < replica.version_id:
                     return await self._keep_older(home, made, replica, shards, staged, deadline)
                 if there is not None and (enabled or there.version_id):
                     await self._keep(home, found, deadline)
@@ -187,7 +187,7 @@ class Versions:
                         former=home.former,
                         deadline=deadline,
                     )
-                except Overtaken:
+                except ConcurrentWrite:
                     continue
                 if not enabled and there is not None and there.version_id:
                     await self._forget_null(home, deadline)
@@ -234,7 +234,7 @@ class Versions:
         async with self._in_queue(home, deadline):
             found = await self._at_home(home, deadline)
             if not is_version(found.record) or public_id(found.record) != public_id(old):
-                name = SYSTEM_BUCKET, kept_name(home.bucket, home.key, place_of(old))
+                name = SYSTEM_BUCKET, kept_name(home.bucket, home.key, sort_key_of(old))
                 found = await self._at_home(home, deadline, name)
             stored = found.record
             if not is_version(stored) or (stored.mtime_ns, stored.etag) != (old.mtime_ns, old.etag):
@@ -252,7 +252,7 @@ class Versions:
                     former=home.former,
                     deadline=deadline,
                 )
-            except Overtaken:
+            except ConcurrentWrite:
                 raise LockContended("another request changed the version") from None
         assert written is not None
         return written
@@ -284,7 +284,7 @@ class Versions:
                         await self._forget(home, kept.key, deadline, unchanged(kept.record))
                     if current:
                         await self._promote(home, info, version, deadline)
-                except Overtaken:
+                except ConcurrentWrite:
                     continue
                 return version
         raise LockContended("the key is written by others too fast")
@@ -332,7 +332,7 @@ class Versions:
             system=system,
             bucket_generation=info.generation,
         )
-        with suppress(Overtaken):  # a newer write has kept it there again
+        with suppress(ConcurrentWrite):  # a newer write has kept it there again
             await self._forget(home, older.key, deadline, unchanged(kept))
 
     async def stay(self, home: Home, kept: Record, *, deadline: float) -> None:
@@ -343,7 +343,7 @@ class Versions:
         if not is_version(found.record):
             return
         if public_id(found.record) == public_id(kept):
-            raise Overtaken()
+            raise ConcurrentWrite()
         await self._again(
             home,
             found,
@@ -406,7 +406,7 @@ class Versions:
     async def _keep(self, home: Home, found: LookupResult, deadline: float) -> None:
         """A record of its own for what is current now. Twice is as good as once."""
         assert found.record is not None
-        await self._again(home, found, _kept_key(home, place_of(found.record)), None, deadline)
+        await self._again(home, found, _kept_key(home, sort_key_of(found.record)), None, deadline)
 
     async def _forget(
         self, home: Home, key: bytes, deadline: float, condition: Condition | None = None
@@ -476,7 +476,7 @@ class Versions:
 
     async def _null_key(self, home: Home, deadline: float) -> bytes | None:
         async for name, _record in self.kept(home, deadline=deadline):
-            if name.endswith(NULL_PLACE):
+            if name.endswith(NULL_SUFFIX):
                 return records.catalog_key(SYSTEM_BUCKET, name)
         return None
 

@@ -41,7 +41,7 @@ from node.limits import (
     STRAGGLER_BOUND_S,
     UNLOCK_PATIENCE_S,
 )
-from node.model.conditions import Condition, Occupied, vacant
+from node.model.conditions import Condition, DestinationOccupied, vacant
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
@@ -345,7 +345,7 @@ class Coordinator:
             found = await self._lookup.find(view, key, fence=fence, deadline=deadline)
             if found.record is not None:
                 if condition is vacant:
-                    raise Occupied()
+                    raise DestinationOccupied()
                 if condition is None:
                     return found.highest
                 return await self._judge_condition(view, key, condition, deadline)

@@ -23,7 +23,7 @@ from itertools import product
 from node.errors import HoldfastError, QuorumLost
 from node.limits import DELETED_TOGETHER, FINISH_PATIENCE_S, SINGLES_AT_ONCE, STRAGGLER_BOUND_S
 from node.model.buckets import NO_SETTINGS
-from node.model.conditions import Overtaken
+from node.model.conditions import ConcurrentWrite
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
@@ -83,7 +83,7 @@ class GroupCommitter:
             self._decide(view, accepted)
         late = dict(zip(left_open, await self._concluded(left_open, deadline), strict=True))
         return [
-            late.get(attempt) or (attempt.record if attempt.accepted else Overtaken())
+            late.get(attempt) or (attempt.record if attempt.accepted else ConcurrentWrite())
             for attempt in attempts
         ]
 
@@ -101,7 +101,7 @@ class GroupCommitter:
         return {
             number: outcome
             for number, outcome in zip(drafts, outcomes, strict=True)
-            if not isinstance(outcome, Overtaken)
+            if not isinstance(outcome, ConcurrentWrite)
         }
 
     async def forget(
@@ -138,10 +138,10 @@ class GroupCommitter:
                         attempt, LockedKey("", b""), deadline
                     )
                 except ShardsMissing as error:
-                    return Overtaken() if error.nowhere else error
+                    return ConcurrentWrite() if error.nowhere else error
                 except HoldfastError as error:
                     return error
-            return attempt.record if acknowledged else Overtaken()
+            return attempt.record if acknowledged else ConcurrentWrite()
 
         return await asyncio.gather(*map(conclude, attempts))
 

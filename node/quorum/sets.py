@@ -20,7 +20,7 @@ from erasure.placement import rotation, shard_of_slot
 from node.cluster.membership import Membership
 from node.cluster.pools import LEVEL
 from node.cluster.topology import ErasureSet, Topology
-from node.config.levels import OLDEST
+from node.config.feature_levels import OLDEST
 from node.errors import PlacementChanged
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
@@ -210,7 +210,7 @@ class Cluster:
         return None
 
     def supports(self, level: int) -> bool:
-        """Whether this node and all that it ever heard of are of a feature level (node.config.levels)."""
+        """Whether this node and all that it ever heard of are of a feature level (node.config.feature_levels)."""
         if level <= OLDEST:
             return True
         told = [state.versions for state in self.membership.states() if state.versions]

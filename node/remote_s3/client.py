@@ -17,12 +17,12 @@ from urllib.parse import quote
 
 from iam.canonical import UNSIGNED_PAYLOAD
 from iam.signer import encode_pairs, sign_headers
-from node.config.options import Remote
+from node.config.options import RemoteTargetConfig
 from node.errors import CodedError, DeadlineExceeded, TargetDown, TargetFailed, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import JOBS
 from node.limits import KIB
-from node.model.objects import Aspect
+from node.model.objects import Subresource
 from node.remote_s3.target_file import TargetFile
 from node.runtime.http import Answer
 from node.runtime.ports import Clock
@@ -66,7 +66,7 @@ _OF_ALL = _WRONG_REGION | {
 _OF_ONE_OR_ALL = frozenset({"AccessDenied", "NotImplemented", "SignatureDoesNotMatch"})
 
 _PASSING = frozenset({408, 429, 500, 502, 503, 504})  # SlowDown is one of them
-_ASPECTS = frozenset(Aspect)
+_ASPECTS = frozenset(Subresource)
 _NO_KEYS = (("max-keys", "0"),)
 # Every version of Holdfast refuses this query parameter by name, before it checks permissions. Other servers ignore it.
 _SIGN = "holdfast"
@@ -149,12 +149,12 @@ class RemoteBucket:
 
     def __init__(
         self,
-        remote: Remote,
+        remote: RemoteTargetConfig,
         bucket: str,
         send: Send,
         clock: Clock,
         patience: Patience | None = None,
-        renewed: Callable[[Remote], Awaitable[Remote]] | None = None,
+        renewed: Callable[[RemoteTargetConfig], Awaitable[RemoteTargetConfig]] | None = None,
     ) -> None:
         """`patience`: None where the caller guards a whole piece of work. `renewed`: returns current credentials."""
         self._renewed = renewed
@@ -324,7 +324,7 @@ class Endpoints:
 
     def __init__(
         self,
-        remotes: Mapping[str, Remote],
+        remotes: Mapping[str, RemoteTargetConfig],
         send: Send,
         guard: Guard,
         clock: Clock,

@@ -13,7 +13,7 @@ from xml.sax.saxutils import escape
 from node.errors import CodedError
 from node.model.cold import own_headers
 from node.model.grants import ACL
-from node.model.objects import Aspect
+from node.model.objects import Subresource
 from node.model.protection import Protection
 from node.protocol.record import Record
 from node.remote_s3.client import Pairs, RemoteBucket
@@ -66,16 +66,20 @@ class Description:
         self, record: Record, protection: Protection, aspects: Collection[str], canned: Canned
     ) -> None:
         """Again is harmless. CodedError where it is refused."""
-        if Aspect.TAGS in aspects:
+        if Subresource.TAGS in aspects:
             await self._tags(record.tags)
-        if Aspect.RETENTION in aspects:
+        if Subresource.RETENTION in aspects:
             await self._retention(protection)
-        if Aspect.LEGAL_HOLD in aspects and protection.legal_hold is not None:
+        if Subresource.LEGAL_HOLD in aspects and protection.legal_hold is not None:
             status = "ON" if protection.legal_hold else "OFF"
-            await self._put(Aspect.LEGAL_HOLD, f"<LegalHold><Status>{status}</Status></LegalHold>")
-        if Aspect.ACL in aspects:
+            await self._put(
+                Subresource.LEGAL_HOLD, f"<LegalHold><Status>{status}</Status></LegalHold>"
+            )
+        if Subresource.ACL in aspects:
             try:
-                await self._put(Aspect.ACL, "", {"x-amz-acl": canned(record.system.get(ACL, ""))})
+                await self._put(
+                    Subresource.ACL, "", {"x-amz-acl": canned(record.system.get(ACL, ""))}
+                )
             except CodedError as error:
                 if error.code not in _NO_ACLS:
                     raise
@@ -86,7 +90,7 @@ class Description:
             f"<Tag><Key>{escape(name)}</Key><Value>{escape(value)}</Value></Tag>"
             for name, value in tags.items()
         )
-        await self._put(Aspect.TAGS, f"<Tagging><TagSet>{listed}</TagSet></Tagging>")
+        await self._put(Subresource.TAGS, f"<Tagging><TagSet>{listed}</TagSet></Tagging>")
 
     async def _retention(self, protection: Protection) -> None:
         until = ""
@@ -95,17 +99,17 @@ class Description:
             until = f"<Mode>{protection.mode}</Mode><RetainUntilDate>{date}</RetainUntilDate>"
         document = f"<Retention>{until}</Retention>"
         try:
-            await self._put(Aspect.RETENTION, document)
+            await self._put(Subresource.RETENTION, document)
         except CodedError as error:
             if error.code not in ("AccessDenied", "InvalidRequest"):  # AWS's, MinIO's
                 raise
             # One in GOVERNANCE mode was made weaker here, by somebody who might.
             await self._put(
-                Aspect.RETENTION, document, {"x-amz-bypass-governance-retention": "true"}
+                Subresource.RETENTION, document, {"x-amz-bypass-governance-retention": "true"}
             )
 
     async def _put(
-        self, aspect: Aspect, document: str, headers: Mapping[str, str] | None = None
+        self, aspect: Subresource, document: str, headers: Mapping[str, str] | None = None
     ) -> None:
         data = document.encode()
         digest = base64.b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()

@@ -6,7 +6,7 @@ import math
 from collections.abc import Mapping
 
 from node.config import text_files
-from node.config.options import BY_NAME, Remote
+from node.config.options import BY_NAME, RemoteTargetConfig
 from node.limits import REMOTE_CREDENTIALS_S
 from node.observe.log import Log
 from node.runtime.files import Files
@@ -21,11 +21,11 @@ class TargetFile:
         self._file = Files([path])
         self._clock = clock
         self._log = log
-        self._remotes: Mapping[str, Remote] = {}
+        self._remotes: Mapping[str, RemoteTargetConfig] = {}
         self._read_at = -math.inf
         self._problem = ""
 
-    async def renewed(self, name: str, remote: Remote) -> Remote:
+    async def renewed(self, name: str, remote: RemoteTargetConfig) -> RemoteTargetConfig:
         """Returns the target with its current credentials and region.
 
         Its address stays the one that the node started with: an upload must not change servers half-way.

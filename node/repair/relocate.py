@@ -15,9 +15,9 @@ from erasure.geometry import Geometry
 from node.buckets.registry import BucketRegistry, write_renewed
 from node.errors import HoldfastError, NoSuchBucket, TargetFailed
 from node.limits import SYNC_BUDGET_S
-from node.model.conditions import Occupied, vacant
+from node.model.conditions import DestinationOccupied, vacant
 from node.model.encryption import SEALS
-from node.model.objects import Reading
+from node.model.objects import ObjectReader
 from node.protocol import record as records
 from node.protocol.record import Kind, Part, Record
 from node.quorum.coordinator import Coordinator
@@ -124,7 +124,7 @@ class Relocator:
                 former=former,
                 deadline=self._clock.monotonic() + SYNC_BUDGET_S,
             )
-        except Occupied:
+        except DestinationOccupied:
             self._abandon(home, copy)
             return 0
         return record.size
@@ -144,7 +144,7 @@ class Relocator:
                 if not part.size:
                     copy.parts.append(part)
                     continue
-                reading: Reading
+                reading: ObjectReader
                 if record.inline:
                     data = await inline_bytes(self._lookup, found, deadline=deadline)
                     reading = MemoryReading(record, data, 0, part.size)

@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import node
-from node.config.reserve import DEFAULT_RESERVE, Reserve
+from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
 from node.limits import DRIVE_RESPAWN_MAX_S, DRIVE_RESPAWN_MIN_S, DRIVE_UNLINK_AFTER_S
 from node.runtime.arena import Arena
 from node.runtime.drive_link import DriveLink, socket_pair
@@ -36,7 +36,7 @@ class DriveSettings:
 
     relaxed: bool = False
     direct_io: bool = True
-    reserve: Reserve = DEFAULT_RESERVE
+    reserve: DriveReserve = DEFAULT_RESERVE
     unlink_after_s: float = DRIVE_UNLINK_AFTER_S
     shared: bool = False
 

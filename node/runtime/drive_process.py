@@ -16,7 +16,7 @@ import socket
 import sys
 import threading
 
-from node.config.reserve import Reserve
+from node.config.drive_reserve import DriveReserve
 from node.storage_engine.inbox import Garbled
 from node.storage_engine.serve import Server
 from node.storage_engine.shared import SharedServer
@@ -33,7 +33,7 @@ def main(arguments: list[str]) -> None:
         path=path,
         relaxed=given["relaxed"] == "1",
         direct_io=given["direct_io"] == "1",
-        reserve=Reserve(fraction=float(fraction), size_bytes=int(size), most=float(most)),
+        reserve=DriveReserve(fraction=float(fraction), size_bytes=int(size), most=float(most)),
         unlink_after_s=float(given["unlink_after_s"]),
     )
     threading.excepthook = _stop

@@ -23,7 +23,7 @@ from node.model.buckets import BucketInfo
 from node.model.encryption import key_name
 from node.model.listings import Listing
 from node.model.names import check_bucket_name, check_key
-from node.model.objects import MetadataEdit, Reading
+from node.model.objects import MetadataEdit, ObjectReader
 from node.objects.api import ObjectStore
 from node.observe.log import request_id as request_ids
 from node.s3 import errors
@@ -235,7 +235,7 @@ class Inside:
         version: str = "",
         byte_range: str = "",
         deadline: float,
-    ) -> Reading:
+    ) -> ObjectReader:
         """`byte_range`: as a Range header has it."""
         request = self._request("GetObject", scope, caller, bucket, key, deadline=deadline)
         request.query = {"versionId": version} if version else {}

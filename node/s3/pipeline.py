@@ -35,7 +35,7 @@ from node.http.asgi import (
     bounded,
 )
 from node.http.proxies import sender
-from node.model.objects import Reading
+from node.model.objects import ObjectReader
 from node.observe import audit
 from node.observe.log import get_logger
 from node.observe.log import request_id as request_ids
@@ -307,7 +307,7 @@ class S3Pipeline:
         finally:
             await reading.close()
 
-    async def _stream(self, responder: Responder, reply: Reply, reading: Reading) -> None:
+    async def _stream(self, responder: Responder, reply: Reply, reading: ObjectReader) -> None:
         """Nothing is sent before the first chunk is there: an object that cannot be read is still a 503."""
         left, ended = reading.end - reading.start, False
         async for chunk in reading.chunks(responder.client):

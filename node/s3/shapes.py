@@ -11,7 +11,7 @@ from typing import Any, Protocol
 from node.guard.bulkhead import Bulkhead
 from node.http.asgi import Receive, ReceiveInto
 from node.model.buckets import BucketInfo
-from node.model.objects import Reading
+from node.model.objects import ObjectReader
 from node.objects.api import ObjectStore
 from node.runtime.ports import Clock, Rng
 from node.s3.bucket_rules import BucketRules
@@ -179,7 +179,7 @@ class Reply:
     status: int = 200
     headers: list[tuple[bytes, bytes]] = field(default_factory=list)
     body: bytes = b""
-    reading: Reading | None = None
+    reading: ObjectReader | None = None
 
 
 Handler = Callable[[Request], Awaitable[Reply]]

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 from node.errors import TargetFailed
 from node.model.checksums import Digest, new_digest, text_of
-from node.model.objects import BodyResult, Reading
+from node.model.objects import BodyResult, ObjectReader
 
 
 class _HashingBody:
@@ -52,7 +52,7 @@ class BytesBody(_HashingBody):
 class ReadingBody(_HashingBody):
     """node.model.objects.Body over an object that is being read."""
 
-    def __init__(self, reading: Reading) -> None:
+    def __init__(self, reading: ObjectReader) -> None:
         super().__init__()
         self.size = reading.end - reading.start
         self._chunks: AsyncIterator[bytes | memoryview] = reading.chunks()

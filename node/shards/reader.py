@@ -87,7 +87,7 @@ class _ClientSpeed:
 
 
 class ObjectReading:
-    """node.model.objects.Reading over shard files."""
+    """node.model.objects.ObjectReader over shard files."""
 
     def __init__(
         self,
@@ -310,7 +310,7 @@ def _mapped(payload: memoryview) -> memoryview:
 
 
 class MemoryReading:
-    """node.model.objects.Reading over an object that is already here."""
+    """node.model.objects.ObjectReader over an object that is already here."""
 
     def __init__(self, record: Record, data: bytes | bytearray, start: int, end: int) -> None:
         self.record = record

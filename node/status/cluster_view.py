@@ -11,7 +11,7 @@ import msgspec
 from locks.messages import ForceRelease, Reply
 from node.admin_api import models
 from node.cluster.pools import LEVEL
-from node.config.levels import OLDEST
+from node.config.feature_levels import OLDEST
 from node.errors import Unavailable
 from node.limits import ADMIN_PAGE, LOCK_ATTEMPT_S
 from node.model.buckets import BucketUsage

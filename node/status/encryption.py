@@ -6,7 +6,7 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 from node.admin_api import models
-from node.config import levels
+from node.config import feature_levels
 from node.errors import ClientError, VaultUnavailable
 from node.model.encryption import VAULT_PREFIX
 from node.object_jobs.rewrap import Position, Rewrapper
@@ -39,7 +39,7 @@ async def key_step(
     return models.KeyStep(
         newest_version=step.newest_version,
         in_use=step.in_use,
-        older_nodes=not engine.cluster.supports(levels.VAULT_CONFIRMS),
+        older_nodes=not engine.cluster.supports(feature_levels.VAULT_CONFIRMS),
         rewrapped=step.rewrapped,
         failures=tuple(models.KeyFailure(**asdict(at), reason=why) for at, why in step.failures),
         next=None if step.next is None else models.KeyPosition(**asdict(step.next)),

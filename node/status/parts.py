@@ -22,7 +22,7 @@ from node.identity.kms.keys import VaultKeys
 from node.identity.kms.token import TokenKeeper
 from node.identity.service import Identity
 from node.object_jobs.delivery import Delivery
-from node.object_jobs.inventory import Inventories
+from node.object_jobs.inventory import InventoryJob
 from node.object_jobs.lifecycle import Lifecycle
 from node.object_jobs.rebalance import Rebalancer
 from node.objects.service import Objects
@@ -76,7 +76,7 @@ class Engine(Protocol):
     renewer: RollbackRecovery
     scrubber: Scrubber
     lifecycle: Lifecycle
-    inventories: Inventories
+    inventories: InventoryJob
     mover: Rebalancer
     replication: Delivery
 

@@ -6,14 +6,14 @@ from collections.abc import Mapping
 
 from node.admin_api import models
 from node.cluster.topology import parity_for
-from node.config.settings import ListedPool
+from node.config.settings import ConfiguredPool
 from node.drives.format import Format, Pool
 from node.status.facts import DriveFacts, NodeFacts
 
 
 def pools(
     cluster: Format | None,
-    listed: tuple[ListedPool, ...],
+    listed: tuple[ConfiguredPool, ...],
     drives: Mapping[str, tuple[DriveFacts, ...]],
 ) -> tuple[models.Pool, ...]:
     """`drives`: what is known of each node's."""
@@ -65,7 +65,9 @@ def _state(cluster: Format, number: int) -> models.PoolState:
     return "draining" if before[number] else "empty"
 
 
-def _room(pool: Pool | ListedPool, drives: Mapping[str, tuple[DriveFacts, ...]]) -> dict[str, int]:
+def _room(
+    pool: Pool | ConfiguredPool, drives: Mapping[str, tuple[DriveFacts, ...]]
+) -> dict[str, int]:
     known = [drive for node in pool.nodes for drive in drives.get(node, ())]
     return {
         "total_bytes": sum(drive.total_bytes for drive in known),

@@ -10,7 +10,7 @@ import time
 
 import msgspec
 
-from node.config.reserve import Reserve
+from node.config.drive_reserve import DriveReserve
 from node.limits import DRIVE_MESSAGE_BYTES
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
@@ -248,7 +248,7 @@ class Space:
 
     _EVERY_S = 0.25
 
-    def __init__(self, path: str, reserve: Reserve) -> None:
+    def __init__(self, path: str, reserve: DriveReserve) -> None:
         self._path = path
         self._reserve = reserve
         self._next = 0.0

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from node import limits
-from node.config.reserve import DEFAULT_RESERVE, Reserve
+from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout, recheck
@@ -59,7 +59,7 @@ class DriveOptions:
     path: str
     relaxed: bool = False
     direct_io: bool = True
-    reserve: Reserve = DEFAULT_RESERVE
+    reserve: DriveReserve = DEFAULT_RESERVE
     unlink_after_s: float = limits.DRIVE_UNLINK_AFTER_S
 
 

@@ -19,7 +19,7 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
-from node.config.options import Remote, Secret
+from node.config.options import RemoteTargetConfig, Secret
 from node.errors import CodedError
 from node.migration.job import Task
 from node.runtime.http import Answer
@@ -81,9 +81,11 @@ def rclone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
 
 @pytest.fixture(scope="module")
 def operator(rclone: Any) -> Iterator[Operator]:
-    def remote(client: Any, secret: str = SECRET) -> Remote:
+    def remote(client: Any, secret: str = SECRET) -> RemoteTargetConfig:
         url = client.meta.endpoint_url
-        return Remote(endpoint=url, region="us-east-1", access_key=KEY, secret=Secret(secret))
+        return RemoteTargetConfig(
+            endpoint=url, region="us-east-1", access_key=KEY, secret=Secret(secret)
+        )
 
     Receiving.replication_targets = {
         "rclone": remote(rclone), "wrong": remote(rclone, "not-the-secret")

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from node.config.reserve import Reserve
+from node.config.drive_reserve import DriveReserve
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
@@ -20,7 +20,7 @@ from tests.fakes.waiting import until
 NO_DRIVE = bytes(16)
 DRIVE = bytes(range(1, 17))
 FORMAT = json.dumps({"drive_id": DRIVE.hex()}).encode()
-NO_RESERVE = Reserve(fraction=0.0, size_bytes=0)
+NO_RESERVE = DriveReserve(fraction=0.0, size_bytes=0)
 SETTINGS = DriveSettings(reserve=NO_RESERVE, unlink_after_s=0.0)
 LONG_S = 30.0  # the machine is shared: a bound against hanging, not a measure
 

@@ -9,7 +9,7 @@ from unittest import mock
 
 import pytest
 
-from node.config.options import Remote, Secret
+from node.config.options import RemoteTargetConfig, Secret
 from node.limits import MIB
 from tests.conformance.one_node import OneNode, refused, running
 from tests.contract.test_migration import Receiving
@@ -34,7 +34,7 @@ def node() -> Iterator[OneNode]:
         access_key, secret = old.keys["owner"]
         old.owner.create_bucket(Bucket="archive")
         Receiving.replication_targets = {
-            "old": Remote(
+            "old": RemoteTargetConfig(
                 endpoint=old.url, region="us-east-1", access_key=access_key, secret=Secret(secret)
             )
         }

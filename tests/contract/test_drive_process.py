@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from node.config.reserve import Reserve
+from node.config.drive_reserve import DriveReserve
 from node.errors import TargetFailed
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
@@ -148,7 +148,7 @@ async def test_a_full_drive_takes_no_data_but_lets_go(tmp_path: Path) -> None:
         assert await world.ask(
             drive_ops.Commit(KEY, object_record(epoch), b"x")
         ) == drive_ops.Committed(True, epoch)
-    full = DriveSettings(reserve=Reserve(fraction=1.0))
+    full = DriveSettings(reserve=DriveReserve(fraction=1.0))
     async with drive_world(tmp_path, settings=full) as world:
         add = object_record(new_epoch(1))
         assert (
@@ -176,7 +176,7 @@ async def test_deletes_of_versions_find_room_on_a_full_drive(tmp_path: Path) -> 
     kept = rec.catalog_key(rec.SYSTEM_BUCKET, f"{rec.VERSION_PREFIX}bucket/key\0place")
     deleted = rec.tombstone(new_epoch(2), ep.ZERO, 1, 0)
     marker = rec.encode(rec.replace(deleted, kind=rec.Kind.MARKER))
-    full = DriveSettings(reserve=Reserve(fraction=1.0))
+    full = DriveSettings(reserve=DriveReserve(fraction=1.0))
     async with drive_world(tmp_path, settings=full) as world:
         for key, record, shard in ((kept, object_record(new_epoch()), b"x"), (KEY, marker, b"")):
             reply = await world.ask(drive_ops.Commit(key, record, shard))

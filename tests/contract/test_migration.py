@@ -17,10 +17,10 @@ from iam.errors import NodesTooOld
 from node.admin_api import models
 from node.admin_api.models.migrations import MigrationTask
 from node.buckets.quota import quota_of
-from node.config.options import Remote, Secret
+from node.config.options import RemoteTargetConfig, Secret
 from node.errors import CodedError
+from node.migration.admin import Migrations
 from node.migration.job import Task
-from node.migration.migrations import Migrations
 from node.protocol import record as records
 from node.runtime.http import Answer, Requests
 from tests.conformance.one_node import OneNode, running
@@ -39,7 +39,7 @@ KEPT = (
 class Receiving(ClusterWorld):
     """It knows other endpoints."""
 
-    replication_targets: dict[str, Remote] = {}
+    replication_targets: dict[str, RemoteTargetConfig] = {}
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
@@ -122,8 +122,10 @@ def old() -> Iterator[OneNode]:
 
 @pytest.fixture(scope="module")
 def operator(old: OneNode) -> Iterator[Operator]:
-    def remote(key: str, secret: str, url: str = old.url) -> Remote:
-        return Remote(endpoint=url, region="us-east-1", access_key=key, secret=Secret(secret))
+    def remote(key: str, secret: str, url: str = old.url) -> RemoteTargetConfig:
+        return RemoteTargetConfig(
+            endpoint=url, region="us-east-1", access_key=key, secret=Secret(secret)
+        )
 
     Receiving.replication_targets = {
         "old": remote(*old.keys["owner"]),

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.config.options import Remote, Secret
+from node.config.options import RemoteTargetConfig, Secret
 from node.errors import CodedError, TargetFailed
 from node.model.replication import REPLICA_HEADER
 from node.remote_s3.client import RemoteBucket
@@ -114,7 +114,7 @@ def test_a_version_arrives_over_real_connections(world: World) -> None:
         yield b"345"
 
     async def bring(bucket: str, replica: str = REPLICA, secret: str = ROOT_SECRET) -> None:
-        remote = Remote(
+        remote = RemoteTargetConfig(
             endpoint=f"http://127.0.0.1:{world.port}",
             region="us-east-1",
             access_key=ROOT,

@@ -27,7 +27,7 @@ from node.errors import (
 )
 from node.limits import MIN_PART_BYTES
 from node.model.listings import CompletedPart
-from node.model.objects import BodyResult, ByteRange, Conditions, NewObject, Reading
+from node.model.objects import BodyResult, ByteRange, Conditions, NewObject, ObjectReader
 from node.objects.api import ObjectStore
 from node.protocol.record import Record
 from node.shards.bodies import BytesBody
@@ -65,7 +65,7 @@ class Caller:
         return call
 
     async def read(self, key: str, bucket: str = "b", **options: Any) -> bytes:
-        reading: Reading = await self.get(bucket, key, **options)
+        reading: ObjectReader = await self.get(bucket, key, **options)
         try:
             data = b"".join([bytes(chunk) async for chunk in reading.chunks()])
         finally:

@@ -10,7 +10,7 @@ from typing import Any
 from node import limits
 from node.app.engine import Engine
 from node.errors import HoldfastError
-from node.model.notifications import Origin, removal
+from node.model.notifications import RequestOrigin, removal_event
 from node.model.objects import NewObject
 from node.protocol.record import Record
 from node.shards.bodies import BytesBody
@@ -33,7 +33,7 @@ class AnnouncingWorld(ClusterWorld):
             record = await objects.put(
                 to, key, BytesBody(data), NewObject(**new), deadline=deadline
             )
-            await objects.announce(to, key, "ObjectCreated:Put", record, Origin("root"))
+            await objects.announce(to, key, "ObjectCreated:Put", record, RequestOrigin("root"))
             return record
 
         return await self.on(at, work)
@@ -42,7 +42,7 @@ class AnnouncingWorld(ClusterWorld):
         async def work(objects: Any, deadline: float) -> None:
             gone = await objects.delete(of, key, deadline=deadline)
             if gone is not None:
-                await objects.announce(of, key, removal(gone), gone, Origin("root"))
+                await objects.announce(of, key, removal_event(gone), gone, RequestOrigin("root"))
 
         await self.on(at, work)
 
@@ -50,7 +50,7 @@ class AnnouncingWorld(ClusterWorld):
         for _ in range(count):
             for node in self.up():
                 await self.spawn(node.life, self.run_once(node.engine))
-            await asyncio.sleep(limits.EVENTS_PAUSE_S)
+            await asyncio.sleep(limits.EVENTS_INTERVAL_S)
 
     async def lose_power_at(self, moment: int, work: Callable[[], Awaitable[None]]) -> None:
         """The node that takes the writes, and is in charge of telling, goes dark at its `moment`th message.

@@ -28,8 +28,8 @@ from node.app.engine import Engine
 from node.cluster.membership import Status
 from node.cluster.pools import LEVEL
 from node.cluster.topology import ErasureSet, Slot, Topology
-from node.config.levels import NEWEST
-from node.config.options import Remote
+from node.config.feature_levels import NEWEST
+from node.config.options import RemoteTargetConfig
 from node.drives.gate import DriveGate
 from node.errors import HoldfastError, TargetDown, TargetFailed
 from node.guard.guard import Guard
@@ -454,7 +454,7 @@ class ClusterWorld:
     day_s = 86400.0  # of lifecycle rules
     webhooks: Mapping[str, Any] = {}
 
-    replication_targets: Mapping[str, Remote] = {}
+    replication_targets: Mapping[str, RemoteTargetConfig] = {}
     storage_classes: Mapping[str, str] = {}
 
     async def request(self, *_: Any, **__: Any) -> Answer:

@@ -34,21 +34,21 @@ from node.model.listings import (
     UploadListing,
     VersionListing,
 )
-from node.model.notifications import NOTIFICATION, Event, Origin, events_of
+from node.model.notifications import NOTIFICATION, Event, RequestOrigin, events_of
 from node.model.objects import (
     NO_CONDITIONS,
-    Aspect,
     Body,
     BodyResult,
     ByteRange,
     Conditions,
+    DeleteResult,
     Deletion,
-    Gone,
     MemoryCredit,
     NewObject,
+    Subresource,
 )
-from node.model.protection import Protection, at_birth, with_default
-from node.model.replication import Walk, arrived, begun, replica_of
+from node.model.protection import Protection, initial_protection, with_default
+from node.model.replication import ResyncScan, as_replica, mark_pending, replica_of
 from node.objects.multipart import check_size
 from node.protocol import epoch as ep
 from node.protocol.record import Kind, Part, Record
@@ -105,9 +105,9 @@ class _Bucket:
             new.record = msgspec.structs.replace(new.record, version_id=f"{serial:048x}")
             replica = replica_of(new.record)
             if replica is None:
-                new.record = begun(new.record, self.info.settings, key)
+                new.record = mark_pending(new.record, self.info.settings, key)
             else:
-                new.record = arrived(new.record, replica)
+                new.record = as_replica(new.record, replica)
         else:
             kept = [one for one in kept if one.record.version_id]
         self.versions[key] = [new, *kept]
@@ -311,7 +311,7 @@ class MemoryStore:
         key: str,
         event: str,
         record: Record,
-        origin: Origin,
+        origin: RequestOrigin,
         *,
         known: BucketInfo | None = None,
     ) -> None:
@@ -320,16 +320,16 @@ class MemoryStore:
             self.events += events_of(info, key, event, record, origin, self._stamp_ns() / 1e9)
 
     async def announce_all(
-        self, bucket: str, written: Mapping[int, tuple[str, str, Record]], origin: Origin
+        self, bucket: str, written: Mapping[int, tuple[str, str, Record]], origin: RequestOrigin
     ) -> dict[int, errors.HoldfastError]:
         for key, event, record in written.values():
             await self.announce(bucket, key, event, record, origin)
         return {}
 
-    async def resync(self, bucket: str, *, deadline: float) -> Walk:
+    async def resync(self, bucket: str, *, deadline: float) -> ResyncScan:
         self.held(bucket)
         self.resyncs.append(bucket)
-        return Walk(begun_s=self._now(), everything=True)
+        return ResyncScan(begun_s=self._now(), everything=True)
 
     async def known_bucket(self, bucket: str, *, deadline: float) -> BucketInfo:
         return self.held(bucket).info
@@ -439,7 +439,7 @@ class MemoryStore:
             if gone is None:
                 return None
             if gone.record.kind != Kind.MARKER:
-                protection = gone.protection or at_birth(gone.record)
+                protection = gone.protection or initial_protection(gone.record)
                 protection.check_delete(self._stamp_ns(), bypass=bypass_governance)
             there.remove(gone)
             if not there:
@@ -457,8 +457,8 @@ class MemoryStore:
 
     async def delete_all(
         self, bucket: str, deletions: Sequence[Deletion], *, deadline: float
-    ) -> list[Gone]:
-        outcomes: list[Gone] = []
+    ) -> list[DeleteResult]:
+        outcomes: list[DeleteResult] = []
         for one in deletions:
             try:
                 gone = await self.delete(
@@ -524,7 +524,7 @@ class MemoryStore:
         self, bucket: str, key: str, record: Record, *, deadline: float
     ) -> Protection:
         found = self._object(bucket, key, _id(record))
-        return found.protection or at_birth(found.record)
+        return found.protection or initial_protection(found.record)
 
     async def protect(
         self,
@@ -532,12 +532,12 @@ class MemoryStore:
         key: str,
         change: Callable[[Protection], Protection],
         *,
-        aspect: Aspect,
+        aspect: Subresource,
         version: str = "",
         deadline: float,
     ) -> Protection:
         found = self._object(bucket, key, version)
-        found.protection = change(found.protection or at_birth(found.record))
+        found.protection = change(found.protection or initial_protection(found.record))
         return found.protection
 
     async def list_objects(

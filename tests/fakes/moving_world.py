@@ -56,7 +56,7 @@ class Moving(Mirrored):
             for turn in turns:
                 if not turn.cancelled() and (error := turn.exception()) is not None:
                     raise error
-            await asyncio.sleep(limits.MIGRATION_LOOK_S)
+            await asyncio.sleep(limits.MIGRATION_POLL_INTERVAL_S)
         return job
 
     async def client(self, work: Callable[[Any, float], Awaitable[T]], *, at: int = 2) -> T:
@@ -85,7 +85,7 @@ class Moving(Mirrored):
             assert self.clock.monotonic() < end
             for node in self.up():
                 await asyncio.wait({self.spawn(node.life, node.engine.migration.worker.run_once())})
-            await asyncio.sleep(limits.MIGRATION_LOOK_S)
+            await asyncio.sleep(limits.MIGRATION_POLL_INTERVAL_S)
 
     def first_up(self) -> int:
         return self.names.index(self.up()[-1].name) + 1
@@ -95,7 +95,7 @@ class Moving(Mirrored):
         before = await self.job()
         job_store = self.node(2).engine.migration.job_store
         await job_store.change(
-            HERE, lambda job: jobs.asked(job, task), deadline=self.clock.monotonic() + 10
+            HERE, lambda job: jobs.queue_task(job, task), deadline=self.clock.monotonic() + 10
         )
         old = before.reports.get(task)
         return await self.work(lambda job: job.reports.get(task) not in (None, old))

@@ -15,11 +15,11 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from node.config.options import Remote, Secret
+from node.config.options import RemoteTargetConfig, Secret
 from node.errors import CodedError
 from node.migration.job import Task
 from node.model.objects import NewObject
-from node.model.replication import Replica, arriving
+from node.model.replication import Replica, replica_annotations
 from node.runtime.http import Answer
 from node.shards.bodies import BytesBody
 from tests.conformance.one_node import running
@@ -49,7 +49,9 @@ def minio(servers: Servers) -> Minio:
 
 @pytest.fixture(scope="module")
 def operator(minio: Minio) -> Iterator[Operator]:
-    old = Remote(endpoint=minio.url, region="us-east-1", access_key=USER, secret=Secret(PASSWORD))
+    old = RemoteTargetConfig(
+        endpoint=minio.url, region="us-east-1", access_key=USER, secret=Secret(PASSWORD)
+    )
     Relaying.replication_targets = {"old": old}
     with running(Relaying) as one:
         yield Operator(one)
@@ -183,7 +185,9 @@ def test_copies_by_ebd8a24_answer_to_their_old_ids_and_are_repaired_in_place(
     data = {}
     for one in versions:
         data[one] = there.get_object(**name, VersionId=one.version)["Body"].read()
-        system = arriving(Replica(one.place, one.mtime_ns, exact=True)) | {"origin": one.etag}
+        system = replica_annotations(Replica(one.place, one.mtime_ns, exact=True)) | {
+            "origin": one.etag
+        }
         body, new = BytesBody(data[one]), NewObject(system=system)
         operator.do(migration.importer.put("earlier", "k", body, new, deadline=operator.by()))
     retention = {"Mode": "COMPLIANCE", "RetainUntilDate": datetime(2099, 1, 1, tzinfo=UTC)}
@@ -217,7 +221,7 @@ def test_a_bucket_without_versioning_keeps_the_newest_version(
     new, old = operator.do(migration.sources.named("old", "flat", versioned=True).key("k"))
 
     def store(one: Any, data: bytes) -> None:
-        system = arriving(Replica(one.place, one.mtime_ns, exact=True))
+        system = replica_annotations(Replica(one.place, one.mtime_ns, exact=True))
         described = NewObject(system=system | migration.importer.identity(one))
         body = BytesBody(data)
         operator.do(migration.importer.put("flat", "k", body, described, deadline=operator.by()))

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.config.options import Remote, Secret
+from node.config.options import RemoteTargetConfig, Secret
 from node.migration.source_pages import SourcePages
 from node.remote_s3.client import RemoteBucket
 from node.runtime.http import Requests
@@ -62,7 +62,7 @@ async def test_pages_of_any_size_hold_everything(
         count = (13 if number == 7 else 1 + number % 3) if versioned else 1
         results = [server.s3.put_object(Bucket=bucket, Key=key, Body=b"x") for _ in range(count)]
         written[key] = [one["VersionId"] if versioned else "" for one in reversed(results)]
-    remote = Remote(
+    remote = RemoteTargetConfig(
         endpoint=server.url,
         region=server.s3.meta.region_name,
         access_key=module.USER,

@@ -10,7 +10,7 @@ from textwrap import dedent
 
 from erasure.geometry import Tolerance, tolerance
 from node.config.options import OPTIONS
-from node.config.settings import WrongConfig, build
+from node.config.settings import InvalidConfig, build
 from node.config.sources import resolve
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -97,7 +97,7 @@ def settings_rows() -> list[str]:
     try:
         build(resolve({}, {}))
         problems: tuple[str, ...] = ()
-    except WrongConfig as error:
+    except InvalidConfig as error:
         problems = error.problems
     required = {p.split()[0] for p in problems if " is not set" in p}
     rows = []

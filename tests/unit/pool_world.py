@@ -14,7 +14,7 @@ from node.cluster.lock_server import LOCKS_RECOVERING
 from node.cluster.membership import PeerState, Status
 from node.cluster.pools import CAPACITY, FREE, LEVEL, LISTED, REVISION, PoolManager
 from node.cluster.topology import Topology, build_topology
-from node.config.levels import NEWEST
+from node.config.feature_levels import NEWEST
 from node.config.volumes import digest_of
 from node.drives.format import Format
 from node.errors import Unavailable

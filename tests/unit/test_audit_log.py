@@ -15,7 +15,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from node.app.audited import Audited
-from node.config.settings import WrongConfig, load
+from node.config.settings import InvalidConfig, load
 from node.errors import Unavailable
 from node.limits import AUDIT_BATCH_BYTES, AUDIT_LINE_BYTES, AUDIT_WAITING_BYTES
 from node.observe import audit as present
@@ -151,12 +151,12 @@ def test_a_target_that_may_be_silent_needs_an_outbox() -> None:
         "HOLDFAST_ROOT_PASSWORD": "long-enough",
         "HOLDFAST_AUDIT": "https://me:password@example.com/log",
     }
-    with pytest.raises(WrongConfig, match="HOLDFAST_AUDIT_OUTBOX is not set"):
+    with pytest.raises(InvalidConfig, match="HOLDFAST_AUDIT_OUTBOX is not set"):
         load({}, variables)
     settings = load({}, {**variables, "HOLDFAST_AUDIT_OUTBOX": "/var/lib/holdfast/audit"})
     assert "me:password" not in str(settings)
     for wrong in ("audit.jsonl", "syslog://", "ftp://host/"):
-        with pytest.raises(WrongConfig, match="an audit log goes to"):
+        with pytest.raises(InvalidConfig, match="an audit log goes to"):
             load({}, {**variables, "HOLDFAST_AUDIT": wrong})
 
 

@@ -26,7 +26,7 @@ from node.cli.admin import split_drive
 from node.cli.app import app
 from node.cli.client import RequestFailed, access_from, console_of
 from node.cli.examples import EXAMPLES
-from node.config.settings import WrongConfig
+from node.config.settings import InvalidConfig
 from node.errors import ConfigError
 from node.runtime.shutdown import Ending
 
@@ -233,7 +233,7 @@ def test_config_shows_origins_and_hides_secrets() -> None:
 
 def test_config_shows_the_values_also_when_they_are_wrong() -> None:
     done = run("config", HOLDFAST_PARITY="99", **ROOT)
-    assert isinstance(done.exception, WrongConfig)
+    assert isinstance(done.exception, InvalidConfig)
     assert "HOLDFAST_PARITY" in done.stdout
 
 
@@ -615,7 +615,7 @@ def test_the_console_is_one_port_higher() -> None:
 
 
 def test_credentials_to_ask_with_are_required() -> None:
-    with pytest.raises(WrongConfig) as caught:
+    with pytest.raises(InvalidConfig) as caught:
         access_from({})
     assert len(caught.value.problems) == 2
 

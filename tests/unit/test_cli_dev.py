@@ -15,9 +15,9 @@ import pytest
 
 from node.cli import dev
 from node.cli.dev import Credentials, LocalCluster, Member, choose_credentials, plan_members
+from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve, parse_reserve
 from node.config.options import BY_NAME
-from node.config.reserve import DEFAULT_RESERVE, Reserve, parse_reserve
-from node.config.settings import WrongConfig, load
+from node.config.settings import InvalidConfig, load
 from node.drives.format import encode_format, new_format, new_pool
 from node.errors import ConfigError
 from node.limits import GIB
@@ -79,7 +79,7 @@ def test_credentials_of_the_environment_count(tmp_path: Path) -> None:
     assert given.cluster_secret == kept.cluster_secret  # else identities could not be read
     assert choose_credentials(tmp_path, {}) == kept
     assert "my-password" not in (tmp_path / "credentials.json").read_text()
-    with pytest.raises(WrongConfig, match="at least 8"):
+    with pytest.raises(InvalidConfig, match="at least 8"):
         choose_credentials(tmp_path, {"HOLDFAST_ROOT_PASSWORD": "short"})
     (tmp_path / "credentials.json").write_text("{")
     with pytest.raises(ConfigError, match="damaged"):
@@ -154,7 +154,7 @@ def _drive(number: int) -> bytes:
 
 
 def test_a_wrong_geometry_is_refused_before_anything_starts(tmp_path: Path) -> None:
-    with pytest.raises(WrongConfig, match="HOLDFAST_PARITY=5"):
+    with pytest.raises(InvalidConfig, match="HOLDFAST_PARITY=5"):
         members_in(tmp_path, 4, parity=5)
 
 
@@ -226,7 +226,7 @@ def test_a_second_cluster_in_the_same_directory_is_refused(tmp_path: Path) -> No
 def test_a_full_disk_is_named_before_anything_starts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert dev.check_room(tmp_path, Reserve(fraction=0.0, size_bytes=0)) == ""
+    assert dev.check_room(tmp_path, DriveReserve(fraction=0.0, size_bytes=0)) == ""
     usage = shutil.disk_usage(tmp_path)._replace(total=100 * GIB, free=GIB // 2)
     monkeypatch.setattr(dev.shutil, "disk_usage", lambda _: usage)
     with pytest.raises(

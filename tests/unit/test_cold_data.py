@@ -13,8 +13,7 @@ from node.limits import MIB
 from node.model import cold
 from node.model.lifecycle_rules import rules_of
 from node.model.objects import ByteRange
-from node.object_jobs import cold as cold_storage
-from node.object_jobs import cold_transfer
+from node.object_jobs import cold_storage, cold_transfer
 from node.objects import cold as cold_reading
 from node.runtime.http import Answer
 from tests.fakes.cluster_world import simulate_with
@@ -79,7 +78,7 @@ def test_moved_objects_are_read_as_before_and_leave_no_shards_here() -> None:
         await world.midnight()
         await world.work()
         record = await world.record()
-        assert cold.storage_class(record) == "COLD" and cold.place_of(record) is not None
+        assert cold.storage_class(record) == "COLD" and cold.location_of(record) is not None
         assert (record.etag, record.size, record.metadata) == (before.etag, before.size, {"a": "b"})
         assert cold.storage_class(await world.record("small")) == "STANDARD"
         page = await world.on(1, lambda o, d: o.list_objects("bucket", deadline=d))

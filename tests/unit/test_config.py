@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from node.config.drive_reserve import DEFAULT_RESERVE, parse_reserve
 from node.config.options import OPTIONS, Secret, parse_listen
-from node.config.reserve import DEFAULT_RESERVE, parse_reserve
-from node.config.settings import Settings, WrongConfig, load
+from node.config.settings import InvalidConfig, Settings, load
 from node.config.sizes import parse_size
 from node.config.sources import resolve
 from node.limits import GIB
@@ -34,7 +34,7 @@ def load_with(**changes: str | None) -> Settings:
 
 
 def problems_with(**changes: str | None) -> str:
-    with pytest.raises(WrongConfig) as caught:
+    with pytest.raises(InvalidConfig) as caught:
         load_with(**changes)
     return "\n".join(caught.value.problems)
 
@@ -190,7 +190,7 @@ def test_other_programs_names_do_not_matter() -> None:
 def test_settings_of_other_servers_are_told_by_our_names() -> None:
     """Whoever moves in starts with the environment that he has."""
     theirs = {"MINIO_ROOT_USER": "them", "MINIO_ROOT_PASSWORD": "their-secret", "MINIO_REGION": "x"}
-    with pytest.raises(WrongConfig) as caught:
+    with pytest.raises(InvalidConfig) as caught:
         load({}, theirs)
     said = str(caught.value)
     for name in ("ROOT_USER", "ROOT_PASSWORD"):

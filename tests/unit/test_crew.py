@@ -179,8 +179,8 @@ def test_there_are_as_many_workers_as_cores_and_memory_for_them(
     monkeypatch: pytest.MonkeyPatch, cores: int, memory_mib: int, expected: int
 ) -> None:
     monkeypatch.setattr(resources, "cores", lambda: cores)
-    count = workers.usual(memory_mib * MIB)
-    assert count == expected and not workers.shortage(count, memory_mib * MIB)
+    count = workers.default_workers(memory_mib * MIB)
+    assert count == expected and not workers.memory_problem(count, memory_mib * MIB)
 
 
 @pytest.mark.parametrize(
@@ -246,7 +246,7 @@ def test_control_groups_say_what_a_node_is_given(monkeypatch, tmp_path, groups, 
 @pytest.mark.parametrize("count", [2, 5, 16, 64])
 def test_the_memory_of_a_node_is_divided_among_its_workers(count: int) -> None:
     limit = MIN_MEMORY_BYTES + count * 128 * MIB
-    assert workers.shortage(count, limit) == "" != workers.shortage(count + 1, limit)
+    assert workers.memory_problem(count, limit) == "" != workers.memory_problem(count + 1, limit)
     plan = divide(limit, count)
     whole = (count + 1) * plan.arena_bytes + count * (plan.request_bytes + WORKER_BYTES)
     assert whole <= limit - 144 * MIB

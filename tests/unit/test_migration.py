@@ -11,8 +11,8 @@ import pytest
 
 from node import limits
 from node.errors import Unavailable
-from node.migration.job import Task, asked, clean
-from node.migration.source_versions import SourceVersion, placed
+from node.migration.job import Task, queue_task, unverified_reason
+from node.migration.source_versions import SourceVersion, with_sort_keys
 from node.runtime.http import Answer
 from tests.fakes.cluster_world import simulate_with
 from tests.fakes.moving_world import HERE, SOURCE, Moving, copied
@@ -39,7 +39,7 @@ def test_all_versions_come_in_their_order_with_their_ids() -> None:
         assert (tally.versions, tally.copied, tally.failed, tally.etags) == (5, 5, 0, 0)
         assert await world.get("b", bucket=HERE) == content(3_000_000)
         job = await world.task(Task.CONTENT)
-        assert clean(job) == "", job.reports
+        assert unverified_reason(job) == "", job.reports
 
     run(story)
 
@@ -57,7 +57,7 @@ def test_a_bucket_without_versions_keeps_times_and_what_clients_did_here() -> No
         assert await world.keys(bucket=HERE) == ["old", "same"]
         assert await world.get("old", bucket=HERE) == b"new"
         assert (await world.versions(HERE))[-1] == (await world.versions(SOURCE))[-1]
-        assert clean(await world.task(Task.VERIFY)) == ""
+        assert unverified_reason(await world.task(Task.VERIFY)) == ""
 
     run(story)
 
@@ -77,7 +77,7 @@ def test_nothing_is_lost_or_doubled_when_nodes_lose_power() -> None:
         job = await world.work(copied)
         assert await world.versions(HERE) == await world.versions(SOURCE)
         assert job.reports[Task.COPY].tally.versions == 13
-        assert clean(await world.task(Task.VERIFY)) == ""
+        assert unverified_reason(await world.task(Task.VERIFY)) == ""
 
     run(story)
 
@@ -157,7 +157,7 @@ def test_a_last_round_follows_what_was_deleted_and_overwritten_there() -> None:
         assert await world.keys(bucket=HERE) == ["changed", "mine"]
         assert await world.get("changed", bucket=HERE) == b"later"
         assert await world.get("mine", bucket=HERE) == b"here"
-        assert clean(await world.task(Task.VERIFY)) == ""
+        assert unverified_reason(await world.task(Task.VERIFY)) == ""
 
     run(story)
 
@@ -209,7 +209,7 @@ def test_after_the_way_back_the_source_counts_again(settings: dict[str, str]) ->
         for key in ("mine", "removed"):
             assert await world.get(key, bucket=HERE) == b"there again", key
         job = await world.task(Task.CONTENT)
-        assert clean(job) == "", job.reports[Task.CONTENT].named
+        assert unverified_reason(job) == "", job.reports[Task.CONTENT].named
 
     run(story)
 
@@ -223,9 +223,9 @@ def test_a_way_back_that_is_cut_short_is_gone_again_to_the_end() -> None:
         for number in range(6):
             await world.write(f"k{number}", content(40 + number), to=HERE)
         book = world.node(2).engine.migration.job_store
-        await book.change(HERE, lambda job: asked(job, Task.BACK), deadline=1e9)
+        await book.change(HERE, lambda job: queue_task(job, Task.BACK), deadline=1e9)
         for moment in (30, 90):
-            await asyncio.sleep(limits.MIGRATION_LOOK_S)
+            await asyncio.sleep(limits.MIGRATION_POLL_INTERVAL_S)
             await world.cut_short(1, moment, world.node(1).engine.migration.worker.run_once())
             assert not world.node(1).life.alive, "it was done before"
             await world.power_on(1)
@@ -277,7 +277,7 @@ def test_a_source_that_lists_nothing_any_more_takes_nothing_along() -> None:
         await world.work(copied)
         await world.remove("a", of=SOURCE)
         book = world.node(2).engine.migration.job_store
-        await book.change(HERE, lambda job: asked(job, Task.SWITCH), deadline=1e9)
+        await book.change(HERE, lambda job: queue_task(job, Task.SWITCH), deadline=1e9)
         job = await world.work(lambda job: bool(job.waits))
         assert "lists no objects any more" in job.waits
         assert await world.keys(bucket=HERE) == ["a"]
@@ -311,7 +311,7 @@ def test_a_start_that_was_cut_short_leaves_nothing_and_hides_nothing() -> None:
                 await asyncio.wait(
                     {world.spawn(node.life, node.engine.migration.worker.run_once())}
                 )
-            await asyncio.sleep(limits.MIGRATION_LOOK_S)
+            await asyncio.sleep(limits.MIGRATION_POLL_INTERVAL_S)
 
     run(story)
 
@@ -350,7 +350,9 @@ def test_versions_of_one_moment_keep_their_order_whoever_places_them() -> None:
         )
         for one in ids
     ]
-    found = placed(listed)
+    found = with_sort_keys(listed)
     assert [one.version for one in found] == ids
     assert [one.place for one in found] == sorted({one.place for one in found})
-    assert found == placed(listed) and found[1].place.endswith("00000001000040008000000000000000")
+    assert found == with_sort_keys(listed) and found[1].place.endswith(
+        "00000001000040008000000000000000"
+    )

@@ -6,9 +6,9 @@ import hashlib
 
 import pytest
 
-from node.limits import MIGRATION_NAMED
+from node.limits import MAX_MIGRATION_REPORT_LINES
 from node.migration import job as jobs
-from node.migration.job import CrossChecked, Job, Tally, Task, Totals, clean
+from node.migration.job import Counters, CrossCheckResult, Job, Task, Totals, unverified_reason
 from node.model.objects import Conditions
 from node.runtime.http import Answer
 from tests.fakes.cluster_world import simulate_with
@@ -55,12 +55,12 @@ def test_a_version_that_failed_once_is_copied_before_it_is_compared():
         assert (await world.task(Task.VERIFY)).reports[Task.VERIFY].named == ("a: is not here",)
         await world.task(Task.COPY)
         world.fault = lambda method, url: None
-        assert clean(await world.task(Task.VERIFY)) == ""
+        assert unverified_reason(await world.task(Task.VERIFY)) == ""
 
     simulate_with(Moving, story)
 
 
-NO_FINDINGS = CrossChecked(Totals())
+NO_FINDINGS = CrossCheckResult(Totals())
 
 
 def after(*rounds, named=(), checked=NO_FINDINGS):
@@ -69,43 +69,47 @@ def after(*rounds, named=(), checked=NO_FINDINGS):
         bucket="b", target="t", source="b", versioned=False, begun_s=0, wanted=(), settings=()
     )
     for second, (task, tally) in enumerate(rounds):
-        job, last = jobs.taken(jobs.begun(jobs.asked(job, task), second), "node", None)
+        job, last = jobs.claim_range(
+            jobs.start_next_task(jobs.queue_task(job, task), second), "node", None
+        )
         for one in job.ranges:
-            result = (tally, named, second + 0.5) if one == last else (Tally(), (), second, checked)
-            job = jobs.given_back(job, one, *result)
+            result = (
+                (tally, named, second + 0.5) if one == last else (Counters(), (), second, checked)
+            )
+            job = jobs.complete_range(job, one, *result)
     return job
 
 
-CLEAN = (Task.VERIFY, Tally())
+CLEAN = (Task.VERIFY, Counters())
 
 
 @pytest.mark.parametrize(
     "rounds",
     [
-        [CLEAN, (Task.COPY, Tally(copied=1)), (Task.COPY, Tally())],
-        [CLEAN, (Task.SWITCH, Tally(failed=1))],
-        [CLEAN, (Task.BACK, Tally())],
-        [(Task.CONTENT, Tally(different=1)), CLEAN],
+        [CLEAN, (Task.COPY, Counters(copied=1)), (Task.COPY, Counters())],
+        [CLEAN, (Task.SWITCH, Counters(failed=1))],
+        [CLEAN, (Task.BACK, Counters())],
+        [(Task.CONTENT, Counters(different=1)), CLEAN],
     ],
 )
 def test_an_outdated_or_weaker_comparison_proves_nothing(rounds):
-    assert clean(after(*rounds))
-    assert not clean(after(*rounds, (Task.CONTENT, Tally())), complete=True)
+    assert unverified_reason(after(*rounds))
+    assert not unverified_reason(after(*rounds, (Task.CONTENT, Counters())), complete=True)
 
 
 def test_a_comparison_without_the_cross_check_counts_only_beside_older_nodes():
     job = after(CLEAN, checked=None)
-    assert not clean(job) and "earlier version" in clean(job, complete=True)
+    assert not unverified_reason(job) and "earlier version" in unverified_reason(job, complete=True)
 
 
 def test_a_report_counts_the_differences_that_it_does_not_name():
-    named = [f"k{number}: is not here" for number in range(MIGRATION_NAMED + 7)]
-    report = after((Task.VERIFY, Tally(different=len(named))), named=named).reports[Task.VERIFY]
-    assert (len(report.named), report.unnamed) == (MIGRATION_NAMED, 7)
+    named = [f"k{number}: is not here" for number in range(MAX_MIGRATION_REPORT_LINES + 7)]
+    report = after((Task.VERIFY, Counters(different=len(named))), named=named).reports[Task.VERIFY]
+    assert (len(report.named), report.unnamed) == (MAX_MIGRATION_REPORT_LINES, 7)
 
 
 def test_both_routes_together_name_a_key_once():
-    checked = CrossChecked(Totals(), {"a": "unseen", "b": "unseen"})
-    job = after((Task.VERIFY, Tally(different=1)), named=["a: is not here"], checked=checked)
+    checked = CrossCheckResult(Totals(), {"a": "unseen", "b": "unseen"})
+    job = after((Task.VERIFY, Counters(different=1)), named=["a: is not here"], checked=checked)
     report = job.reports[Task.VERIFY]
     assert (report.named, report.tally.different) == (("b: unseen", "a: is not here"), 2)

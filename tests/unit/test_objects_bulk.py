@@ -11,12 +11,12 @@ import pytest
 
 from locks.messages import Acquire, LockMode, Owner
 from node.cluster.pools import LEVEL
-from node.config import levels
+from node.config import feature_levels
 from node.drives.gate import operation_of
 from node.errors import HoldfastError, NoSuchKey, PreconditionFailed
 from node.limits import DEAD_AFTER_S, DELETED_TOGETHER, MIB
-from node.model.objects import Conditions, Deletion, Gone
-from node.model.protection import Protected
+from node.model.objects import Conditions, DeleteResult, Deletion
+from node.model.protection import ObjectLocked
 from node.protocol.drive_ops import CommitCopy, DriveFault
 from node.protocol.record import Kind, Record
 from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
@@ -34,7 +34,9 @@ async def fill(world: ClusterWorld, keys: Sequence[str], size: int = 100) -> Non
         await world.put(key, content(size, number), at=1 + number % 4)
 
 
-async def delete_all(world: ClusterWorld, deletions: Sequence[Deletion], at: int = 2) -> list[Gone]:
+async def delete_all(
+    world: ClusterWorld, deletions: Sequence[Deletion], at: int = 2
+) -> list[DeleteResult]:
     return await world.on(at, lambda o, d: o.delete_all("bucket", deletions, deadline=d))
 
 
@@ -42,7 +44,7 @@ def by_name(keys: Sequence[str]) -> list[Deletion]:
     return [Deletion(key=key) for key in keys]
 
 
-def kinds(outcomes: Sequence[Gone]) -> Counter[object]:
+def kinds(outcomes: Sequence[DeleteResult]) -> Counter[object]:
     """How often there was which record, nothing, or which error."""
     return Counter(o.kind if isinstance(o, Record) else o and type(o) for o in outcomes)
 
@@ -264,7 +266,7 @@ def test_a_protected_version_stays_and_the_others_go() -> None:
         await hold(world, held)
         there = [Deletion(key=v.key, version=v.version_id) for v in await versions(world)]
         outcomes = await delete_all(world, there)
-        assert kinds(outcomes) == {Kind.OBJECT: 3, Protected: 1}
+        assert kinds(outcomes) == {Kind.OBJECT: 3, ObjectLocked: 1}
         assert [v.version_id for v in await versions(world)] == [held]
 
     simulate(story)
@@ -415,7 +417,7 @@ async def hidden_and_whole(world: ClusterWorld, keys: Sequence[str], size: int =
 
 
 @pytest.mark.parametrize("size", [0, 100, 100_000])
-@pytest.mark.parametrize("level", [levels.COPIES - 1, levels.COPIES])
+@pytest.mark.parametrize("level", [feature_levels.COPIES - 1, feature_levels.COPIES])
 def test_drives_copy_their_own_shards_where_every_node_knows_how(level: int, size: int) -> None:
     async def story(world: ClusterWorld) -> None:
         await world.bucket()
@@ -424,7 +426,7 @@ def test_drives_copy_their_own_shards_where_every_node_knows_how(level: int, siz
         world.node(2).membership.publish(LEVEL, level)
         said = verbs_heard(world)
         assert kinds(await delete_all(world, by_name(names(4)))) == {Kind.MARKER: 4}
-        assert ("CommitCopy" in said) == (level == levels.COPIES)
+        assert ("CommitCopy" in said) == (level == feature_levels.COPIES)
         await hidden_and_whole(world, names(4), size)
 
     simulate(story)

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from node.limits import LOOK_AFTER_FAILURE_S
+from node.limits import JOB_RETRY_INTERVAL_S
 from tests.fakes.cluster_world import ClusterWorld, simulate
 
 
@@ -32,7 +32,7 @@ def test_a_job_that_found_no_quorum_soon_stops_saying_so() -> None:
         for number in (2, 3, 4):
             await world.power_on(number)
         await world.notice()
-        await asyncio.sleep(LOOK_AFTER_FAILURE_S)
+        await asyncio.sleep(JOB_RETRY_INTERVAL_S)
         assert await problems() == ["", "", ""]
 
     simulate(story)

@@ -202,7 +202,7 @@ def test_who_cannot_answer_rests_longer_each_time_and_gets_all_of_it_in_order() 
         status = world.node(1).engine.delivery.status
         assert status.waiting.total() == 3 and status.problem.startswith("the webhook hook ")
         world.answer = lambda event: 200
-        await asyncio.sleep(limits.EVENTS_REST_MOST_S)
+        await asyncio.sleep(limits.MAX_EVENTS_BACKOFF_S)
         await world.turns()
         assert len(world.told) == 3 and status.waiting.total() == 0 and await left(world) == 0
         await world.turns(1)

@@ -14,9 +14,9 @@ from urllib.parse import unquote
 import pytest
 
 from node import limits
-from node.model.inventory_rules import inventory_of, keep
+from node.model.inventory_rules import inventory_of, store_documents
 from node.model.notifications import NOTIFICATION
-from node.model.objects import Aspect, NewObject
+from node.model.objects import NewObject, Subresource
 from node.object_jobs import inventory
 from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, simulate_with
@@ -56,7 +56,7 @@ async def configure(world: ClusterWorld, text: str, **settings: str) -> None:
 
     def change(there: dict[str, str]) -> None:
         there.update(settings)
-        keep(there, {"daily": text} if text else {})
+        store_documents(there, {"daily": text} if text else {})
 
     await world.on(1, lambda o, d: o.configure_bucket("bucket", change, deadline=d))
 
@@ -182,7 +182,7 @@ def test_every_version_with_every_column() -> None:
                 "bucket",
                 "k",
                 lambda p: type(p)(legal_hold=True),
-                aspect=Aspect.LEGAL_HOLD,
+                aspect=Subresource.LEGAL_HOLD,
                 version=second,
                 deadline=d,
             ),
@@ -271,14 +271,16 @@ def test_a_long_report_takes_several_turns_and_lets_others_in_between(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(inventory, "PAGE_KEYS", 4)
-    monkeypatch.setattr(inventory, "INVENTORY_TURN_S", 0.02)
+    monkeypatch.setattr(inventory, "INVENTORY_RUN_S", 0.02)
 
     async def story(world: ClusterWorld) -> None:
         await buckets(world, document())
         await world.on(
             1,
             lambda o, d: o.configure_bucket(
-                "reports", lambda s: keep(s, {"daily": document(prefix="none")}), deadline=d
+                "reports",
+                lambda s: store_documents(s, {"daily": document(prefix="none")}),
+                deadline=d,
             ),
         )
         keys = [f"k{number:02d}" for number in range(30)]
@@ -301,7 +303,7 @@ def test_a_report_that_nobody_wants_any_more_leaves_nothing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(inventory, "PAGE_KEYS", 4)
-    monkeypatch.setattr(inventory, "INVENTORY_TURN_S", 0.02)
+    monkeypatch.setattr(inventory, "INVENTORY_RUN_S", 0.02)
 
     async def story(world: ClusterWorld) -> None:
         await buckets(world, document(), versioning="Enabled")
@@ -360,7 +362,7 @@ def test_a_destination_that_takes_nothing_holds_up_no_other_report() -> None:
         await world.on(
             1,
             lambda o, d: o.configure_bucket(
-                "elsewhere", lambda s: keep(s, {"daily": other}), deadline=d
+                "elsewhere", lambda s: store_documents(s, {"daily": other}), deadline=d
             ),
         )
         await world.put("k", b"1")

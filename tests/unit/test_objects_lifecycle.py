@@ -9,7 +9,7 @@ import pytest
 
 from node.errors import NoSuchKey, Undecided
 from node.model.lifecycle_rules import due_ns, rules_of
-from node.model.objects import Aspect, NewObject
+from node.model.objects import NewObject, Subresource
 from node.model.protection import OBJECT_LOCK
 from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, simulate_with
@@ -136,7 +136,7 @@ def test_what_is_protected_stays() -> None:
                 "bucket",
                 "k",
                 lambda p: replace(p, legal_hold=True),
-                aspect=Aspect.LEGAL_HOLD,
+                aspect=Subresource.LEGAL_HOLD,
                 version=held,
                 deadline=d,
             ),

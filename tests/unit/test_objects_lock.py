@@ -8,14 +8,14 @@ from dataclasses import replace
 import pytest
 
 from node.errors import HoldfastError, NoSuchVersion
-from node.model.objects import Aspect, NewObject
+from node.model.objects import NewObject, Subresource
 from node.model.protection import (
     OBJECT_LOCK,
     Mode,
-    Protected,
+    ObjectLocked,
     Protection,
     default_retention,
-    written_with,
+    protection_annotations,
 )
 from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import ClusterWorld, simulate
@@ -37,7 +37,7 @@ async def hold(world: ClusterWorld, version: str, *, on: bool = True, at: int = 
     await world.on(
         at,
         lambda o, d: o.protect(
-            "bucket", "k", change, aspect=Aspect.LEGAL_HOLD, version=version, deadline=d
+            "bucket", "k", change, aspect=Subresource.LEGAL_HOLD, version=version, deadline=d
         ),
     )
 
@@ -59,7 +59,7 @@ def test_a_held_version_stays_until_the_hold_is_lifted(newer: bool) -> None:
             await put(world, "k", b"newer")
         await hold(world, version)
         for at in (1, 2, 3, 4):
-            with pytest.raises(Protected):
+            with pytest.raises(ObjectLocked):
                 await delete(world, "k", version, at=at)
         await delete(world, "k")  # a marker hides it
         await put(world, "k", b"over it")
@@ -82,7 +82,7 @@ def test_a_retention_that_a_version_brings_or_gets_from_its_bucket() -> None:
         assert found.mode is Mode.GOVERNANCE
         assert 2 * DAY_NS <= found.until_ns - now_ns < 2 * DAY_NS + 10**10
         own = Protection(mode=Mode.COMPLIANCE, until_ns=now_ns + 30 * 10**9)
-        new = NewObject(system=written_with(own))
+        new = NewObject(system=protection_annotations(own))
         record = await world.on(
             1, lambda o, d: o.put("bucket", "k", BytesBody(b"2"), new, deadline=d)
         )
@@ -98,7 +98,7 @@ def test_a_retention_that_a_version_brings_or_gets_from_its_bucket() -> None:
                 if bypass and may_bypass:
                     await remove
                 else:
-                    with pytest.raises(Protected):
+                    with pytest.raises(ObjectLocked):
                         await remove
         await asyncio.sleep(30)
         await delete(world, "k", record.version_id)
@@ -113,12 +113,12 @@ def test_what_may_become_of_a_retention() -> None:
     assert held.retained(Mode.COMPLIANCE, latest, now, bypass=False).until_ns == latest
     for mode, until_ns in ((Mode.COMPLIANCE, later - 1), (Mode.GOVERNANCE, latest), (None, 0)):
         for bypass in (False, True):
-            with pytest.raises(Protected):
+            with pytest.raises(ObjectLocked):
                 held.retained(mode, until_ns, now, bypass=bypass)
         assert held.retained(mode, until_ns, later, bypass=False).mode is mode
         governed = replace(held, mode=Mode.GOVERNANCE)
         if (mode, until_ns) != (Mode.GOVERNANCE, latest):
-            with pytest.raises(Protected):
+            with pytest.raises(ObjectLocked):
                 governed.retained(mode, until_ns, now, bypass=False)
         assert governed.retained(mode, until_ns, now, bypass=True).mode is mode
     leap_day = 951_782_400 * 10**9  # 2000-02-29
@@ -164,7 +164,7 @@ def test_a_hold_and_a_delete_at_the_same_time_have_one_winner(where: str) -> Non
                 assert not was_deleted
                 assert await get(world, "k", version) == b"held"
                 assert (await protection(world, version)).legal_hold
-                with pytest.raises(Protected):
+                with pytest.raises(ObjectLocked):
                     await delete(world, "k", version, at=1)
             outcomes.add((was_held, was_deleted))
 

@@ -14,12 +14,12 @@ import pytest
 
 from node import limits
 from node.app.engine import Engine
-from node.config.options import Remote, Secret
+from node.config.options import RemoteTargetConfig, Secret
 from node.errors import Deleted, Unavailable, Undecided
 from node.model.listings import CompletedPart
-from node.model.notifications import Origin
+from node.model.notifications import RequestOrigin
 from node.model.objects import NewObject
-from node.model.replication import REPLICATION, Walk, status
+from node.model.replication import REPLICATION, ResyncScan, status
 from node.protocol.record import Record
 from node.runtime.http import Answer
 from node.s3.app import create_app
@@ -49,7 +49,7 @@ class Mirrored(AnnouncingWorld):
     """A cluster that is its own replication target."""
 
     replication_targets = {
-        "default": Remote(
+        "default": RemoteTargetConfig(
             endpoint="http://there:9000",
             region="us-east-1",
             access_key=ROOT,
@@ -189,7 +189,7 @@ def test_an_object_in_parts_keeps_its_etag(known: bool) -> None:
                 "here", "k", begun.upload_id, tuple(done), checksums={}, deadline=deadline
             )
             event = "ObjectCreated:CompleteMultipartUpload"
-            await objects.announce("here", "k", event, record, Origin("root"))
+            await objects.announce("here", "k", event, record, RequestOrigin("root"))
             return record
 
         record = await world.on(1, upload)
@@ -296,7 +296,7 @@ def test_an_endpoint_that_is_down_gets_everything_when_it_is_back() -> None:
         assert delivery.waiting["default/there"] == 5 and "cannot be reached" in delivery.problem
         assert await state(world, "k0") == "PENDING"
         world.fault = lambda method, url: None
-        await asyncio.sleep(limits.EVENTS_REST_MOST_S)
+        await asyncio.sleep(limits.MAX_EVENTS_BACKOFF_S)
         await world.turns()
         assert len(await versions(world, "there")) == 5
         assert await state(world, "k0") == "COMPLETED"
@@ -304,12 +304,12 @@ def test_an_endpoint_that_is_down_gets_everything_when_it_is_back() -> None:
     run(story)
 
 
-async def walked(world: Mirrored, name: str = "here") -> Walk:
+async def walked(world: Mirrored, name: str = "here") -> ResyncScan:
     for _ in range(6):
         for node in world.up():
             await world.spawn(node.life, node.engine.resync.run_once())
         await world.turns()
-        await asyncio.sleep(limits.REPLICATION_LOOK_S)
+        await asyncio.sleep(limits.RESYNC_POLL_INTERVAL_S)
     node = world.up()[-1]
     return await node.engine.walks.read(name, deadline=world.clock.monotonic() + 5)
 
@@ -519,7 +519,7 @@ def test_every_failing_target_is_reported_with_its_own_error() -> None:
             assert "one answered 400 ExpiredToken" in problem, problem
             assert "two answered 400 PermanentRedirect" in problem, problem
         del codes["one"]
-        await asyncio.sleep(limits.EVENTS_REST_MOST_S)
+        await asyncio.sleep(limits.MAX_EVENTS_BACKOFF_S)
         await world.turns(10)
         problem = world.node(1).engine.replication.status.problem
         assert "ExpiredToken" not in problem and "PermanentRedirect" in problem

@@ -12,7 +12,7 @@ import pytest
 from node import limits
 from node.errors import Unavailable
 from node.model.grants import ACL
-from node.model.objects import Aspect
+from node.model.objects import Subresource
 from node.model.protection import OBJECT_LOCK, Mode, Protection
 from node.protocol import record as records
 from node.protocol.record import Record
@@ -40,7 +40,7 @@ async def tag(world: Mirrored, key: str, version: str = "", at: int = 1, **tags:
     )
 
 
-async def protect(world: Mirrored, key: str, aspect: Aspect, **protection: Any) -> None:
+async def protect(world: Mirrored, key: str, aspect: Subresource, **protection: Any) -> None:
     def change(there: Protection) -> Protection:
         return replace(there, **protection)
 
@@ -68,8 +68,8 @@ def test_tags_retention_holds_and_lists_follow_their_version() -> None:
         await tag(world, "k", old.version_id, a="<2>", b="ü")
         await tag(world, "k")
         until_ns = int(world.clock.now() + 86400) * 10**9
-        await protect(world, "k", Aspect.RETENTION, mode=Mode.GOVERNANCE, until_ns=until_ns)
-        await protect(world, "k", Aspect.LEGAL_HOLD, legal_hold=True)
+        await protect(world, "k", Subresource.RETENTION, mode=Mode.GOVERNANCE, until_ns=until_ns)
+        await protect(world, "k", Subresource.LEGAL_HOLD, legal_hold=True)
         everybody = {ACL: f"READ {ALL_USERS}"}
         await world.on(
             4,
@@ -91,8 +91,8 @@ def test_tags_retention_holds_and_lists_follow_their_version() -> None:
             world.requests
         )
 
-        await protect(world, "k", Aspect.RETENTION, mode=None, until_ns=0)
-        await protect(world, "k", Aspect.LEGAL_HOLD, legal_hold=False)
+        await protect(world, "k", Subresource.RETENTION, mode=None, until_ns=0)
+        await protect(world, "k", Subresource.LEGAL_HOLD, legal_hold=False)
         await world.turns()
         assert (await there(world, "k"))[1] == Protection(legal_hold=False)
         asked = len(world.requests)
@@ -142,7 +142,7 @@ def test_what_changes_before_an_arrival_is_noted_arrives(monkeypatch: pytest.Mon
         assert (await there(world, "k"))[0].tags == {"n": "0"}
         assert await state(world, "k") == "PENDING"
         await tag(world, "k", n="1")
-        await asyncio.sleep(limits.EVENTS_REST_MOST_S)
+        await asyncio.sleep(limits.MAX_EVENTS_BACKOFF_S)
         await world.turns()
         assert await state(world, "k") == "COMPLETED"
         assert (await there(world, "k"))[0].tags == {"n": "1"}
@@ -200,7 +200,7 @@ def test_a_refused_change_holds_up_its_key_alone_and_one_of_a_deleted_version_no
         assert await state(world, "gone", gone.version_id) == "FAILED"
         assert "AccessDenied" in world.node(1).engine.replication.status.problem
         world.fault = lambda method, url: None
-        await asyncio.sleep(limits.EVENTS_REST_MOST_S)
+        await asyncio.sleep(limits.MAX_EVENTS_BACKOFF_S)
         await world.turns()
         assert await state(world, "refused") == "COMPLETED"
 

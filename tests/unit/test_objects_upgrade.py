@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.cluster.pools import LEVEL
-from node.config.levels import CHECKSUMS
+from node.config.feature_levels import CHECKSUMS
 from node.errors import CodedError
 from node.model.checksums import ALGORITHMS
 from node.model.objects import NewObject

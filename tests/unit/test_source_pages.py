@@ -8,7 +8,7 @@ import pytest
 
 from node.errors import TargetFailed
 from node.migration.source_pages import SourcePages
-from node.migration.source_versions import SourceVersion, placed
+from node.migration.source_versions import SourceVersion, with_sort_keys
 from node.runtime.http import Answer
 
 
@@ -93,5 +93,5 @@ def test_versions_keep_the_order_of_the_source(listed: str, newest_first: str) -
         )
         for word in listed.split()
     ]
-    found = sorted(placed(versions), key=lambda one: one.place)
+    found = sorted(with_sort_keys(versions), key=lambda one: one.place)
     assert [one.version for one in found] == newest_first.split()

@@ -12,7 +12,7 @@ import pytest
 
 from node.config import text_files
 from node.config.options import Secret
-from node.config.settings import Settings, WrongConfig, load
+from node.config.settings import InvalidConfig, Settings, load
 from node.limits import MAX_CONFIG_BYTES
 from tests.unit.test_cli import ROOT, Node, node, run
 
@@ -61,9 +61,9 @@ def test_what_cannot_be_read_is_named_with_the_remedy(
     file.write_bytes(data)
     with pytest.raises(ValueError, match=reason):
         text_files.read(file)
-    with pytest.raises(WrongConfig, match=reason):
+    with pytest.raises(InvalidConfig, match=reason):
         settings(CONFIG=str(file), ROOT_PASSWORD="long-enough")
-    with pytest.raises(WrongConfig, match=rf"HOLDFAST_ROOT_PASSWORD_FILE: .*{reason}"):
+    with pytest.raises(InvalidConfig, match=rf"HOLDFAST_ROOT_PASSWORD_FILE: .*{reason}"):
         settings(ROOT_PASSWORD_FILE=str(file))
 
 

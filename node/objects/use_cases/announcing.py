@@ -9,8 +9,8 @@ from contextlib import suppress
 from node.errors import HoldfastError, NoSuchBucket, NoSuchVersion
 from node.limits import EVENTS_WRITE_S
 from node.model.buckets import BucketInfo
-from node.model.notifications import NOTIFICATION, Origin, events_of, is_removed_version
-from node.model.replication import REPLICATION, Walk
+from node.model.notifications import NOTIFICATION, RequestOrigin, events_of, is_removed_version
+from node.model.replication import REPLICATION, ResyncScan
 from node.objects.use_cases.parts import Parts
 from node.objects.use_cases.replicating import ReplicationQueue
 from node.objects.use_cases.revising import Revisions
@@ -34,7 +34,7 @@ class Announcements:
         key: str,
         event: str,
         record: Record,
-        origin: Origin,
+        origin: RequestOrigin,
         *,
         known: BucketInfo | None = None,
     ) -> None:
@@ -55,7 +55,7 @@ class Announcements:
             await self._parts.outbox.add(tuple(events))
 
     async def announce_all(
-        self, bucket: str, written: Mapping[int, tuple[str, str, Record]], origin: Origin
+        self, bucket: str, written: Mapping[int, tuple[str, str, Record]], origin: RequestOrigin
     ) -> dict[int, HoldfastError]:
         """`announce` of many (key, event, record); -> what could not be kept, by its number."""
         if not written:
@@ -87,7 +87,7 @@ class Announcements:
         failed = {number: error for number, error in zip(written, kept, strict=True) if error}
         return {n: error for n, error in failed.items() if isinstance(error, HoldfastError)}
 
-    async def resync(self, bucket: str, *, deadline: float) -> Walk:
+    async def resync(self, bucket: str, *, deadline: float) -> ResyncScan:
         await self._parts.buckets.get(bucket, fresh=True, deadline=deadline)
         return await self._parts.walks.begin(bucket, everything=True, deadline=deadline)
 

@@ -17,7 +17,7 @@ from node.errors import (
 )
 from node.limits import SYNC_BUDGET_S
 from node.model import cold
-from node.model.objects import Reading
+from node.model.objects import ObjectReader
 from node.objects.use_cases.parts import Parts
 from node.objects.use_cases.revising import Revisions
 from node.objects.versions import Home
@@ -45,7 +45,7 @@ class ColdCases:
             raise NoSuchVersion(key=key, VersionId=version)
         return found
 
-    async def stored(self, bucket: str, key: str, version: str, *, deadline: float) -> Reading:
+    async def stored(self, bucket: str, key: str, version: str, *, deadline: float) -> ObjectReader:
         """The data as it is stored: what is encrypted here leaves no other way. Its record is the version's."""
         found = await self._find(bucket, key, version, deadline)
         assert found.record is not None
@@ -77,17 +77,19 @@ class ColdCases:
         """A copy of the data is to be here until then; -> whether it is. CodedError where it never left."""
         found = await self._find(bucket, key, version, deadline)
         assert found.record is not None
-        if cold.place_of(found.record) is None:
+        if cold.location_of(found.record) is None:
             raise CodedError(
                 "InvalidObjectState",
                 "Restore is not allowed for the object's current storage class",
             )
         record = await self.reword(
-            bucket, key, version, lambda now: cold.wanted(now, until_s), deadline=deadline
+            bucket, key, version, lambda now: cold.with_restore(now, until_s), deadline=deadline
         )
-        if cold.is_away(record):  # what ends this node is made good by node.object_jobs.cold
+        if cold.is_remote_only(
+            record
+        ):  # what ends this node is made good by node.object_jobs.cold_storage
             self._cluster.spawn(self._bring_back_now(bucket, key, version))
-        return not cold.is_away(record)
+        return not cold.is_remote_only(record)
 
     async def _bring_back_now(self, bucket: str, key: str, version: str) -> None:
         with suppress(HoldfastError):
@@ -100,8 +102,8 @@ class ColdCases:
         found = await self._find(bucket, key, version, deadline)
         assert found.record is not None
         away = found.record
-        place, until_s = cold.place_of(away), cold.wanted_until(away)
-        if place is None or until_s is None or not cold.is_away(away):
+        place, until_s = cold.location_of(away), cold.restore_expiry(away)
+        if place is None or until_s is None or not cold.is_remote_only(away):
             raise PreconditionFailed()
         view = self._cluster.view(bucket, key)
         geometry = view.geometry_for(bucket)
@@ -134,13 +136,13 @@ class ColdCases:
             raise
 
         def here(now: Record) -> Record:
-            until_s = cold.wanted_until(now)
-            if until_s is None or not cold.is_away(now) or cold.place_of(now) != place:
+            until_s = cold.restore_expiry(now)
+            if until_s is None or not cold.is_remote_only(now) or cold.location_of(now) != place:
                 raise PreconditionFailed()
             here = records.replace(
                 now, parts=tuple(parts), k=geometry.k, n=geometry.n, rotation=rotation
             )
-            return cold.wanted(here, until_s)
+            return cold.with_restore(here, until_s)
 
         slots = [one.staged for one in stored if one.staged is not None]
         try:

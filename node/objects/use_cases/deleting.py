@@ -9,9 +9,9 @@ from node.buckets.registry import renewed
 from node.errors import HoldfastError, PreconditionFailed
 from node.model.buckets import NO_SETTINGS, BucketInfo
 from node.model.conditions import check_write, write_condition
-from node.model.objects import NO_CONDITIONS, Conditions, Deletion, Gone
+from node.model.objects import NO_CONDITIONS, Conditions, DeleteResult, Deletion
 from node.model.protection import OBJECT_LOCK
-from node.model.replication import STAYS_HERE
+from node.model.replication import LOCAL_ONLY
 from node.model.versions import NULL, VERSIONING
 from node.objects.removal import Removal
 from node.objects.use_cases.parts import Parts
@@ -110,7 +110,7 @@ class Deletes:
             info,
             key,
             lambda epoch, base: records.replace(
-                records.tombstone(epoch, base, now_ns, info.generation), system=STAYS_HERE
+                records.tombstone(epoch, base, now_ns, info.generation), system=LOCAL_ONLY
             ),
             condition=condition,
             deadline=deadline,
@@ -119,7 +119,7 @@ class Deletes:
 
     async def delete_all(
         self, bucket: str, deletions: Sequence[Deletion], *, deadline: float
-    ) -> list[Gone]:
+    ) -> list[DeleteResult]:
         info = await self._parts.buckets.get(bucket, deadline=deadline)
 
         def removal(one: Deletion) -> Removal:
@@ -166,7 +166,7 @@ class Deletes:
                 return None
 
             return Removal(
-                key=one.key, version=one.version, check=check, alone=alone, system=STAYS_HERE
+                key=one.key, version=one.version, check=check, alone=alone, system=LOCAL_ONLY
             )
 
         outcomes = await self._parts.removals.all(

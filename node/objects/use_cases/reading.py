@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from node.model.cold import whole
+from node.model.cold import with_original_parts
 from node.model.conditions import check_read
 from node.model.listings import Listing, VersionListing
-from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, Reading
+from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, ObjectReader
 from node.model.versions import is_version
 from node.objects.reader import resolve_range
 from node.objects.use_cases.parts import Parts
@@ -31,7 +31,7 @@ class Reads:
         found = await self._parts.reader.find(bucket, key, version, inline=False, deadline=deadline)
         assert found.record is not None
         check_read(found.record, conditions)
-        return whole(found.record)
+        return with_original_parts(found.record)
 
     async def get(
         self,
@@ -44,7 +44,7 @@ class Reads:
         customer_key: bytes = b"",
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
-    ) -> Reading:
+    ) -> ObjectReader:
         found = await self._parts.reader.find(bucket, key, version, inline=True, deadline=deadline)
         record = found.record
         assert record is not None
@@ -52,7 +52,7 @@ class Reads:
             check_read(record, conditions)
         start, end = 0, record.size
         if byte_range is not None or part_number is not None:
-            start, end = resolve_range(whole(record), byte_range, part_number)
+            start, end = resolve_range(with_original_parts(record), byte_range, part_number)
         return await self._parts.reader.open(found, start, end, customer_key, deadline=deadline)
 
     async def version(
@@ -67,9 +67,9 @@ class Reads:
             located = await self._parts.lookup.locate(
                 home.view, home.catalog_key, home.former, deadline=deadline
             )
-            return whole(located.record) if is_version(located.record) else None
+            return with_original_parts(located.record) if is_version(located.record) else None
         found = await self._parts.versions.find(home, version, inline=False, deadline=deadline)
-        return None if found is None or found.record is None else whole(found.record)
+        return None if found is None or found.record is None else with_original_parts(found.record)
 
     async def list_objects(
         self,

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from node.errors import Unavailable
-from node.model.changes import changes_of
 from node.model.notifications import Event
 from node.model.replication import LATE, State, states
+from node.model.replication_changes import changes_of
 from node.model.versions import age_of, public_id
 from node.objects.use_cases.parts import Parts
 from node.protocol.record import Record

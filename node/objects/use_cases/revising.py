@@ -8,10 +8,10 @@ from node.buckets.registry import write_renewed
 from node.errors import LockContended
 from node.limits import COMMIT_ATTEMPTS
 from node.model.buckets import BucketInfo
-from node.model.changes import changed, differences
-from node.model.conditions import Overtaken, unchanged
-from node.model.objects import Aspect
+from node.model.conditions import ConcurrentWrite, unchanged
+from node.model.objects import Subresource
 from node.model.protection import Protection
+from node.model.replication_changes import differences, mark_changed
 from node.model.versions import public_id
 from node.objects.same_data import Shards
 from node.objects.use_cases.parts import Parts
@@ -49,7 +49,7 @@ class Revisions:
         bucket: str,
         key: str,
         change: Callable[[Record], Record],
-        aspects: Collection[Aspect],
+        aspects: Collection[Subresource],
         version: str,
         deadline: float,
     ) -> Record:
@@ -63,7 +63,7 @@ class Revisions:
 
         def replicated(there: Record) -> Record:
             new = change(there)
-            return changed(new, differences(there, new) | set(aspects), info.settings)
+            return mark_changed(new, differences(there, new) | set(aspects), info.settings)
 
         record = await self.revise_found(bucket, key, find, replicated, deadline=deadline)
         await self._queue.enqueue(bucket, key, record)
@@ -95,7 +95,7 @@ class Revisions:
                 continue
             try:
                 return await self._revised(info, name, found, change, staged, deadline)
-            except Overtaken:
+            except ConcurrentWrite:
                 continue
         raise LockContended("the key is written by others too fast")
 
@@ -142,7 +142,7 @@ class Revisions:
         key: str,
         change: Callable[[Protection], Protection],
         *,
-        aspect: Aspect,
+        aspect: Subresource,
         version: str = "",
         deadline: float,
     ) -> Protection:

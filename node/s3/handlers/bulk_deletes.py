@@ -5,8 +5,8 @@ from __future__ import annotations
 from iam.errors import AuthError
 from node.errors import ClientError, HoldfastError, NoSuchKey, PreconditionFailed
 from node.model import names
-from node.model.notifications import removal
-from node.model.objects import Conditions, Deletion, Gone
+from node.model.notifications import removal_event
+from node.model.objects import Conditions, DeleteResult, Deletion
 from node.model.versions import shown_id
 from node.protocol.record import Kind, Record
 from node.s3 import errors
@@ -22,7 +22,7 @@ async def delete_many(request: Request) -> Reply:
     """The answer names the keys in the order of the request."""
     quiet, entries = documents.delete_entries(request.document)
     await request.store.head_bucket(request.bucket, deadline=request.deadline)
-    outcomes: dict[int, Gone | AuthError] = {}
+    outcomes: dict[int, DeleteResult | AuthError] = {}
     allowed: dict[int, Deletion] = {}
     for number, entry in enumerate(entries):
         try:
@@ -34,7 +34,7 @@ async def delete_many(request: Request) -> Reply:
     )
     outcomes |= zip(allowed, gone, strict=True)
     told = {
-        number: (entries[number].key, removal(record, entries[number].version_id), record)
+        number: (entries[number].key, removal_event(record, entries[number].version_id), record)
         for number, record in outcomes.items()
         if isinstance(record, Record)
     }
@@ -59,7 +59,7 @@ async def _allowed(request: Request, entry: documents.DeleteEntry) -> Deletion:
     )
 
 
-def _said(entry: documents.DeleteEntry, outcome: Gone | AuthError, quiet: bool) -> str:
+def _said(entry: documents.DeleteEntry, outcome: DeleteResult | AuthError, quiet: bool) -> str:
     """An entry's element of the answer; "" where the client wants to hear of errors alone."""
     name = f"<Key>{escape(entry.key)}</Key>"
     if entry.version_id:

@@ -13,7 +13,7 @@ from xml.etree.ElementTree import Element
 from node import limits
 from node.buckets import access_log
 from node.buckets.access_log import PartitionDateSource, Target
-from node.config.levels import COLD
+from node.config.feature_levels import COLD
 from node.errors import CodedError, NoSuchBucket
 from node.model import lifecycle_rules, notifications, replication
 from node.model.encryption import DEFAULT_ENCRYPTION, Method, key_name
@@ -226,7 +226,7 @@ LIFECYCLE = Configuration(
         "NoncurrentVersionExpiration": "NoncurrentDays? NewerNoncurrentVersions?",
         "AbortIncompleteMultipartUpload": "DaysAfterInitiation?",
     },
-    check=lifecycle_rules.checked,
+    check=lifecycle_rules.parse_rules,
     missing=("NoSuchLifecycleConfiguration", "The lifecycle configuration does not exist"),
 )
 
@@ -250,7 +250,7 @@ async def put_lifecycle(request: Request) -> Reply:
         raise CodedError(
             "InvalidArgument", f"{_MINIMUM} is one of {', '.join(_MINIMA)}", ArgumentName=_MINIMUM
         )
-    rules = lifecycle_rules.checked(
+    rules = lifecycle_rules.parse_rules(
         grammar.read(request.document, LIFECYCLE.root, LIFECYCLE.grammar)
     )
     for name in {each.storage_class for rule in rules if rule for each in rule.transitions}:
@@ -374,7 +374,7 @@ NOTIFICATION = Configuration(
         "S3Key": "FilterRule*",
         "FilterRule": "Name? Value?",
     },
-    check=notifications.checked,
+    check=notifications.parse_rules,
     at_once=True,
 )
 
@@ -382,7 +382,7 @@ NOTIFICATION = Configuration(
 async def put_notification(request: Request) -> Reply:
     """Its queues must be webhooks that this server has."""
     document = grammar.read(request.document, NOTIFICATION.root, NOTIFICATION.grammar)
-    for rule in notifications.checked(document):
+    for rule in notifications.parse_rules(document):
         rule.check_filter()
         if rule.target not in request.services.webhooks:
             raise CodedError(
@@ -463,7 +463,7 @@ REPLICATION = Configuration(
         "EventThreshold": "Minutes?",
         "DeleteMarkerReplication": "Status?",
     },
-    check=replication.checked,
+    check=replication.parse_rules,
     fits=_check_versioning,
     at_once=True,
     missing=(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from node import limits
 from node.errors import CodedError, NoSuchBucket
 from node.model.inventory_manifest import data_key
-from node.model.inventory_rules import Inventory, checked, documents_of, keep
+from node.model.inventory_rules import Inventory, documents_of, parse_configuration, store_documents
 from node.s3.messages import codec, grammar
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION
 from node.s3.shapes import Reply, Request, xml_reply
@@ -65,14 +65,14 @@ def _after(token: str) -> str:
 async def put(request: Request) -> Reply:
     """The destination belongs to the same owner, and the caller may write there himself, as with access logs."""
     document = grammar.read(request.document, ROOT, GRAMMAR)
-    inventory = checked(document)
+    inventory = parse_configuration(document)
     if inventory.inventory_id != request.query.get("id"):
         raise CodedError("IdMismatch", "Document ID does not match the specified configuration ID.")
     await _check_destination(request, inventory)
     text = grammar.text_of(document)
 
     def change(settings: dict[str, str]) -> None:
-        keep(settings, documents_of(settings) | {inventory.inventory_id: text})
+        store_documents(settings, documents_of(settings) | {inventory.inventory_id: text})
 
     await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
     return Reply()
@@ -99,7 +99,7 @@ async def delete(request: Request) -> Reply:
         documents = documents_of(settings)
         if documents.pop(request.query.get("id", ""), None) is None:
             raise _missing()
-        keep(settings, documents)
+        store_documents(settings, documents)
 
     await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
     return Reply(status=204)

@@ -7,7 +7,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from node.errors import CodedError
-from node.model.objects import Aspect
+from node.model.objects import Subresource
 from node.model.protection import (
     OBJECT_LOCK,
     UNPROTECTED,
@@ -15,7 +15,7 @@ from node.model.protection import (
     Mode,
     Protection,
     default_retention,
-    written_with,
+    protection_annotations,
 )
 from node.model.versions import ENABLED, VERSIONING
 from node.s3.handlers.steps.records import described
@@ -140,7 +140,7 @@ async def put_retention(request: Request) -> Reply:
     await _protect(
         request,
         lambda there: there.retained(mode, until_ns, now_ns, bypass=bypass),
-        Aspect.RETENTION,
+        Subresource.RETENTION,
     )
     return Reply()
 
@@ -162,7 +162,7 @@ async def put_legal_hold(request: Request) -> Reply:
         raise malformed("The Status of a LegalHold is ON or OFF")
     await _check_bucket(request)
     await _protect(
-        request, lambda there: replace(there, legal_hold=status == "ON"), Aspect.LEGAL_HOLD
+        request, lambda there: replace(there, legal_hold=status == "ON"), Subresource.LEGAL_HOLD
     )
     return Reply()
 
@@ -176,7 +176,7 @@ async def _read(request: Request) -> Protection:
 
 
 async def _protect(
-    request: Request, change: Callable[[Protection], Protection], aspect: Aspect
+    request: Request, change: Callable[[Protection], Protection], aspect: Subresource
 ) -> None:
     version = version_asked(request.query.get("versionId"))
     await request.store.protect(
@@ -235,7 +235,7 @@ async def of_new_object(request: Request) -> dict[str, str]:
             raise CodedError("InvalidArgument", "Legal Hold must be either of 'ON' or 'OFF'")
         await request.allow("s3:PutObjectLegalHold", request.bucket, request.key)
         protection = replace(protection, legal_hold=hold == "ON")
-    return written_with(protection)
+    return protection_annotations(protection)
 
 
 def _mode(text: str) -> Mode:

@@ -20,7 +20,7 @@ _MAKING = ("iam:CreateRole", "iam:PutRolePolicy")
 async def put(request: Request) -> Reply:
     """Its destinations must be at endpoints that this server has."""
     document = grammar.read(request.document, REPLICATION.root, REPLICATION.grammar)
-    rules = replication.checked(document)
+    rules = replication.parse_rules(document)
     for rule in rules:
         target = rule.destination.partition("/")[0]
         if target not in request.services.replication_targets:

@@ -59,7 +59,7 @@ async def rewrite(request: Request, source: Record, version: str) -> Record:
     bucket, key = request.bucket, request.key
     given = await new_object(request)
     headers = given.headers
-    if CLASS_HEADER in source.headers and cold.place_of(source) is None:
+    if CLASS_HEADER in source.headers and cold.location_of(source) is None:
         headers = {**headers, CLASS_HEADER: source.headers[CLASS_HEADER]}
     # The stored ACL is kept even while ACLs are disabled, because enabling them brings it back into force.
     system = {name: value for name, value in given.system.items() if name != ACL}
@@ -93,7 +93,7 @@ async def rewrite(request: Request, source: Record, version: str) -> Record:
 
 def check_storage_class(source: Record) -> None:
     """Raises StorageClassNotKept for an object that a lifecycle rule has transitioned: no write can keep its class."""
-    if cold.place_of(source) is not None:
+    if cold.location_of(source) is not None:
         raise CodedError(
             "StorageClassNotKept",
             f"The object is in the storage class {cold.storage_class(source)}. "

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from node.errors import HoldfastError
-from node.model.notifications import Origin, removal
+from node.model.notifications import RequestOrigin, removal_event
 from node.protocol.record import Record
 from node.s3.shapes import Request
 
@@ -17,9 +17,9 @@ async def announce(request: Request, event: str, record: Record, key: str = "") 
     )
 
 
-def _origin(request: Request) -> Origin:
+def _origin(request: Request) -> RequestOrigin:
     assert request.caller is not None
-    return Origin(
+    return RequestOrigin(
         principal=request.caller.name,
         address=request.client_ip,
         request_id=request.request_id,
@@ -39,4 +39,4 @@ async def announce_removal(
 ) -> None:
     """`gone`: as ObjectStore.delete gave it."""
     if gone is not None:  # else nothing was there
-        await announce(request, removal(gone, version), gone, key)
+        await announce(request, removal_event(gone, version), gone, key)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node.errors import CodedError
-from node.model.replication import REPLICA_HEADER, arriving, parsed_replica
+from node.model.replication import REPLICA_HEADER, parse_replica, replica_annotations
 from node.model.versions import ENABLED, VERSIONING
 from node.s3.shapes import Request
 
@@ -13,7 +13,7 @@ async def of_replica(request: Request, action: str) -> dict[str, str]:
     text = request.headers.get(REPLICA_HEADER)
     if text is None:
         return {}
-    replica = parsed_replica(text)
+    replica = parse_replica(text)
     replica.check(request.services.clock.now())
     await request.allow(action, request.bucket, request.key)
     info = await request.info()
@@ -21,4 +21,4 @@ async def of_replica(request: Request, action: str) -> dict[str, str]:
         info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if info.settings.get(VERSIONING) != ENABLED:
         raise CodedError("InvalidRequest", "Destination bucket must have versioning enabled.")
-    return arriving(replica)
+    return replica_annotations(replica)

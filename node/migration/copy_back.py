@@ -9,18 +9,18 @@ from node.errors import ClientError, CodedError
 from node.limits import MIGRATION_DEADLINE_S
 from node.migration import comparison
 from node.migration.cleanup import drop_marker
-from node.migration.existence import source_has
 from node.migration.importer import origin_of, returned
 from node.migration.job import Job
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionState, marks_of
 from node.migration.outcome import Outcome
 from node.migration.source import Source
+from node.migration.source_existence import source_has
 from node.migration.source_versions import SourceVersion
 from node.model.encryption import KEY_ID, METHOD, Method
 from node.model.grants import ACL
-from node.model.objects import Aspect
-from node.model.protection import Protection, at_birth
+from node.model.objects import Subresource
+from node.model.protection import Protection, initial_protection
 from node.model.versions import public_id
 from node.objects.service import Objects
 from node.protocol.record import CLASS_HEADER, Kind, Record
@@ -37,7 +37,7 @@ _OWN_KEY = "holdfast"  # the master key of objects that name none: the source us
 _REFUSALS = (ClientError, Refused)
 
 
-class WayBack:
+class CopyBack:
     def __init__(
         self, objects: Objects, job_store: JobStore, write_back: WriteBack, clock: Clock
     ) -> None:
@@ -184,13 +184,15 @@ class WayBack:
             raise CodedError("InvalidRequest", f"the source did not keep its {', '.join(dropped)}")
         return bool(aspects)
 
-    def _aspects(self, described: Record, record: Record, ours: Protection) -> list[Aspect]:
-        theirs = at_birth(described)
+    def _aspects(self, described: Record, record: Record, ours: Protection) -> list[Subresource]:
+        theirs = initial_protection(described)
         retention = replace(theirs, legal_hold=ours.legal_hold)
         differs = {
-            Aspect.TAGS: described.tags != record.tags,
-            Aspect.RETENTION: not comparison.same_protection(retention, ours, self._clock.now()),
-            Aspect.LEGAL_HOLD: bool(theirs.legal_hold) != bool(ours.legal_hold),
+            Subresource.TAGS: described.tags != record.tags,
+            Subresource.RETENTION: not comparison.same_protection(
+                retention, ours, self._clock.now()
+            ),
+            Subresource.LEGAL_HOLD: bool(theirs.legal_hold) != bool(ours.legal_hold),
         }
         return [aspect for aspect, is_different in differs.items() if is_different]
 

@@ -12,7 +12,7 @@ from iam.errors import AuthError, NodesTooOld
 from node.admin_api import models
 from node.admin_api.models.migrations import MigrationLoss, MigrationTask, MigrationTotals
 from node.buckets.documents import DocumentConflict
-from node.config.levels import MIGRATIONS, RECHECKS
+from node.config.feature_levels import MIGRATIONS, RECHECKS
 from node.errors import (
     BucketAlreadyExists,
     ClientError,
@@ -26,10 +26,16 @@ from node.http.asgi import Scope
 from node.identity.callers import Caller
 from node.limits import MIB
 from node.migration import job as jobs
+from node.migration.bucket_settings import (
+    SettingsDraft,
+    differences,
+    draft_settings,
+    is_minio,
+    is_versioned,
+)
 from node.migration.copier import CreateKey
 from node.migration.job import ATTRIBUTES, COMPARISONS, MIGRATION, Job, Report, Task
 from node.migration.job_store import JobStore
-from node.migration.settings import Drafted, differences, drafted, is_minio, is_versioned
 from node.migration.source import Source, Sources
 from node.migration.source_listing import document
 from node.model.names import check_bucket_name
@@ -48,7 +54,7 @@ _with = msgspec.structs.replace
 @dataclass(frozen=True, slots=True)
 class _Plan:
     source: Source
-    drafted: Drafted
+    drafted: SettingsDraft
     of_minio: bool
 
 
@@ -134,7 +140,7 @@ class Migrations:
         versioned = await is_versioned(self._sources.named(target, names[0]))
         source = self._sources.named(target, names[0], versioned=versioned)
         of_minio = await is_minio(source)
-        found = await drafted(
+        found = await draft_settings(
             source, self._services, scope, caller, names, of_minio=of_minio, deadline=deadline
         )
         return _Plan(source, found, of_minio)
@@ -252,7 +258,7 @@ class Migrations:
                 now = _with(now, versioned=now.versioned or has_versions, of_minio=plan.of_minio)
             if work is Task.REPAIR:
                 now = _with(now, prefix=wanted.prefix)
-            return jobs.asked(now, work)
+            return jobs.queue_task(now, work)
 
         return await self._change(bucket, request, deadline)
 
@@ -325,7 +331,9 @@ class Migrations:
 
     def _unproven(self, job: Job) -> str:
         """Ending a recheck changes nothing for clients, so it needs no proof."""
-        return "" if job.recheck else jobs.clean(job, complete=not self._below(RECHECKS))
+        return (
+            "" if job.recheck else jobs.unverified_reason(job, complete=not self._below(RECHECKS))
+        )
 
     def _shown(self, job: Job) -> models.Migration:
         return _view(job, self._unproven(job))

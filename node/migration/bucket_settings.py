@@ -32,7 +32,7 @@ from node.s3.inside import Inside
 from node.s3.shapes import Services
 
 # SeaweedFS answers a subresource that it does not know with a page of the bucket's listing.
-_ANSWER_BYTES = 8 * MIB
+_RESPONSE_BYTES = 8 * MIB
 _LISTING = "ListBucketResult"
 # How servers say that a setting is absent, or that they do not have the feature.
 _ABSENT_STATUSES = (204, 404, 405, 501)
@@ -40,7 +40,7 @@ _ABSENT_CODES = ("NotImplemented", "InvalidRequest", "InvalidArgument")
 
 
 @dataclass(frozen=True, slots=True)
-class Drafted:
+class SettingsDraft:
     """The settings of the future bucket, the titles of those carried over, and what is lost."""
 
     settings: dict[str, str]
@@ -53,7 +53,7 @@ class Drafted:
         return self.settings.get(DEFAULT_ENCRYPTION, "").partition(" ")[2]
 
 
-async def drafted(
+async def draft_settings(
     source: Source,
     services: Services,
     scope: Scope,
@@ -62,13 +62,13 @@ async def drafted(
     *,
     of_minio: bool,
     deadline: float,
-) -> Drafted:
+) -> SettingsDraft:
     """`names` are those of the bucket at the source and here.
 
     Raises TargetFailed if the source is unreachable, and AuthError if the caller may not apply a setting here.
     """
     name_there, bucket = names
-    answers = await asyncio.gather(*(_ask(source, setting) for setting in SETTINGS))
+    answers = await asyncio.gather(*(_get_setting(source, setting) for setting in SETTINGS))
     draft = Draft(services.store)
     store = cast(ObjectStore, draft)
     doors = Inside(replace(services, store=store, access=Access(store, services.identity)))
@@ -104,12 +104,12 @@ async def drafted(
             carried.append("quota")
     except ClientError as error:
         losses.append(Loss(foreign.QUOTA, "quota", str(error)))
-    return Drafted(settings, tuple(carried), tuple(losses))
+    return SettingsDraft(settings, tuple(carried), tuple(losses))
 
 
 async def is_versioned(source: Source) -> bool:
     """Returns whether versioning is or was enabled. Raises CodedError if the keys or the bucket are wrong."""
-    answer = await _ask(source, foreign.VERSIONING)
+    answer = await _get_setting(source, foreign.VERSIONING)
     if answer.status in (401, 403, 404):
         raise CodedError("SourceRefuses", f"{source.name} {refusal(answer)}")
     try:
@@ -124,8 +124,8 @@ async def is_minio(source: Source) -> bool:
     return answer.headers.get("server") == "MinIO" or "x-minio-error-code" in answer.headers
 
 
-async def _ask(source: Source, setting: Setting) -> Answer:
-    return await source.bucket.ask("GET", "", ((setting.query, ""),), max_bytes=_ANSWER_BYTES)
+async def _get_setting(source: Source, setting: Setting) -> Answer:
+    return await source.bucket.ask("GET", "", ((setting.query, ""),), max_bytes=_RESPONSE_BYTES)
 
 
 def _body(answer: Answer) -> bytes:
@@ -173,7 +173,7 @@ async def _quota(source: Source) -> str:
 
 
 # ---- comparing -----------------------------------------------------------------------------------------
-def differences(wanted: Drafted, here: Mapping[str, str]) -> list[Loss]:
+def differences(wanted: SettingsDraft, here: Mapping[str, str]) -> list[Loss]:
     """Returns the settings in which the bucket here differs from the source, including those that are lost."""
     found = list(wanted.losses)
     lost = {loss.name for loss in found}

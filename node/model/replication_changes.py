@@ -10,8 +10,8 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from node.model.grants import ACL
-from node.model.objects import Aspect
-from node.model.replication import REPLICATION, State, marked, rules_of, states
+from node.model.objects import Subresource
+from node.model.replication import REPLICATION, State, rules_of, states, with_states
 from node.protocol import record as records
 from node.protocol.record import Record
 
@@ -19,7 +19,7 @@ _CHANGES = "changes"  # among a record's annotations
 
 
 @dataclass(frozen=True, slots=True)
-class Changes:
+class PendingChanges:
     """`aspects`: what changed since all destinations were alike. `behind`: those that have the version without it."""
 
     count: int = 0
@@ -30,23 +30,25 @@ class Changes:
         return f"{self.count} {','.join(sorted(self.aspects))} {','.join(sorted(self.behind))}"
 
 
-def changes_of(record: Record) -> Changes:
+def changes_of(record: Record) -> PendingChanges:
     text = record.system.get(_CHANGES)
     if not text:
-        return Changes()
+        return PendingChanges()
     count, aspects, behind = text.split(" ")
-    return Changes(
+    return PendingChanges(
         int(count), frozenset(aspects.split(",")), frozenset(filter(None, behind.split(",")))
     )
 
 
-def differences(before: Record, after: Record) -> set[Aspect]:
+def differences(before: Record, after: Record) -> set[Subresource]:
     """What of the two descriptions of one version is replicated."""
-    found = {Aspect.TAGS} if before.tags != after.tags else set()
-    return found | ({Aspect.ACL} if before.system.get(ACL) != after.system.get(ACL) else set())
+    found = {Subresource.TAGS} if before.tags != after.tags else set()
+    return found | ({Subresource.ACL} if before.system.get(ACL) != after.system.get(ACL) else set())
 
 
-def changed(record: Record, aspects: Collection[Aspect], settings: Mapping[str, str]) -> Record:
+def mark_changed(
+    record: Record, aspects: Collection[Subresource], settings: Mapping[str, str]
+) -> Record:
     """As it is committed after a client's change: pending wherever it has arrived and the bucket still sends it."""
     if not aspects or REPLICATION not in settings:
         return record
@@ -57,30 +59,30 @@ def changed(record: Record, aspects: Collection[Aspect], settings: Mapping[str, 
     if not (behind or waits):
         return record
     known = changes_of(record)
-    now = Changes(
+    now = PendingChanges(
         known.count + 1,
         frozenset(aspects) | (known.aspects if waits else frozenset()),
         known.behind | behind,
     )
-    return marked(_noted(record, now), dict.fromkeys(behind, State.PENDING))
+    return with_states(_with_changes(record, now), dict.fromkeys(behind, State.PENDING))
 
 
-def lacking(record: Record, destination: str, aspects: Collection[str]) -> Record:
+def mark_behind(record: Record, destination: str, aspects: Collection[str]) -> Record:
     """The destination has the version, and waits for this of it."""
     known = changes_of(record)
     there = known.behind | {destination}
-    return _noted(record, Changes(known.count, known.aspects | set(aspects), there))
+    return _with_changes(record, PendingChanges(known.count, known.aspects | set(aspects), there))
 
 
-def told(record: Record, destination: str, count: int) -> Record:
+def mark_delivered(record: Record, destination: str, count: int) -> Record:
     """The destination has the version as it was after so many changes."""
     known = changes_of(record)
     if known.count == count:
         if destination in known.behind:
             behind = known.behind - {destination}
-            record = _noted(record, Changes(count, known.aspects, behind))
-        return marked(record, {destination: State.COMPLETED})
-    return lacking(record, destination, ())
+            record = _with_changes(record, PendingChanges(count, known.aspects, behind))
+        return with_states(record, {destination: State.COMPLETED})
+    return mark_behind(record, destination, ())
 
 
 def is_unreplicated(record: Record, settings: Mapping[str, str]) -> bool:
@@ -92,5 +94,5 @@ def is_unreplicated(record: Record, settings: Mapping[str, str]) -> bool:
     return any(rule.destination in lacks for rule in rules_of(settings[REPLICATION]))
 
 
-def _noted(record: Record, changes: Changes) -> Record:
+def _with_changes(record: Record, changes: PendingChanges) -> Record:
     return records.replace(record, system={**record.system, _CHANGES: str(changes)})

@@ -22,7 +22,7 @@ import msgspec
 from node.buckets.documents import Documents
 from node.buckets.listing import Lister
 from node.buckets.pace import Throttle
-from node.config.levels import COLD
+from node.config.feature_levels import COLD
 from node.errors import (
     CodedError,
     DataCorrupt,
@@ -33,11 +33,11 @@ from node.errors import (
     TargetDown,
     TargetFailed,
 )
-from node.limits import COLD_GRACE_S, GIB, LIFECYCLE_AT_ONCE, LOOK_AFTER_FAILURE_S
+from node.limits import COLD_GRACE_S, GIB, JOB_RETRY_INTERVAL_S, LIFECYCLE_CONCURRENCY
 from node.model import cold
-from node.model.cold import Place
-from node.model.objects import Reading
-from node.object_jobs.cold_transfer import ColdTransfer, Missing, Open, digests_of
+from node.model.cold import ColdLocation
+from node.model.objects import ObjectReader
+from node.object_jobs.cold_transfer import ColdObjectMissing, ColdTransfer, Open, digests_of
 from node.objects.service import Objects
 from node.observe.log import Log
 from node.protocol.record import Kind, Record
@@ -45,18 +45,18 @@ from node.quorum.sets import SYSTEM_BUCKET, Cluster
 from node.remote_s3.client import Endpoints, Refused
 from node.runtime.ports import Rng
 
-COLD_MOST_BYTES = 5 * GIB  # larger objects stay: no endpoint takes more in one piece
+MAX_COLD_BYTES = 5 * GIB  # larger objects stay: no endpoint takes more in one piece
 COLD_DEADLINE_S = 30.0  # of one document or one record
-COLD_LOOK_S = 300.0  # how often a node looks whether it is time to go through what lies there
-COLD_TURN_S = 40.0
+COLD_INTERVAL_S = 300.0  # how often a node looks whether it is time to go through what lies there
+COLD_RUN_S = 40.0
 COLD_REFUSALS = 8  # consecutive objects that a target refuses before transitions to it pause
 
-_THERE, _SWEEP = "cold/there/", "cold/sweep"
+_OBJECTS, _SWEEP = "cold/there/", "cold/sweep"
 _PAGE = 500
-_RECOUNT_REST = 10  # an extra sweep waits this many times as long as the last one took
+_RECOUNT_DELAY_FACTOR = 10  # an extra sweep waits this many times as long as the last one took
 
 
-class _There(msgspec.Struct, frozen=True):
+class _ColdObject(msgspec.Struct, frozen=True):
     """An object there, and the version that it was made for."""
 
     bucket: str
@@ -150,39 +150,41 @@ class ColdStorage:
         if self._clock.monotonic() < failures.pause_until:
             raise TargetDown(failures.reason)
         record = await self._objects.version(bucket, key, version, deadline=self._deadline())
-        if record is None or not _may_leave(record):
+        if record is None or not _can_transition(record):
             return False
         name, begun_s = f"holdfast/{self._rng.bytes(16).hex()}", self._clock.now()
-        there = _There(bucket, key, version, target, record.size, begun_s)
+        there = _ColdObject(bucket, key, version, target, record.size, begun_s)
         open_local = self._local(there, record)
         digests = await digests_of(open_local)
         parts = tuple(msgspec.structs.replace(part, data_id=b"") for part in record.parts)
-        place = Place(target, name, digests.sums, parts)
-        await self._write(_THERE + name, there)
+        place = ColdLocation(target, name, digests.sums, parts)
+        await self._write(_OBJECTS + name, there)
         try:
             await self._transfer.upload(open_local, record, place, digests)
         except (TargetFailed, CodedError) as error:
             failures.count, failures.reason = failures.count + 1, f"{target} {error}"
             # One object that the target refuses must not hold up the others.
             if failures.count >= COLD_REFUSALS or not isinstance(error, Refused | CodedError):
-                failures.pause_until = self._clock.monotonic() + min(COLD_LOOK_S, self._day_s / 50)
+                failures.pause_until = self._clock.monotonic() + min(
+                    COLD_INTERVAL_S, self._day_s / 50
+                )
             raise TargetFailed(failures.reason) from None
         failures.count = 0
 
         def leave(now: Record) -> Record:
             if _data_of(now) != _data_of(record) or self._clock.now() > begun_s + COLD_GRACE_S / 2:
                 raise PreconditionFailed()  # written again meanwhile, or soon taken for left over
-            return cold.moved(now, storage_class, place)
+            return cold.transitioned(now, storage_class, place)
 
         await self._objects.cold.reword(bucket, key, version, leave, deadline=self._deadline())
         self._has_moved = True
-        self._looks_at = min(self._looks_at, self._clock.monotonic() + LOOK_AFTER_FAILURE_S)
+        self._looks_at = min(self._looks_at, self._clock.monotonic() + JOB_RETRY_INTERVAL_S)
         return True
 
-    def _local(self, there: _There, record: Record) -> Open:
+    def _local(self, there: _ColdObject, record: Record) -> Open:
         """Returns a function that opens the local data of `record`, or raises PreconditionFailed if it is gone."""
 
-        async def open_local() -> Reading:
+        async def open_local() -> ObjectReader:
             reading = await self._objects.cold.stored(
                 there.bucket, there.key, there.version, deadline=self._deadline()
             )
@@ -199,14 +201,14 @@ class ColdStorage:
         now = self._clock.monotonic()
         if now < self._looks_at or not self._cluster.is_in_charge():
             return
-        self._looks_at = now + min(COLD_LOOK_S, self._day_s / 20)
+        self._looks_at = now + min(COLD_INTERVAL_S, self._day_s / 20)
         problem = await self._check_targets()
         try:
-            await self._sweep(self._clock.monotonic() + COLD_TURN_S)
+            await self._sweep(self._clock.monotonic() + COLD_RUN_S)
         except HoldfastError as error:
             problem = problem or str(error)
         if problem:
-            self._looks_at = min(self._looks_at, now + LOOK_AFTER_FAILURE_S)
+            self._looks_at = min(self._looks_at, now + JOB_RETRY_INTERVAL_S)
         problem = problem or self._sweep_problem
         if problem and problem != self.status.problem:
             self._log.warning("data at other endpoints waits", reason=problem)
@@ -244,7 +246,7 @@ class ColdStorage:
                 await self._end_sweep(_Sweep(today, "", 0, 0, sweep.objects, sweep.size_bytes))
                 return
             kept = await self._pace.each(
-                names, self._look_at, at_once=LIFECYCLE_AT_ONCE, until=math.inf
+                names, self._look_at, at_once=LIFECYCLE_CONCURRENCY, until=math.inf
             )
             sweep = msgspec.structs.replace(
                 sweep,
@@ -259,7 +261,7 @@ class ColdStorage:
         await self._write(_SWEEP, sweep)
         self.status.objects, self.status.size_bytes = sweep.told_objects, sweep.told_bytes
         now = self._clock.monotonic()
-        self._recounts_at = now + _RECOUNT_REST * (now - (self._sweep_began or now))
+        self._recounts_at = now + _RECOUNT_DELAY_FACTOR * (now - (self._sweep_began or now))
         self._retries_at = max(self._recounts_at, now + self._day_s / 24)
 
     async def _look_at(self, name: str) -> int:
@@ -267,13 +269,13 @@ class ColdStorage:
         document = await self._documents.read(name, deadline=self._deadline())
         if document is None:
             return 0
-        there = msgspec.json.decode(document.data, type=_There)
-        remote_name, size = name.removeprefix(_THERE), 0
+        there = msgspec.json.decode(document.data, type=_ColdObject)
+        remote_name, size = name.removeprefix(_OBJECTS), 0
         try:
             record = await self._objects.version(
                 there.bucket, there.key, there.version, deadline=self._deadline()
             )
-            place = None if record is None else cold.place_of(record)
+            place = None if record is None else cold.location_of(record)
             if record is not None and place is not None and place.name == remote_name:
                 size = there.size
                 await self._tend_restored_copy(there, place, record)
@@ -287,14 +289,14 @@ class ColdStorage:
             self._sweep_problem = f"{there.bucket}/{there.key} at {there.target}: {error}"
         return size
 
-    async def _write_anew(self, there: _There, name: str) -> None:
+    async def _write_anew(self, there: _ColdObject, name: str) -> None:
         """Drives that are dark may have a record that names it, and would be believed when they return.
 
         What is written after that one ends it, as it does with any write that nobody knows the outcome of.
         """
 
         def same(now: Record) -> Record:
-            place = cold.place_of(now)
+            place = cold.location_of(now)
             if place is not None and place.name == name:
                 raise PreconditionFailed()
             return now
@@ -312,19 +314,21 @@ class ColdStorage:
             if error.code != "NoSuchKey":
                 raise
 
-    async def _tend_restored_copy(self, there: _There, place: Place, record: Record) -> None:
+    async def _tend_restored_copy(
+        self, there: _ColdObject, place: ColdLocation, record: Record
+    ) -> None:
         """Deletes a restored copy that has expired, and completes a restore that was interrupted."""
-        until_s, name = cold.wanted_until(record), (there.bucket, there.key, there.version)
+        until_s, name = cold.restore_expiry(record), (there.bucket, there.key, there.version)
         if until_s is None:
             return
 
         def expire(now: Record) -> Record:
             # The version may have been overwritten, or restored again, while the target was read.
-            if cold.place_of(now) != place or cold.wanted_until(now) != until_s:
+            if cold.location_of(now) != place or cold.restore_expiry(now) != until_s:
                 raise PreconditionFailed()
             if now.parts and _data_of(now) != _data_of(record):
                 raise PreconditionFailed()
-            return cold.let_go(now)
+            return cold.without_restore(now)
 
         with suppress(PreconditionFailed, NoSuchVersion, NoSuchBucket):  # it changed since
             if until_s > self._clock.now():
@@ -334,11 +338,11 @@ class ColdStorage:
                 await self._ensure_intact(there, place, record)
             await self._objects.cold.reword(*name, expire, deadline=self._deadline())
 
-    async def _ensure_intact(self, there: _There, place: Place, record: Record) -> None:
+    async def _ensure_intact(self, there: _ColdObject, place: ColdLocation, record: Record) -> None:
         """Verifies the object at the target. If it is damaged or missing, uploads the restored copy in its place."""
         try:
             await self._transfer.verify(record, place)
-        except (DataCorrupt, Missing) as error:
+        except (DataCorrupt, ColdObjectMissing) as error:
             self._log.warning(
                 "cold object damaged at its target",
                 bucket=there.bucket,
@@ -360,7 +364,7 @@ class ColdStorage:
     async def _names(self, after: str) -> list[str]:
         entries, _ = await self._lister.entries(
             SYSTEM_BUCKET,
-            prefix=_THERE.encode(),
+            prefix=_OBJECTS.encode(),
             after=after.encode(),
             limit=_PAGE,
             deadline=self._deadline(),
@@ -368,10 +372,10 @@ class ColdStorage:
         return [entry.key.decode() for entry in entries]
 
 
-def _may_leave(record: Record) -> bool:
+def _can_transition(record: Record) -> bool:
     """Small objects travel with their records, which costs less than a request."""
-    is_here = cold.place_of(record) is None and not record.inline
-    return record.kind == Kind.OBJECT and is_here and 0 < record.size <= COLD_MOST_BYTES
+    is_here = cold.location_of(record) is None and not record.inline
+    return record.kind == Kind.OBJECT and is_here and 0 < record.size <= MAX_COLD_BYTES
 
 
 def _data_of(record: Record) -> list[bytes]:

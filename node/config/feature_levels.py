@@ -20,5 +20,7 @@ COPIES = 3  # drives copy inline shards from one record to another themselves
 VAULT = 3  # objects and default encryption with master keys in Vault
 VAULT_CONFIRMS = 4  # no node writes under a key version that Vault has replaced
 SOURCE_NAMES = 4  # migrated versions that keep the source's version id or an ETag that is no MD5
-DIALECT = 4  # policies in MinIO's dialect: format 4 of the stored directory, and bucket policies
+MINIO_POLICIES = (
+    4  # policies in MinIO's dialect: format 4 of the stored directory, and bucket policies
+)
 NEWEST = 4
