@@ -16,7 +16,7 @@ import rocksdict
 
 from node.protocol import epoch as ep
 from node.protocol import record as records
-from node.protocol.drive_ops import Tally
+from node.protocol.drive_ops import UsageCounts
 from node.storage_engine.catalog import rows
 from node.storage_engine.catalog.engine import Engine, options_of
 
@@ -65,9 +65,9 @@ def _rows(
 def _take_in(catalog: Path, bucket: str, sorted_rows: str, count: int) -> None:
     engine = Engine(str(catalog))
     engine._db.ingest_external_file([sorted_rows])
-    tally = rows.TALLY + bucket.encode()
+    tally = rows.USAGE + bucket.encode()
     known = engine.get(tally)
-    before = Tally() if known is None else rows.decode_tally(tally, known)
+    before = UsageCounts() if known is None else rows.decode_usage(tally, known)
     after = records.replace(before, objects=before.objects + count)
     engine.write({tally: rows.encode(tally, after)}, {})
     engine.flush()

@@ -60,7 +60,7 @@ BUCKET_NEWS_S = 4.0  # for every living node to hear of a change: a silent one i
 STRIPE_DATA_BYTES = 1 * MIB  # data bytes a stripe, objects below LARGE_OBJECT_BYTES
 LARGE_STRIPE_DATA_BYTES = 4 * MIB
 INLINE_SHARD_BYTES = 128 * KIB  # shards up to this size live in the catalog, not in a file
-UPLOADS_AT_ONCE = 32  # uploads of clients that hold stripe buffers, for each node
+UPLOAD_CONCURRENCY = 32  # uploads of clients that hold stripe buffers, for each node
 TRANSFER_LIMIT_S = 7 * 86400.0  # an upload or download is bounded by progress, and by this in all
 SYNC_BUDGET_S = 30.0  # checking or syncing a rebuilt shard file
 BUFFER_WAIT_S = 10.0  # for stripe buffers when the node's memory is in use
@@ -126,7 +126,7 @@ PEER_FACTS_QUIET_S = 5.0  # and when nobody has looked for so long and nothing i
 # ---- drives --------------------------------------------------------------------------------------
 DRIVE_QUEUE_CALLS = 8192
 DRIVE_STATE_CHECK_S = 3.0
-DRIVE_SICK_CHECK_S = 1.5  # how often a drive that does not answer is looked at
+DRIVE_UNRESPONSIVE_CHECK_S = 1.5  # how often a drive that does not answer is looked at
 # what a drive may stay behind half of its neighbours before it counts as silent
 LATE_DRIVE_S = 0.25
 DRIVE_MESSAGE_BYTES = 16 * MIB  # the longest message to or from a drive process
@@ -140,14 +140,14 @@ DRIVE_WRITE_BEHIND_BYTES = 4 * MIB  # of a shard file, that may gather before th
 DRIVE_DIRECT_FILE_BYTES = 1 * MIB  # shard files of this size and more go past the page cache,
 DRIVE_BULK_GROUPS = 8  # stripes that a node's drives are given at once; others wait
 DRIVE_OPEN_STAGES = 1024  # shard files being written at once
-DRIVE_SYNC_HERE_S = 0.0005  # a log sync that takes less is not worth another thread
+DRIVE_INLINE_SYNC_MAX_S = 0.0005  # a log sync that takes less is not worth another thread
 DRIVE_LAZY_SYNC_S = 0.5  # flags and queue rows are durable after this at the latest
 DRIVE_STAGE_IDLE_S = 6 * 3600.0  # an unfinished shard file that nobody writes to is dropped
 # from a write's first commit, queued for its lock as well, to the last vote that counts
 ATTEMPT_LIFE_S = 12.0
 # so long a drive remembers what it took and let go; one opened since may have forgotten
 DRIVE_RECALL_S = 20.0
-DRIVE_LET_GO_KEPT = 32_768  # such versions
+DRIVE_SUPERSEDED_KEPT = 32_768  # such versions
 DRIVE_STAGED_KEEP_S = 24 * 3600.0  # a finished one that no record came for
 # a shard file outlives its last record by so much, for readers under way
 DRIVE_UNLINK_AFTER_S = 60.0
@@ -278,7 +278,7 @@ MIN_PASSWORD_CHARACTERS = 8
 FORMING_ASK_S = 3.0  # one question to one drive of one node
 POOLS_STEP_S = 0.5  # how often a node looks whether a change of pools can go on
 CERTIFICATE_LOOK_S = 30.0  # how often a node looks whether its certificate was renewed
-FILES_ANSWER_S = 5.0  # for small files that are read while the node serves
+FILE_READ_TIMEOUT_S = 5.0  # for small files that are read while the node serves
 HANDSHAKE_ASK_S = 1.0
 DRAIN_S = 7.0  # what in-flight requests get at SIGTERM
 LAST_WORDS_S = 0.5  # for unlocks that were just sent, when the node stops

@@ -12,7 +12,7 @@ from node.observe.metrics import Metrics
 from node.rpc.client import Peers
 from node.runtime.ports import Clock
 from node.runtime.tls import Certificates
-from node.runtime.trust import fault_between, own_fault
+from node.runtime.tls_diagnosis import fault_between, own_fault
 
 LOOK_S = 5.0  # how often a node looks whether a certificate keeps it from its peers
 

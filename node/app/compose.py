@@ -33,7 +33,7 @@ from node.cluster.topology import build_topology
 from node.config.settings import Settings
 from node.config.volumes import digest_of
 from node.console.loading import LateConsole
-from node.drives.boot import Finding
+from node.drives.boot import DriveProbe
 from node.drives.format import Format, FormatError
 from node.drives.gate import DriveGate, DriveService, DriveState, LocalDrive
 from node.errors import CannotListen, HoldfastError
@@ -60,14 +60,14 @@ from node.observe.metrics import Metrics
 from node.observe.recent import Ring, TracedRequest
 from node.peer_api.inbound import Inbound, PeerContext
 from node.quorum.epochs import EpochCache
-from node.rpc.auth import ClusterKeys, Roster
-from node.rpc.client import Peers, Trouble
+from node.rpc.auth import ClusterKeys, IncarnationTable
+from node.rpc.client import LinkFailure, Peers
 from node.rpc.link import Identity as LinkIdentity
 from node.rpc.methods import Method
 from node.runtime.drive_client import DriveSettings
-from node.runtime.ports import Pulse
-from node.runtime.shutdown import Ending
-from node.runtime.turns import in_company
+from node.runtime.ports import HeartbeatSender
+from node.runtime.scheduling import aligned_delay
+from node.runtime.shutdown import ShutdownRequest
 from node.s3.app import create_app
 from node.status.facts import Facts
 from node.status.health import snapshot
@@ -109,7 +109,7 @@ class Node:
         machine: Machine | None = None,
         *,
         above: int = 0,
-        ending: Ending | None = None,
+        ending: ShutdownRequest | None = None,
         workplace: Callable[[Sequence[DriveService]], Workplace] | None = None,
         incarnation: int | None = None,
         number: int = 0,
@@ -121,7 +121,7 @@ class Node:
         `incarnation`, `number`: of a process that is such a worker (node.app.worker).
         """
         self.settings = settings
-        self.ending = ending or Ending()
+        self.ending = ending or ShutdownRequest()
         self.machine = machine = machine or of_this_system(settings.tls)
         self.clock = machine.clock
         self.rng = machine.rng
@@ -143,7 +143,7 @@ class Node:
             incarnation=self.incarnation,
             keys=ClusterKeys(secret.value.encode(), previous.value.encode() if previous else None),
         )
-        roster = Roster()
+        roster = IncarnationTable()
         self.memory = divide(settings.memory_limit_bytes, settings.workers)
         self.arena = machine.arena(self.memory.arena_bytes)
         drives = DriveSettings(
@@ -164,7 +164,7 @@ class Node:
         self.epochs = EpochCache()
         self.tell_of_bucket: Callable[[bytes, float], Awaitable[object]] | None = None
         self.tell_of_identities: Callable[[bytes, float], Awaitable[object]] | None = None
-        pulse: Pulse = machine.pulse
+        pulse: HeartbeatSender = machine.pulse
         if workplace is not None:
             self.crew = crew = Crew(self, workplace(services), self.memory.arena_bytes)
             self.epochs = crew.epochs
@@ -496,7 +496,7 @@ class Node:
     async def _may_be_taken(self, path: str) -> bool:
         return await self.cpu.run(self.machine.may_be_taken, path)
 
-    def _on_format(self, cluster: Format, drives: tuple[Finding, ...]) -> None:
+    def _on_format(self, cluster: Format, drives: tuple[DriveProbe, ...]) -> None:
         if self.crew is not None:
             self.crew.shaped(cluster, drives)
         if self.engine is not None:
@@ -530,7 +530,7 @@ class Node:
                 total_bytes = sum(usage.total_bytes for usage in usages)
                 self.membership.publish(CAPACITY, total_bytes // GIB)
                 self.membership.publish(FREE, sum(usage.free_bytes for usage in usages) // GIB)
-            await self.clock.sleep(in_company(self.clock.monotonic(), REVISION_LOOK_S))
+            await self.clock.sleep(aligned_delay(self.clock.monotonic(), REVISION_LOOK_S))
 
     async def _shake_all_hands(self, peers: list[str], deadline: float) -> None:
         """Together and briefly: one that is frozen must not keep news of the others from this node."""
@@ -575,7 +575,7 @@ class Node:
             remedy="delete objects or foreign files, or lower HOLDFAST_DRIVE_RESERVE",
         )
 
-    def _on_trouble(self, peer: str, trouble: Trouble) -> None:
+    def _on_trouble(self, peer: str, trouble: LinkFailure) -> None:
         self.log.warning("no link to a peer", peer=peer, reason=trouble.message)
         if trouble.current >= self.incarnation and not self._failed.done():
             self._failed.set_exception(Superseded(trouble.current))

@@ -36,7 +36,7 @@ from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
 from node.cluster.pools import PoolManager
 from node.cluster.topology import Topology
 from node.cluster.vouching import RollbackCheck
-from node.drives.boot import Finding
+from node.drives.boot import DriveProbe
 from node.errors import ClientError, TargetFailed
 from node.identity.copies import DriveCopies
 from node.identity.kms.client import TransitClient
@@ -79,8 +79,8 @@ from node.objects.version_removals import VersionRemovals
 from node.objects.versions import Versions
 from node.observe.condition import Step
 from node.observe.log import get_logger
+from node.peer_api.identity_broadcast import PeerAndWorkerBroadcast, PeerBroadcast
 from node.peer_api.inbound import PeerContext
-from node.peer_api.spread import PeerSpread, SpreadHere
 from node.peer_api.storage import StorageHandlers
 from node.protocol.epoch import Attempts
 from node.quorum.coordinator import Coordinator
@@ -522,10 +522,10 @@ class Engine:
 
     def _spread(self) -> Spread:
         node = self._node
-        peers = PeerSpread(node.peers, node.membership)
+        peers = PeerBroadcast(node.peers, node.membership)
         if node.tell_of_identities is None:
             return peers
-        return SpreadHere(peers, node.tell_of_identities)
+        return PeerAndWorkerBroadcast(peers, node.tell_of_identities)
 
     def _newest_identities(self) -> int:
         """The highest version that this process has heard of."""
@@ -567,7 +567,7 @@ class Engine:
             fan_out.add(peer, self.cluster.verbs_at(nothing, (), deadline=deadline))
         await fan_out.all_but(membership.is_quiet)
 
-    def adopt(self, topology: Topology, drives: tuple[Finding, ...]) -> None:
+    def adopt(self, topology: Topology, drives: tuple[DriveProbe, ...]) -> None:
         """Drives were replaced, or pools and nodes came or went; requests go on meanwhile."""
         self.topology = topology
         self.cluster.update(topology)

@@ -16,11 +16,11 @@ from node.drives.gate import DriveService
 from node.http.server import HttpServer
 from node.runtime.arena import Arena
 from node.runtime.drive_client import DriveProcess, DriveSettings
-from node.runtime.grpc_wire import GrpcPulse, GrpcServer, GrpcWire
-from node.runtime.http import Answer, Requests, fetch, post
+from node.runtime.grpc_wire import GrpcHeartbeatSender, GrpcServer, GrpcWire
+from node.runtime.http import HttpClient, HttpResponse, fetch, post
 from node.runtime.memory import used_bytes
 from node.runtime.mounts import may_be_taken
-from node.runtime.ports import Clock, Pulse, Rng, Wire, WireStream
+from node.runtime.ports import Clock, HeartbeatSender, Rng, Wire, WireStream
 from node.runtime.smart import expects_to_fail
 from node.runtime.system import SystemClock, SystemRng, ThreadCpu
 from node.runtime.tls import Certificates
@@ -76,7 +76,7 @@ class Machine:
     rng: Rng
     cpu: OwnedCpu
     wire: Wire
-    pulse: Pulse
+    pulse: HeartbeatSender
     drive: Callable[[str, Arena, DriveSettings], DriveService]
     peer_server: Callable[[Accept, Beat], PeerServer]
     web_server: Callable[[Any, str, int], WebServer]
@@ -86,9 +86,13 @@ class Machine:
     ]  # an empty drive at this path, without being asked for by name
     fetch: Callable[..., Awaitable[bytes]] = fetch
     post: Callable[[str, bytes], Awaitable[int]] = post
-    request: Callable[..., Awaitable[Answer]] = field(default_factory=lambda: Requests().send)
+    request: Callable[..., Awaitable[HttpResponse]] = field(
+        default_factory=lambda: HttpClient().send
+    )
     # Its own connections: a write needs Vault while migration or replication may hold all the others.
-    vault_request: Callable[..., Awaitable[Answer]] = field(default_factory=lambda: Requests().send)
+    vault_request: Callable[..., Awaitable[HttpResponse]] = field(
+        default_factory=lambda: HttpClient().send
+    )
     certificates: Certificates | None = None
     smart: Callable[[str], Awaitable[bool | None]] = nothing_known  # a path -> it expects to fail
     memory: Callable[[], int] = int  # bytes that the node takes with its drives' processes
@@ -107,7 +111,7 @@ def of_this_system(files: TlsFiles | None = None) -> Machine:
         rng=SystemRng(),
         cpu=ThreadCpu(),
         wire=GrpcWire(for_peers),
-        pulse=GrpcPulse(for_peers),
+        pulse=GrpcHeartbeatSender(for_peers),
         drive=DriveProcess,
         peer_server=partial(GrpcServer, certificates=for_peers),
         web_server=partial(HttpServer, refusal=refusal, tls=for_clients),

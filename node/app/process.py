@@ -21,11 +21,11 @@ from node.drives.gate import DriveService
 from node.errors import CannotListen, ConfigError
 from node.observe.log import configure, get_logger
 from node.runtime.drive_client import DriveProcess
-from node.runtime.shutdown import Ending, drives_end, leave
-from node.runtime.system import prepare_memory, settle_memory
+from node.runtime.shutdown import ShutdownRequest, exit_process, wait_for_drive_processes
+from node.runtime.system import freeze_gc, prepare_memory
 
 
-async def run(settings: Settings, ending: Ending, nursery: Nursery | None = None) -> int:
+async def run(settings: Settings, ending: ShutdownRequest, nursery: Nursery | None = None) -> int:
     """Runs a node until SIGTERM, SIGINT or an operator ends it; -> exit code."""
     configure(settings.log_level, node=settings.node)
     log = get_logger("holdfast.node")
@@ -34,7 +34,7 @@ async def run(settings: Settings, ending: Ending, nursery: Nursery | None = None
 
     def give_up() -> None:
         log.warning("the node did not stop in time: it ends as it is")
-        leave(0, anew=ending.anew)
+        exit_process(0, anew=ending.anew)
 
     ending.late = give_up
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -58,13 +58,13 @@ def _workplace(nursery: Nursery, services: Sequence[DriveService]) -> Workplace:
     return ThisSystem(nursery, [each for each in services if isinstance(each, DriveProcess)])
 
 
-async def _live(node: Node, ending: Ending) -> None:
+async def _live(node: Node, ending: ShutdownRequest) -> None:
     """One life of the node: until its `ending`, or what it failed with is raised."""
     failed = asyncio.ensure_future(node.until_failed())
     asked = asyncio.ensure_future(ending.wait())
     try:
         await node.start()
-        settle_memory()
+        freeze_gc()
         await asyncio.wait({failed, asked}, return_when=asyncio.FIRST_COMPLETED)
         if failed.done():
             failed.result()
@@ -87,15 +87,15 @@ def serve(settings: Settings, nursery: Nursery | None = None) -> None:
     prepare_memory()
 
     async def to_the_end() -> None:
-        status, ending = 1, Ending()
+        status, ending = 1, ShutdownRequest()
         try:
             status = await run(settings, ending, nursery)
         except Exception:  # a service manager can start it anew only once it has ended
             traceback.print_exc()
         if nursery is not None:
             nursery.close()
-        await drives_end()
-        leave(status, anew=ending.anew)
+        await wait_for_drive_processes()
+        exit_process(status, anew=ending.anew)
 
     sys.setswitchinterval(0.0005)  # the event loop waits no longer for threads that code or hash
     uvloop.run(to_the_end())

@@ -12,7 +12,7 @@ from node.guard.guard import Guard
 from node.guard.policy import JOBS
 from node.observe.log import Log
 from node.runtime.ports import Clock, Rng
-from node.runtime.turns import in_company
+from node.runtime.scheduling import aligned_delay
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,4 +77,4 @@ class Runner:
                 await self.once(job)
             # Jitter keeps the nodes from doing the same thing at the same moment.
             pause_s = job.pause_s * self._rng.uniform(0.8, 1.2)
-            await self._clock.sleep(in_company(self._clock.monotonic(), pause_s))
+            await self._clock.sleep(aligned_delay(self._clock.monotonic(), pause_s))

@@ -57,7 +57,7 @@ from node.minio_admin.door import Door
 from node.observe.log import recent
 from node.observe.shares import Giver
 from node.rpc.errors import PeerRefused
-from node.runtime.turns import in_company
+from node.runtime.scheduling import aligned_delay
 from node.s3.authorization.principals import Conversion
 
 WORKER_REPORT_S = 0.5  # and they what they did
@@ -203,7 +203,7 @@ class Worker(Node):
         """Reports, and looks whether the node's own process is there, and the certificate still the newest."""
         certificates, renew_at = self.machine.certificates, 0.0
         while True:
-            pause_s = in_company(self.clock.monotonic(), WORKER_REPORT_S)
+            pause_s = aligned_delay(self.clock.monotonic(), WORKER_REPORT_S)
             due = self.clock.monotonic() + pause_s
             await self.clock.sleep(pause_s)
             self._report()

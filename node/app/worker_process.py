@@ -25,8 +25,8 @@ from node.limits import DRAIN_S
 from node.observe.log import configure, get_logger
 from node.runtime.arena import Arena
 from node.runtime.drive_client import SharedDrive
-from node.runtime.shutdown import leave
-from node.runtime.system import prepare_memory, settle_memory
+from node.runtime.shutdown import exit_process
+from node.runtime.system import freeze_gc, prepare_memory
 from node.s3.errors import refusal
 
 
@@ -58,14 +58,14 @@ def serve(settings: Settings, letter: bytes, descriptors: list[int]) -> None:
         hatch.setblocking(False)
         asyncio.get_running_loop().add_reader(hatch.fileno(), _take_connection, hatch, drives)
         await worker.start()
-        settle_memory()
+        freeze_gc()
         ends: list[asyncio.Future[Any]] = [
             asyncio.ensure_future(each)
             for each in (worker.until_lost(), worker.until_failed(), worker.stopping.wait())
         ]
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         if ends[0].done():
-            leave(0, anew=False)
+            exit_process(0, anew=False)
         if ends[1].done():
             ends[1].result()
         async with asyncio.timeout(DRAIN_S + 1.0):
@@ -80,7 +80,7 @@ def serve(settings: Settings, letter: bytes, descriptors: list[int]) -> None:
             get_logger("holdfast.worker").warning("a worker ends", reason=str(error))
         except Exception:
             traceback.print_exc()
-        leave(status, anew=False)  # without a look at threads, as in node.app.process
+        exit_process(status, anew=False)  # without a look at threads, as in node.app.process
 
     uvloop.run(to_the_end())
 

@@ -1,4 +1,4 @@
-"""How much buckets hold: put together from the tallies that drives keep (node.storage_engine.catalog.tallies).
+"""How much buckets hold: put together from the tallies that drives keep (node.storage_engine.catalog.usage_counters).
 
 Theory of operation. Every drive of a set holds the records of all its keys, so drives that missed nothing have the same
 tallies, and one answer a set is enough. At least R of them are asked, and the middle answer counts: those that
@@ -21,7 +21,7 @@ from node.limits import RECOUNT_EVERY_S
 from node.model.buckets import BucketUsage
 from node.observe.log import Log
 from node.protocol import drive_ops
-from node.protocol.drive_ops import Tally
+from node.protocol.drive_ops import UsageCounts
 from node.quorum.batches import call_slots
 from node.quorum.sets import Cluster, SetView
 
@@ -57,7 +57,7 @@ class UsageReader:
 
     async def _ask(self, buckets: tuple[str, ...], deadline: float) -> list[BucketUsage]:
         """In the order of `buckets`; of all of them together where none is named."""
-        sums = [Tally()] * max(len(buckets), 1)
+        sums = [UsageCounts()] * max(len(buckets), 1)
         until = min(deadline, self._cluster.clock.monotonic() + USAGE_TIMEOUT_S)
         for view in self._cluster.views:
             answers = await self._of_set(view, drive_ops.Tallies(buckets), until)
@@ -77,7 +77,7 @@ class UsageReader:
 
     async def _of_set(
         self, view: SetView, op: drive_ops.Tallies, deadline: float
-    ) -> list[tuple[Tally, ...]]:
+    ) -> list[tuple[UsageCounts, ...]]:
         asked = dict.fromkeys(range(view.n), (op,))
         answers = await call_slots(
             self._cluster, view, asked, deadline=deadline, without=self._cluster.is_quiet
@@ -85,7 +85,7 @@ class UsageReader:
         known = [
             reply.tallies
             for replies in answers.values()
-            if isinstance(reply := replies[0], drive_ops.Tallied) and reply.tallies
+            if isinstance(reply := replies[0], drive_ops.BucketUsages) and reply.tallies
         ]
         if len(known) < view.read_quorum:
             raise QuorumLost(
@@ -94,14 +94,14 @@ class UsageReader:
         return known
 
 
-def _middle(tallies: list[Tally]) -> Tally:
+def _middle(tallies: list[UsageCounts]) -> UsageCounts:
     return sorted(tallies, key=lambda each: (each.objects, each.size_bytes, each.older))[
         len(tallies) // 2
     ]
 
 
-def _sum(one: Tally, other: Tally) -> Tally:
-    return Tally(
+def _sum(one: UsageCounts, other: UsageCounts) -> UsageCounts:
+    return UsageCounts(
         one.objects + other.objects,
         one.size_bytes + other.size_bytes,
         one.older + other.older,

@@ -88,7 +88,7 @@ def serve(
         "config": config,
     }
     settings = load(flags)
-    gc.disable()  # nothing that a start makes is garbage; settle_memory looks again
+    gc.disable()  # nothing that a start makes is garbage; freeze_gc looks again
     from node.app import process  # the whole node: others start without it
 
     process.serve(settings, process.nursery_of(settings))

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import Protocol
 
-from node.drives.boot import Answer, Finding, Place
+from node.drives.boot import Answer, DriveProbe, ListedDrive
 from node.drives.format import Format, State, encode_format
 from node.errors import HoldfastError
 from node.limits import FORMING_ASK_S
@@ -31,10 +31,10 @@ class FormatFiles:
         self._access = access
         self._clock = clock
 
-    async def read(self, asked: Sequence[Place]) -> list[Answer]:
+    async def read(self, asked: Sequence[ListedDrive]) -> list[Answer]:
         deadline = self._clock.monotonic() + FORMING_ASK_S
 
-        async def one(place: Place) -> Answer:
+        async def one(place: ListedDrive) -> Answer:
             try:
                 return await self._access.read(place.node, place.drive, deadline=deadline)
             except HoldfastError as error:
@@ -42,11 +42,11 @@ class FormatFiles:
 
         return await asyncio.gather(*(one(place) for place in asked))
 
-    async def write(self, plan: Format, targets: Sequence[Finding], state: State) -> list[str]:
+    async def write(self, plan: Format, targets: Sequence[DriveProbe], state: State) -> list[str]:
         """Writes to each drive its own format; -> for each why it could not be written, "" where it was."""
         deadline = self._clock.monotonic() + FORMING_ASK_S
 
-        async def one(target: Finding) -> str:
+        async def one(target: DriveProbe) -> str:
             data = encode_format(plan.seen_from(target.node, target.drive, state))
             try:
                 await self._access.write(target.node, target.drive, data, deadline=deadline)

@@ -37,7 +37,14 @@ from msgspec.structs import replace as replace_fields
 from node.cluster.formats import DriveAccess, FormatFiles
 from node.cluster.topology import parity_for
 from node.config.settings import Settings
-from node.drives.boot import Finding, Kind, View, judge, places, replacements
+from node.drives.boot import (
+    DriveProbe,
+    Kind,
+    ProbeSummary,
+    classify_drives,
+    listed_drives,
+    replacements,
+)
 from node.drives.format import (
     ID_BYTES,
     Format,
@@ -57,7 +64,7 @@ _REMINDED_S = 12 * FORMING_REPORT_S  # of what has not changed
 _JOIN_POLL_FACTOR = 10
 
 
-OnChange = Callable[[Format, tuple[Finding, ...]], None]
+OnChange = Callable[[Format, tuple[DriveProbe, ...]], None]
 
 
 class Bootstrap:
@@ -80,8 +87,8 @@ class Bootstrap:
         self._rng = rng
         self._may_be_taken = may_be_taken
         self._log = log
-        self._mine = [place for place in places(settings) if place.node == settings.node]
-        self._others = [place for place in places(settings) if place.node != settings.node]
+        self._mine = [place for place in listed_drives(settings) if place.node == settings.node]
+        self._others = [place for place in listed_drives(settings) if place.node != settings.node]
         self._accepted: set[int] = set()
         self._said: tuple[set[str], float] = (set(), 0.0)
         self._listeners: list[OnChange] = []
@@ -90,7 +97,7 @@ class Bootstrap:
         self._heard: Format | None = None  # of a peer, before this node belongs to its cluster
         self.cluster: Format | None = None  # formed, as far as this node knows
         self.half_formed: Format | None = None  # what a forming drive of mine says
-        self.local: tuple[Finding, ...] = ()
+        self.local: tuple[DriveProbe, ...] = ()
         self.waiting_for: tuple[str, ...] = ()
         # Empty drives that were not taken in: unlike those of a cluster that is forming, they need an operator.
         self.left_empty: frozenset[int] = frozenset()
@@ -125,7 +132,7 @@ class Bootstrap:
                 return
 
     async def _find(self) -> Format | None:
-        view = judge(self._settings, self._mine, await self._formats.read(self._mine))
+        view = classify_drives(self._settings, self._mine, await self._formats.read(self._mine))
         self.local = view.findings
         self.half_formed = view.cluster
         if view.formed:
@@ -134,7 +141,7 @@ class Bootstrap:
             return await self._joined(self._heard)
         answers = await self._formats.read(self._others)
         try:
-            others = judge(self._settings, self._others, answers, view.cluster)
+            others = classify_drives(self._settings, self._others, answers, view.cluster)
         except FormatError as error:
             self.waiting_for = (f"drives of other nodes do not fit: {error}",)
             return None
@@ -153,7 +160,9 @@ class Bootstrap:
 
     async def _joined(self, cluster: Format | None) -> Format | None:
         """It is formed, so my drives were written too, perhaps since I looked."""
-        view = judge(self._settings, self._mine, await self._formats.read(self._mine), cluster)
+        view = classify_drives(
+            self._settings, self._mine, await self._formats.read(self._mine), cluster
+        )
         self.local = view.findings
         return view.cluster
 
@@ -167,7 +176,7 @@ class Bootstrap:
         if self._is_mine(cluster):
             return cluster
         if any(finding.kind is Kind.FOREIGN for finding in self.local):
-            self.waiting_for = self._obstacles(View(findings=self.local, cluster=cluster))
+            self.waiting_for = self._obstacles(ProbeSummary(findings=self.local, cluster=cluster))
             return None
         olds = [old for old, new in replacements(self._settings, cluster) if new == me]
         command = f"holdfast node replace {olds[0]} {me}" if olds else "holdfast pool add"
@@ -176,11 +185,11 @@ class Bootstrap:
         )
         return None
 
-    def _obstacles(self, *views: View) -> tuple[str, ...]:
+    def _obstacles(self, *views: ProbeSummary) -> tuple[str, ...]:
         kinds = (Kind.SILENT, Kind.FOREIGN)
         return tuple(str(f) for view in views for f in view.findings if f.kind in kinds)
 
-    async def _form(self, mine: View, others: View) -> Format | None:
+    async def _form(self, mine: ProbeSummary, others: ProbeSummary) -> Format | None:
         self.waiting_for = self._obstacles(mine, others)
         if self.waiting_for:
             return None
@@ -198,7 +207,9 @@ class Bootstrap:
             return None
         # Whoever missed the second round turns his own drives to formed when he sees one that is.
         self._log.info("the cluster is formed", cluster_id=plan.cluster_id, drives=len(every))
-        view = judge(self._settings, self._mine, await self._formats.read(self._mine), plan)
+        view = classify_drives(
+            self._settings, self._mine, await self._formats.read(self._mine), plan
+        )
         self.local = view.findings
         return plan.merged(plan.seen_from(plan.node, plan.drive, State.FORMED))
 
@@ -223,7 +234,7 @@ class Bootstrap:
         """Looks at this node's drives again: takes in what may be, writes down what was learnt."""
         async with self._turn:
             assert self.cluster is not None, "review comes after run"
-            view = judge(
+            view = classify_drives(
                 self._settings, self._mine, await self._formats.read(self._mine), self.cluster
             )
             self.local = view.findings
@@ -232,7 +243,7 @@ class Bootstrap:
         if self.waiting_for:
             self._report("drives are left out")
 
-    async def accept(self, drive: int) -> Finding:
+    async def accept(self, drive: int) -> DriveProbe:
         """Takes in an empty drive of this node that is no mount of its own; ClientError when it cannot be."""
         if not 0 <= drive < len(self._mine):
             raise ClientError(f"this node has drives 1 to {len(self._mine)}")
@@ -360,7 +371,7 @@ class Bootstrap:
             )
         return tuple(failed)
 
-    async def _may_take(self, finding: Finding) -> bool:
+    async def _may_take(self, finding: DriveProbe) -> bool:
         if finding.drive in self._accepted:
             return True
         try:
@@ -369,7 +380,7 @@ class Bootstrap:
         except TimeoutError:
             return False
 
-    async def _take_in(self, finding: Finding, cluster: Format) -> Format:
+    async def _take_in(self, finding: DriveProbe, cluster: Format) -> Format:
         """Gives an empty drive a new id; -> the matrix with it, or unchanged where the drive refused."""
         drive_id = self._rng.bytes(ID_BYTES).hex()
         fresh = cluster.with_drive(finding.node, finding.drive, drive_id)
@@ -405,7 +416,7 @@ class Bootstrap:
             self._log.warning(event, awaited=_shortened(tuple(awaited.values())))
 
 
-def _left_out(finding: Finding) -> str:
+def _left_out(finding: DriveProbe) -> str:
     if finding.kind is not Kind.EMPTY:
         return str(finding)
     return (

@@ -30,12 +30,12 @@ from node.guard.guard import Guard
 from node.guard.observer import Observer
 from node.guard.targets import Target
 from node.limits import QUIET_AFTER_S
-from node.rpc.auth import Roster, wrong_secret
+from node.rpc.auth import IncarnationTable, wrong_secret
 from node.rpc.errors import BAD_MESSAGE, STALE_INCARNATION, UNKNOWN_NODE, WRONG_TARGET, PeerRefused
 from node.rpc.link import Identity
 from node.rpc.wire.holdfast import peer_pb2 as pb
-from node.runtime.ports import Clock, Pulse
-from node.runtime.turns import in_company
+from node.runtime.ports import Clock, HeartbeatSender
+from node.runtime.scheduling import aligned_delay
 
 __all__ = ["Membership", "PeerState", "Status"]
 
@@ -123,11 +123,11 @@ class Membership:
         *,
         me: Identity,
         peers: Sequence[str],
-        pulse: Pulse,
+        pulse: HeartbeatSender,
         links: PeerLinks,
         clock: Clock,
         observer: Observer,
-        roster: Roster,
+        roster: IncarnationTable,
         rules: DetectorRules | None = None,
     ) -> None:
         now = clock.monotonic()
@@ -163,7 +163,7 @@ class Membership:
             self._timer = None
 
     def _plan(self) -> None:
-        pause_s = in_company(self._clock.monotonic(), TICK_S)
+        pause_s = aligned_delay(self._clock.monotonic(), TICK_S)
         self._timer = asyncio.get_running_loop().call_later(pause_s, self._run)
 
     def _run(self) -> None:

@@ -15,7 +15,7 @@ from erasure.placement import pool_of, set_of
 from erasure.sites import pool_parity
 from node.config.settings import ConfiguredPool, Settings
 from node.config.volumes import site_names
-from node.drives.boot import places
+from node.drives.boot import listed_drives
 from node.drives.format import Format, Pool
 
 # Raised with every change that nodes of different versions would misunderstand.
@@ -131,7 +131,7 @@ class Topology:
 
 def build_topology(settings: Settings, cluster: Format) -> Topology:
     """The topology of a formed cluster; `cluster` was checked against the settings (boot.check_against)."""
-    listed = {(place.node, place.drive): place.path for place in places(settings)}
+    listed = {(place.node, place.drive): place.path for place in listed_drives(settings)}
     sets: list[ErasureSet] = []
     first_index = 0
     for number, pool in enumerate(cluster.pools):

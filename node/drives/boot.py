@@ -29,7 +29,7 @@ class Kind(enum.StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Finding:
+class DriveProbe:
     """One drive. `reason` says why it is not ours and what to do."""
 
     node: str
@@ -52,13 +52,13 @@ class Finding:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class View:
+class ProbeSummary:
     """Some drives judged together. `cluster`: what ours among them say, merged; None: none is ours."""
 
-    findings: tuple[Finding, ...]
+    findings: tuple[DriveProbe, ...]
     cluster: Format | None
 
-    def of_kind(self, kind: Kind) -> tuple[Finding, ...]:
+    def of_kind(self, kind: Kind) -> tuple[DriveProbe, ...]:
         return tuple(finding for finding in self.findings if finding.kind is kind)
 
     @property
@@ -67,7 +67,7 @@ class View:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Place:
+class ListedDrive:
     """Where a drive is listed: its slot and its path."""
 
     node: str
@@ -75,26 +75,26 @@ class Place:
     path: str
 
 
-def places(settings: Settings) -> tuple[Place, ...]:
+def listed_drives(settings: Settings) -> tuple[ListedDrive, ...]:
     """Every listed drive, node by node."""
     return tuple(
-        Place(node=node, drive=drive, path=path)
+        ListedDrive(node=node, drive=drive, path=path)
         for node in settings.node_names
         for drive, path in enumerate(v.path for v in settings.volumes if v.node == node)
     )
 
 
-def judge(
+def classify_drives(
     settings: Settings,
-    listed: Sequence[Place],
+    listed: Sequence[ListedDrive],
     answers: Sequence[Answer],
     known: Format | None = None,
-) -> View:
+) -> ProbeSummary:
     """Judges drives by what they answered. `known`: what the cluster is, where that is known already.
 
     FormatError when drives that belong to this cluster contradict the configuration.
     """
-    first = [_first_look(place, answer) for place, answer in zip(listed, answers, strict=True)]
+    first = [_parse_response(place, answer) for place, answer in zip(listed, answers, strict=True)]
     cluster_id = known.cluster_id if known else _majority(first)
     cluster = known
     for finding in first:
@@ -106,8 +106,8 @@ def judge(
             cluster = cluster.merged(finding.format)
     if known is None and cluster is not None:
         check_against(settings, cluster)
-    findings = tuple(_second_look(finding, cluster, cluster_id) for finding in first)
-    return View(findings=findings, cluster=cluster)
+    findings = tuple(_check_membership(finding, cluster, cluster_id) for finding in first)
+    return ProbeSummary(findings=findings, cluster=cluster)
 
 
 def check_against(settings: Settings, cluster: Format) -> None:
@@ -204,9 +204,9 @@ def _nodes_differ(stored: tuple[str, ...], listed: tuple[str, ...]) -> str:
     )
 
 
-def _first_look(place: Place, answer: Answer) -> Finding:
-    def found(kind: Kind, reason: str = "", value: Format | None = None) -> Finding:
-        return Finding(
+def _parse_response(place: ListedDrive, answer: Answer) -> DriveProbe:
+    def found(kind: Kind, reason: str = "", value: Format | None = None) -> DriveProbe:
+        return DriveProbe(
             node=place.node,
             drive=place.drive,
             path=place.path,
@@ -234,7 +234,7 @@ def _first_look(place: Place, answer: Answer) -> Finding:
         return found(Kind.FOREIGN, str(error))
 
 
-def _majority(findings: Sequence[Finding]) -> str | None:
+def _majority(findings: Sequence[DriveProbe]) -> str | None:
     """The cluster most drives belong to. Equally many of two: nobody can say which one is meant."""
     counts = Counter(f.format.cluster_id for f in findings if f.format is not None).most_common(2)
     if len(counts) == 2 and counts[0][1] == counts[1][1]:
@@ -245,7 +245,9 @@ def _majority(findings: Sequence[Finding]) -> str | None:
     return counts[0][0] if counts else None
 
 
-def _second_look(finding: Finding, cluster: Format | None, cluster_id: str | None) -> Finding:
+def _check_membership(
+    finding: DriveProbe, cluster: Format | None, cluster_id: str | None
+) -> DriveProbe:
     value = finding.format
     if value is None or cluster is None:
         return finding
@@ -274,7 +276,7 @@ def _second_look(finding: Finding, cluster: Format | None, cluster_id: str | Non
     return finding
 
 
-def _foreign(finding: Finding, reason: str) -> Finding:
-    return Finding(
+def _foreign(finding: DriveProbe, reason: str) -> DriveProbe:
+    return DriveProbe(
         node=finding.node, drive=finding.drive, path=finding.path, kind=Kind.FOREIGN, reason=reason
     )

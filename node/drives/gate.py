@@ -5,7 +5,7 @@ slabs of the arena keep them pinned until the drive itself has answered or its p
 when the guard gave up long before.
 
 Every DRIVE_STATE_CHECK_S each drive is checked, with the same bound; one that is HUNG or OFFLINE every
-DRIVE_SICK_CHECK_S. A drive is
+DRIVE_UNRESPONSIVE_CHECK_S. A drive is
 
     ONLINE       the last check was good
     STARTING     its process was (re)started; verbs queue until it answers; one good check -> ONLINE, where the
@@ -39,15 +39,15 @@ from node.guard.targets import Target
 from node.limits import (
     DRIVE_BULK_GROUPS,
     DRIVE_RESPAWN_MAX_S,
-    DRIVE_SICK_CHECK_S,
     DRIVE_START_S,
     DRIVE_STATE_CHECK_S,
+    DRIVE_UNRESPONSIVE_CHECK_S,
     LATE_DRIVE_S,
 )
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.runtime.ports import Clock
-from node.runtime.turns import in_company
+from node.runtime.scheduling import aligned_delay
 
 T = TypeVar("T")
 Answered = Callable[[bytes | HoldfastError], None]
@@ -87,7 +87,7 @@ _OF_FAULT = {
     DriveFault.FORGETFUL: DriveState.CORRUPT,
     DriveFault.CONDEMNED: DriveState.CONDEMNED,
 }
-_SICK = frozenset({DriveState.HUNG, DriveState.OFFLINE})
+_UNRESPONSIVE = frozenset({DriveState.HUNG, DriveState.OFFLINE})
 _REFUSING = frozenset({DriveState.HUNG, DriveState.CONDEMNED})
 
 
@@ -146,7 +146,7 @@ class LocalDrive:
     fault: str = ""  # a DriveFault: what the last check failed with
 
 
-class _Watched:
+class _MonitoredDrive:
     """What the gate remembers of one drive."""
 
     def __init__(self, index: int, path: str, service: DriveService, target: Target) -> None:
@@ -189,10 +189,10 @@ class DriveGate:
         self._clock = clock
         self._metrics = metrics
         self._drives = [
-            _Watched(index, path, service, guard.target("drive", path, "drive"))
+            _MonitoredDrive(index, path, service, guard.target("drive", path, "drive"))
             for index, (path, service) in enumerate(drives)
         ]
-        self._by_id: dict[bytes, _Watched] = {}
+        self._by_id: dict[bytes, _MonitoredDrive] = {}
         self._task: asyncio.Task[None] | None = None
         self._listeners: list[Callable[[LocalDrive], None]] = []
         self._full_listeners: list[Callable[[LocalDrive], None]] = []
@@ -335,7 +335,7 @@ class DriveGate:
         sent.add_done_callback(lambda _: self._turns.release())
         return await asyncio.shield(sent)  # the drives go on, also when nobody waits any more
 
-    def _take_out_if_sick(self, drive: _Watched) -> None:
+    def _take_out_if_sick(self, drive: _MonitoredDrive) -> None:
         breaker = drive.target.breaker
         refuses = breaker.state is BreakerState.OPEN and breaker.would_refuse(
             self._clock.monotonic()
@@ -345,7 +345,7 @@ class DriveGate:
 
     def _send_timed(
         self,
-        drive: _Watched,
+        drive: _MonitoredDrive,
         frame: bytes,
         operation: str,
         slabs: Sequence[Pinnable],
@@ -386,7 +386,7 @@ class DriveGate:
 
     def _call(
         self,
-        drive: _Watched,
+        drive: _MonitoredDrive,
         drive_id: bytes,
         op: drive_ops.DriveOp | bytes,
         operation: str | None,
@@ -419,7 +419,7 @@ class DriveGate:
         return future
 
     def _timed(
-        self, drive: _Watched, name: str, began: float, future: asyncio.Future[bytes]
+        self, drive: _MonitoredDrive, name: str, began: float, future: asyncio.Future[bytes]
     ) -> None:
         if not future.cancelled() and future.exception() is None:
             seconds = self._clock.monotonic() - began
@@ -430,12 +430,17 @@ class DriveGate:
         while True:
             now = self._clock.monotonic()
             for drive in self._drives:
-                if drive.state in _SICK or now >= drive.due_at - DRIVE_SICK_CHECK_S / 2:
+                if (
+                    drive.state in _UNRESPONSIVE
+                    or now >= drive.due_at - DRIVE_UNRESPONSIVE_CHECK_S / 2
+                ):
                     drive.due_at = now + DRIVE_STATE_CHECK_S
                     self._due(drive)
-            await self._clock.sleep(in_company(self._clock.monotonic(), DRIVE_SICK_CHECK_S))
+            await self._clock.sleep(
+                aligned_delay(self._clock.monotonic(), DRIVE_UNRESPONSIVE_CHECK_S)
+            )
 
-    def _due(self, drive: _Watched) -> None:
+    def _due(self, drive: _MonitoredDrive) -> None:
         if not drive.service.running:
             self._metrics.disk_check_timeout(drive.label)
             self._set(drive, DriveState.OFFLINE, "its process is not running")
@@ -448,7 +453,7 @@ class DriveGate:
         else:
             self._check(drive)
 
-    def _check(self, drive: _Watched) -> None:
+    def _check(self, drive: _MonitoredDrive) -> None:
         """Sends one check. `drive.check` stays set until the drive itself has answered."""
         frame = (drive.drive_id or NO_DRIVE) + drive_ops.encode(drive_ops.Check())
 
@@ -488,7 +493,7 @@ class DriveGate:
 
     def _judge(
         self,
-        drive: _Watched,
+        drive: _MonitoredDrive,
         began: float,
         future: asyncio.Future[bytes],
         error: BaseException | None,
@@ -514,7 +519,7 @@ class DriveGate:
         elif isinstance(reply, drive_ops.Failed):
             self._bad(drive, reply)
 
-    def _good(self, drive: _Watched, usage: drive_ops.Usage) -> None:
+    def _good(self, drive: _MonitoredDrive, usage: drive_ops.Usage) -> None:
         was_full = drive.usage is not None and drive.usage.full
         drive.usage = usage
         if usage.full is not was_full:
@@ -532,22 +537,22 @@ class DriveGate:
             return
         drive.doubted = False
         drive.restart_pause_s = DRIVE_STATE_CHECK_S
-        self._set(drive, *_standing(drive, usage))
+        self._set(drive, *_state_after_good_check(drive, usage))
 
-    def _again(self, drive: _Watched) -> None:
+    def _again(self, drive: _MonitoredDrive) -> None:
         """A check between those that are due, unless one is outstanding or would be refused."""
         if self._task is None or drive.check is not None or not drive.service.running:
             return
         if not drive.target.breaker.would_refuse(self._clock.monotonic()):
             self._check(drive)
 
-    def _is_starting(self, drive: _Watched) -> bool:
+    def _is_starting(self, drive: _MonitoredDrive) -> bool:
         """Still within the time a process may take to open its drive."""
         return (
             drive.state is DriveState.STARTING or drive.doubted
         ) and self._clock.monotonic() - drive.started_at < DRIVE_START_S
 
-    def _bad(self, drive: _Watched, failed: drive_ops.Failed) -> None:
+    def _bad(self, drive: _MonitoredDrive, failed: drive_ops.Failed) -> None:
         drive.good, drive.fault = 0, failed.fault
         state = _OF_FAULT.get(DriveFault(failed.fault), DriveState.OFFLINE)
         self._set(drive, state, failed.detail)
@@ -557,7 +562,7 @@ class DriveGate:
             drive.restart_pause_s = min(drive.restart_pause_s * 2, 3 * DRIVE_RESPAWN_MAX_S)
             drive.service.restart()
 
-    def _changed(self, drive: _Watched, up: bool) -> None:
+    def _changed(self, drive: _MonitoredDrive, up: bool) -> None:
         """The drive's process was started, or ended."""
         drive.good = 0
         drive.changes += 1
@@ -574,7 +579,7 @@ class DriveGate:
         if self._task is not None:
             asyncio.get_running_loop().call_soon(self._again, drive)
 
-    def _failed(self, drive: _Watched, reply: bytes) -> None:
+    def _failed(self, drive: _MonitoredDrive, reply: bytes) -> None:
         """Some verb was answered with a Failed: a sick drive is looked at now, not in three seconds."""
         if drive.state is DriveState.ONLINE and drive.check is None:
             failed = drive_ops.decode_reply(reply)
@@ -584,7 +589,7 @@ class DriveGate:
             ):
                 asyncio.get_running_loop().call_soon(self._again, drive)
 
-    def _set(self, drive: _Watched, state: DriveState, detail: str) -> None:
+    def _set(self, drive: _MonitoredDrive, state: DriveState, detail: str) -> None:
         drive.detail = detail
         drive.doubted |= state is DriveState.CONDEMNED
         if state is DriveState.HUNG and drive.state is not DriveState.HUNG:
@@ -598,7 +603,9 @@ class DriveGate:
             listener(_snapshot(drive))
 
 
-def _standing(drive: _Watched, usage: drive_ops.Usage) -> tuple[DriveState, str]:
+def _state_after_good_check(
+    drive: _MonitoredDrive, usage: drive_ops.Usage
+) -> tuple[DriveState, str]:
     """What a drive is whose check was good, and why it does not serve."""
     if not usage.formatted:
         return DriveState.UNFORMATTED, ""
@@ -676,7 +683,7 @@ def operation_of(data: bytes) -> str | None:
     return _OPERATIONS.get(data[1]) if len(data) > 1 else None
 
 
-def _snapshot(drive: _Watched) -> LocalDrive:
+def _snapshot(drive: _MonitoredDrive) -> LocalDrive:
     return LocalDrive(
         index=drive.index,
         path=drive.path,

@@ -15,9 +15,9 @@ from typing import Any, Generic, Protocol, TypeVar
 import msgspec
 
 from node.errors import DeadlineExceeded, HoldfastError
-from node.guard.bounds import Bounds, Cancel
 from node.guard.observer import Observer
-from node.guard.targets import Target, UnderWay
+from node.guard.targets import InFlightCount, Target
+from node.guard.timer_wheel import Cancel, TimerWheel
 from node.runtime.ports import Clock
 
 T = TypeVar("T")
@@ -30,7 +30,7 @@ class Guard(Protocol):
 
     clock: Clock
     observer: Observer
-    bounds: Bounds
+    bounds: TimerWheel
 
     def publish(self, target: Target) -> None: ...
     def classify(
@@ -63,7 +63,7 @@ class Call:
     guard: Guard
     path: str
     name: str
-    row: UnderWay
+    row: InFlightCount
     target: Target | None
     ticket: int
     began: float
@@ -126,7 +126,7 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
     guard: Guard
     path: str
     name: str
-    row: UnderWay
+    row: InFlightCount
     made: Callable[[tuple[Any, ...]], T]
     stand_in: Callable[[Any], Any] | None
     began: float

@@ -34,14 +34,14 @@ from node.errors import (
     TargetFailed,
     Unavailable,
 )
-from node.guard.bounds import Bounds
 from node.guard.breaker import CLOSED, PASS, REFUSED, Breaker, BreakerRules, BreakerState
 from node.guard.calls import PENDING, Call, CallGroup, Send
 from node.guard.observer import NullObserver, Observer
-from node.guard.policy import Call as CallPolicy
+from node.guard.policy import CallPolicy as CallPolicy
 from node.guard.policy import Policy
 from node.guard.retry import backoff_s
-from node.guard.targets import Requests, Row, Target, UnderWay
+from node.guard.targets import InFlightCount, PolicyState, RequestStats, Target
+from node.guard.timer_wheel import TimerWheel
 from node.runtime.ports import Clock, Rng
 
 T = TypeVar("T")
@@ -84,11 +84,13 @@ class Guard:
         self._rng = rng
         self._enabled = enabled
         self._targets: dict[tuple[str, str, str], Target] = {}
-        self.rows: dict[tuple[str, str], Row] = {}  # of `run`
-        self.calls = defaultdict[tuple[str, str], UnderWay](UnderWay)  # of `start` and `call_group`
+        self.rows: dict[tuple[str, str], PolicyState] = {}  # of `run`
+        self.calls = defaultdict[tuple[str, str], InFlightCount](
+            InFlightCount
+        )  # of `start` and `call_group`
         self._may_open: Callable[[Target], bool] | None = None
-        self.requests = Requests()
-        self.bounds = Bounds(clock)
+        self.requests = RequestStats()
+        self.bounds = TimerWheel(clock)
 
     # ---- targets ------------------------------------------------------------------------------------
     def target(self, kind: str, name: str, klass: str) -> Target:
@@ -338,7 +340,7 @@ class Guard:
         finally:
             self.observer.guard_outcome(path, name, outcome, clock.monotonic() - began)
 
-    async def _enter(self, row: Row, path: str, name: str, deadline: float) -> None:
+    async def _enter(self, row: PolicyState, path: str, name: str, deadline: float) -> None:
         if row.bulkhead.try_enter():
             return
         left_s = deadline - self.clock.monotonic()
@@ -353,7 +355,7 @@ class Guard:
 
     async def _attempts(
         self,
-        row: Row,
+        row: PolicyState,
         path: str,
         name: str,
         policy: Policy,
@@ -501,8 +503,8 @@ class Guard:
         if target.kind == "peer":
             self.observer.breaker_state(target.name, target.klass, int(target.breaker.state))
 
-    def _row(self, path: str, name: str, policy: Policy) -> Row:
-        row = self.rows[(path, name)] = Row(path, name, policy)
+    def _row(self, path: str, name: str, policy: Policy) -> PolicyState:
+        row = self.rows[(path, name)] = PolicyState(path, name, policy)
         return row
 
 

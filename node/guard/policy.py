@@ -18,7 +18,7 @@ HOUR_S = 3600.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Call:
+class CallPolicy:
     """A question to a peer or a drive, asked once: who asks decides whether to ask again.
 
     `attempt_s` bounds it; `most` are under way at once, the next is refused.
@@ -62,7 +62,7 @@ def _row(
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Lane:
+class AdmissionClass:
     """A class of requests: its share of the memory for requests, how many of it may run and wait, and how
     long one may have to wait before it is refused at once instead."""
 
@@ -75,67 +75,67 @@ class Lane:
 _QUEUE = limits.PEER_QUEUE_FRAMES
 
 # ---- us to a peer: by name of node.rpc.methods.Method, and the two kinds of byte stream ---------------
-PEER_METHODS: dict[str, Call] = {
-    "HELLO": Call(attempt_s=2.0, most=128),
-    "HEARTBEAT": Call(attempt_s=1.0, most=64),
-    "PREPARE": Call(attempt_s=3.0, most=_QUEUE),
-    "COMMIT": Call(attempt_s=3.0, most=_QUEUE),
-    "FINISH": Call(attempt_s=3.0, most=_QUEUE),
-    "VERBS": Call(attempt_s=3.0, most=_QUEUE),
-    "LOCK": Call(attempt_s=1.0, most=_QUEUE),
-    "IDENTITY": Call(attempt_s=3.0, most=512),
-    "INFO": Call(attempt_s=2.0, most=512),
-    "FORMING": Call(attempt_s=3.0, most=128),
-    "ADMIN": Call(attempt_s=2.0, most=128),
-    "BUCKET": Call(attempt_s=2.0, most=512),
+PEER_METHODS: dict[str, CallPolicy] = {
+    "HELLO": CallPolicy(attempt_s=2.0, most=128),
+    "HEARTBEAT": CallPolicy(attempt_s=1.0, most=64),
+    "PREPARE": CallPolicy(attempt_s=3.0, most=_QUEUE),
+    "COMMIT": CallPolicy(attempt_s=3.0, most=_QUEUE),
+    "FINISH": CallPolicy(attempt_s=3.0, most=_QUEUE),
+    "VERBS": CallPolicy(attempt_s=3.0, most=_QUEUE),
+    "LOCK": CallPolicy(attempt_s=1.0, most=_QUEUE),
+    "IDENTITY": CallPolicy(attempt_s=3.0, most=512),
+    "INFO": CallPolicy(attempt_s=2.0, most=512),
+    "FORMING": CallPolicy(attempt_s=3.0, most=128),
+    "ADMIN": CallPolicy(attempt_s=2.0, most=128),
+    "BUCKET": CallPolicy(attempt_s=2.0, most=512),
     # Byte streams: what is bounded is a wait without progress.
-    "upload": Call(attempt_s=3.0, most=2048),
-    "download": Call(attempt_s=3.0, most=4096),
+    "upload": CallPolicy(attempt_s=3.0, most=2048),
+    "download": CallPolicy(attempt_s=3.0, most=4096),
 }
 
 # ---- us to a drive: by verb ---------------------------------------------------------------------------
 _DQ = limits.DRIVE_QUEUE_CALLS
-DRIVE_OPERATIONS: dict[str, Call] = {
-    "Read": Call(attempt_s=2.0, most=_DQ),
-    "Fence": Call(attempt_s=3.0, most=_DQ),
-    "Commit": Call(attempt_s=3.0, most=_DQ),
-    "CommitCopy": Call(attempt_s=3.0, most=_DQ),
-    "Decided": Call(attempt_s=3.0, most=_DQ),
-    "Discard": Call(attempt_s=3.0, most=_DQ),
-    "Repair": Call(attempt_s=3.0, most=_DQ),
-    "Collect": Call(attempt_s=3.0, most=_DQ),
-    "Tombstones": Call(attempt_s=3.0, most=1024),
-    "Standing": Call(attempt_s=3.0, most=1024),
-    "Scrub": Call(attempt_s=5.0, most=64),
-    "ScrubMark": Call(attempt_s=3.0, most=64),
-    "Tallies": Call(attempt_s=3.0, most=1024),
-    "Recount": Call(attempt_s=5.0, most=16),
-    "ShardScan": Call(attempt_s=10.0, most=64),
-    "BucketFence": Call(attempt_s=3.0, most=_DQ),
-    "Adopt": Call(attempt_s=3.0, most=64),
-    "Promise": Call(attempt_s=3.0, most=_DQ),
-    "Scan": Call(attempt_s=3.0, most=1024),
-    "Entries": Call(attempt_s=3.0, most=1024),
-    "Pending": Call(attempt_s=3.0, most=1024),
-    "Repaired": Call(attempt_s=3.0, most=_DQ),
-    "Enqueue": Call(attempt_s=3.0, most=_DQ),
-    "StageOpen": Call(attempt_s=3.0, most=_DQ),
-    "StageWrite": Call(attempt_s=3.0, most=_DQ),
-    "StageSync": Call(attempt_s=5.0, most=_DQ),
-    "StageDrop": Call(attempt_s=3.0, most=_DQ),
-    "ShardKeep": Call(attempt_s=3.0, most=_DQ),
-    "ShardRead": Call(attempt_s=2.0, most=_DQ),
-    "ShardCheck": Call(attempt_s=10.0, most=64),
-    "Check": Call(attempt_s=3.0, most=16),
-    "FormatRead": Call(attempt_s=3.0, most=16),
-    "FormatWrite": Call(attempt_s=5.0, most=16),
-    "Filled": Call(attempt_s=3.0, most=16),
-    "IdentityRead": Call(attempt_s=3.0, most=16),
-    "Remember": Call(attempt_s=3.0, most=16),
-    "Believe": Call(attempt_s=5.0, most=16),
-    "Retire": Call(attempt_s=5.0, most=16),
-    "IdentityWrite": Call(attempt_s=5.0, most=16),
-    "Several": Call(attempt_s=3.0, most=_DQ),
+DRIVE_OPERATIONS: dict[str, CallPolicy] = {
+    "Read": CallPolicy(attempt_s=2.0, most=_DQ),
+    "Fence": CallPolicy(attempt_s=3.0, most=_DQ),
+    "Commit": CallPolicy(attempt_s=3.0, most=_DQ),
+    "CommitCopy": CallPolicy(attempt_s=3.0, most=_DQ),
+    "Decided": CallPolicy(attempt_s=3.0, most=_DQ),
+    "Discard": CallPolicy(attempt_s=3.0, most=_DQ),
+    "Repair": CallPolicy(attempt_s=3.0, most=_DQ),
+    "Collect": CallPolicy(attempt_s=3.0, most=_DQ),
+    "Tombstones": CallPolicy(attempt_s=3.0, most=1024),
+    "Standing": CallPolicy(attempt_s=3.0, most=1024),
+    "Scrub": CallPolicy(attempt_s=5.0, most=64),
+    "ScrubMark": CallPolicy(attempt_s=3.0, most=64),
+    "Tallies": CallPolicy(attempt_s=3.0, most=1024),
+    "Recount": CallPolicy(attempt_s=5.0, most=16),
+    "ShardScan": CallPolicy(attempt_s=10.0, most=64),
+    "BucketFence": CallPolicy(attempt_s=3.0, most=_DQ),
+    "Adopt": CallPolicy(attempt_s=3.0, most=64),
+    "Promise": CallPolicy(attempt_s=3.0, most=_DQ),
+    "Scan": CallPolicy(attempt_s=3.0, most=1024),
+    "Entries": CallPolicy(attempt_s=3.0, most=1024),
+    "Pending": CallPolicy(attempt_s=3.0, most=1024),
+    "Repaired": CallPolicy(attempt_s=3.0, most=_DQ),
+    "Enqueue": CallPolicy(attempt_s=3.0, most=_DQ),
+    "StageOpen": CallPolicy(attempt_s=3.0, most=_DQ),
+    "StageWrite": CallPolicy(attempt_s=3.0, most=_DQ),
+    "StageSync": CallPolicy(attempt_s=5.0, most=_DQ),
+    "StageDrop": CallPolicy(attempt_s=3.0, most=_DQ),
+    "ShardKeep": CallPolicy(attempt_s=3.0, most=_DQ),
+    "ShardRead": CallPolicy(attempt_s=2.0, most=_DQ),
+    "ShardCheck": CallPolicy(attempt_s=10.0, most=64),
+    "Check": CallPolicy(attempt_s=3.0, most=16),
+    "FormatRead": CallPolicy(attempt_s=3.0, most=16),
+    "FormatWrite": CallPolicy(attempt_s=5.0, most=16),
+    "Filled": CallPolicy(attempt_s=3.0, most=16),
+    "IdentityRead": CallPolicy(attempt_s=3.0, most=16),
+    "Remember": CallPolicy(attempt_s=3.0, most=16),
+    "Believe": CallPolicy(attempt_s=5.0, most=16),
+    "Retire": CallPolicy(attempt_s=5.0, most=16),
+    "IdentityWrite": CallPolicy(attempt_s=5.0, most=16),
+    "Several": CallPolicy(attempt_s=3.0, most=_DQ),
 }
 
 # ---- client to us: seconds by S3 operation. Bodies are bounded by progress, so those only end the absurd.
@@ -167,14 +167,14 @@ S3_OPERATIONS: dict[str, float] = {
 }
 
 # ---- places at the S3 port, by class of work (node.s3.admission.Traffic) ------------------------------------
-S3_LANES: dict[str, Lane] = {
-    "read": Lane(share=0.06, most=256, waiting=256, wait_s=limits.ADMISSION_WAIT_S),
-    "write": Lane(share=0.18, most=128, waiting=256, wait_s=limits.ADMISSION_WAIT_S),
-    "list": Lane(share=0.08, most=32, waiting=64, wait_s=limits.ADMISSION_WAIT_S),
-    "upload": Lane(
-        share=0.19, most=limits.UPLOADS_AT_ONCE, waiting=128, wait_s=limits.TRANSFER_WAIT_S
+S3_LANES: dict[str, AdmissionClass] = {
+    "read": AdmissionClass(share=0.06, most=256, waiting=256, wait_s=limits.ADMISSION_WAIT_S),
+    "write": AdmissionClass(share=0.18, most=128, waiting=256, wait_s=limits.ADMISSION_WAIT_S),
+    "list": AdmissionClass(share=0.08, most=32, waiting=64, wait_s=limits.ADMISSION_WAIT_S),
+    "upload": AdmissionClass(
+        share=0.19, most=limits.UPLOAD_CONCURRENCY, waiting=128, wait_s=limits.TRANSFER_WAIT_S
     ),
-    "download": Lane(share=0.49, most=256, waiting=256, wait_s=limits.TRANSFER_WAIT_S),
+    "download": AdmissionClass(share=0.49, most=256, waiting=256, wait_s=limits.TRANSFER_WAIT_S),
 }
 
 # ---- clock to us --------------------------------------------------------------------------------------
@@ -253,7 +253,7 @@ def assert_tables(peer_methods: Iterable[str]) -> None:
     assert limits.SUSPECT_AFTER_S < limits.DEAD_AFTER_S < limits.HEARTBEAT_MAX_LAG_S
 
 
-def _assert_keys(table: str, rows: Mapping[str, Call], wanted: frozenset[str]) -> None:
+def _assert_keys(table: str, rows: Mapping[str, CallPolicy], wanted: frozenset[str]) -> None:
     missing, unknown = wanted - rows.keys(), rows.keys() - wanted
     assert not missing and not unknown, (
         f"{table}: missing {sorted(missing)}, unknown {sorted(unknown)}"

@@ -30,7 +30,7 @@ class Target:
         return f"<Target {self.kind} {self.name} {self.klass} {self.breaker.state.name}>"
 
 
-class UnderWay:
+class InFlightCount:
     """The calls of one kind that have no answer yet."""
 
     __slots__ = ("running",)
@@ -39,7 +39,7 @@ class UnderWay:
         self.running = 0
 
 
-class Row:
+class PolicyState:
     """What a policy of Guard.run needs at run time."""
 
     __slots__ = ("budget", "bulkhead")
@@ -49,7 +49,7 @@ class Row:
         self.budget = RetryBudget()
 
 
-class Requests:
+class RequestStats:
     """The S3 requests of clients: those under way, those begun so far, and who hears how long each took."""
 
     __slots__ = ("begun", "running", "took")
@@ -57,11 +57,13 @@ class Requests:
     def __init__(self) -> None:
         self.running = 0
         self.begun = 0
-        self.took: Callable[[float], None] = _unheard  # with the seconds of each that went well
+        self.took: Callable[[float], None] = (
+            _ignore_latency  # with the seconds of each that went well
+        )
 
     def activity(self) -> tuple[int, int]:
         return self.running, self.begun
 
 
-def _unheard(_seconds: float) -> None:
+def _ignore_latency(_seconds: float) -> None:
     """Nobody goes by it."""

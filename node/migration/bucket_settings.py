@@ -23,7 +23,7 @@ from node.model.encryption import DEFAULT_ENCRYPTION
 from node.model.protection import OBJECT_LOCK
 from node.objects.api import ObjectStore
 from node.remote_s3.client import refusal
-from node.runtime.http import Answer
+from node.runtime.http import HttpResponse
 from node.s3 import foreign_settings as foreign
 from node.s3.authorization.access import Access
 from node.s3.bucket_imports import Draft, quota_in
@@ -77,7 +77,7 @@ async def draft_settings(
     async def put(operation: str, document: bytes) -> None:
         await doors.configure(scope, caller, operation, bucket, document, deadline=deadline)
 
-    async def apply(setting: Setting, answer: Answer) -> list[Loss]:
+    async def apply(setting: Setting, answer: HttpResponse) -> list[Loss]:
         try:
             if setting is foreign.POLICY:
                 text = _policy(answer)
@@ -124,11 +124,11 @@ async def is_minio(source: Source) -> bool:
     return answer.headers.get("server") == "MinIO" or "x-minio-error-code" in answer.headers
 
 
-async def _get_setting(source: Source, setting: Setting) -> Answer:
+async def _get_setting(source: Source, setting: Setting) -> HttpResponse:
     return await source.bucket.ask("GET", "", ((setting.query, ""),), max_bytes=_RESPONSE_BYTES)
 
 
-def _body(answer: Answer) -> bytes:
+def _body(answer: HttpResponse) -> bytes:
     """Returns b"" if the setting is absent. Raises CodedError if the answer leaves that open."""
     if answer.status == 200:
         return answer.body.strip()
@@ -139,7 +139,7 @@ def _body(answer: Answer) -> bytes:
     raise CodedError("SourceRefuses", str(error))
 
 
-def _document(setting: Setting, answer: Answer) -> Element | None:
+def _document(setting: Setting, answer: HttpResponse) -> Element | None:
     """Returns None if nothing is set. Raises CodedError for an answer that cannot be understood."""
     body = _body(answer)
     if not body:
@@ -152,7 +152,7 @@ def _document(setting: Setting, answer: Answer) -> Element | None:
     return None
 
 
-def _policy(answer: Answer) -> bytes:
+def _policy(answer: HttpResponse) -> bytes:
     body = _body(answer)
     return b"" if body.startswith(b"<") and foreign.parse(body).tag == _LISTING else body
 

@@ -22,7 +22,7 @@ from node.model.objects import MemoryCredit
 from node.protocol import record as records
 from node.protocol.record import Part, Record
 from node.remote_s3.client import Endpoints, Pairs, RemoteBucket, UnknownEndpoint, refusal
-from node.runtime.http import Answer
+from node.runtime.http import HttpResponse
 from node.runtime.ports import Clock
 from node.s3.messages.codec import strip_etag
 
@@ -102,7 +102,7 @@ class Source:
 
     async def _ask(
         self, one: SourceVersion, method: str, query: Pairs, headers: Mapping[str, str]
-    ) -> Answer:
+    ) -> HttpResponse:
         return await self.bucket.ask(
             method,
             one.key,
@@ -111,7 +111,9 @@ class Source:
             max_bytes=MIGRATION_RANGE_BYTES + MIB,
         )
 
-    async def _object(self, method: str, one: SourceVersion, headers: Mapping[str, str]) -> Answer:
+    async def _object(
+        self, method: str, one: SourceVersion, headers: Mapping[str, str]
+    ) -> HttpResponse:
         # SeaweedFS compares If-Match with the current version, whichever version the request names.
         same = {"if-match": f'"{one.etag}"'} if one.etag and not one.version else {}
         answer = self._successful(await self._ask(one, method, (), {**same, **headers}))
@@ -119,7 +121,7 @@ class Source:
             raise SourceChanged()
         return answer
 
-    def _successful(self, answer: Answer) -> Answer:
+    def _successful(self, answer: HttpResponse) -> HttpResponse:
         if 200 <= answer.status < 300:
             return answer
         error = refusal(answer)

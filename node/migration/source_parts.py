@@ -14,12 +14,12 @@ from node.limits import MAX_PARTS, MIGRATION_CONCURRENCY
 from node.migration.source_listing import document, integer
 from node.protocol.record import Part
 from node.remote_s3.client import Pairs
-from node.runtime.http import Answer
+from node.runtime.http import HttpResponse
 
 _PACKAGE_BYTES, _PACKAGE_OVERHEAD = 64 * 1024, 32
 
 # Sends (method, query, headers) for one version, and returns the response whatever its status.
-SendRequest = Callable[[str, Pairs, Mapping[str, str]], Awaitable[Answer]]
+SendRequest = Callable[[str, Pairs, Mapping[str, str]], Awaitable[HttpResponse]]
 
 
 def part_count(etag: str) -> int:

@@ -47,7 +47,7 @@ from node.objects.service import Objects
 from node.protocol.record import Kind, Part, Record
 from node.remote_s3.client import Endpoints, Refused, RemoteBucket, UnknownEndpoint
 from node.remote_s3.object_metadata import Canned, Description, digests, headers_of, unexpired
-from node.runtime.http import Answer
+from node.runtime.http import HttpResponse
 from node.runtime.ports import Clock
 
 REPLICATION_PART_TRIES = 3
@@ -294,7 +294,7 @@ class Replicator:
         headers: Mapping[str, str],
         query: tuple[tuple[str, str], ...] = (),
         part_number: int | None = None,
-    ) -> Answer:
+    ) -> HttpResponse:
         """Sends an object or one part, and verifies the response."""
         headers = {**headers, **digests(md5, checksums)}
         reading = await self._open(event, part_number)
@@ -372,7 +372,7 @@ class Replicator:
         return f"<Part><PartNumber>{number}</PartNumber><ETag>{escape(etag)}</ETag>{told}</Part>"
 
 
-def _verify(answer: Answer, md5: str, checksums: Mapping[str, str]) -> None:
+def _verify(answer: HttpResponse, md5: str, checksums: Mapping[str, str]) -> None:
     """Raises CodedError if the response has digests of other data: not every server checks those of the request."""
     etag = answer.headers.get("etag", "").strip('"')
     encryption = answer.headers.get("x-amz-server-side-encryption", "AES256")
@@ -385,7 +385,7 @@ def _verify(answer: Answer, md5: str, checksums: Mapping[str, str]) -> None:
         raise CodedError("BadDigest", "acknowledged other data than was sent")
 
 
-def _version_id(answer: Answer) -> str:
+def _version_id(answer: HttpResponse) -> str:
     """A "null" id names whichever version was written last while versioning was off."""
     version_id = answer.headers.get("x-amz-version-id", "")
     return "" if version_id == "null" else version_id

@@ -41,7 +41,7 @@ from node.rpc.link import Identity
 from node.rpc.methods import Method
 from node.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.ports import Clock, Rng, WireStream
-from node.runtime.turns import after_what_waits, wake
+from node.runtime.scheduling import call_after_pending_io, wake
 
 T = TypeVar("T")
 
@@ -50,7 +50,7 @@ STANDSTILL_S = 1.0
 # A handler's coroutine bounds itself by its deadline; this ends one that does not.
 OVERTIME_S = 1.0
 # For each ms of a caller's patience. A tenth less, so that a handler's own error arrives first.
-_OF_BOUND_S = 0.0009
+_DEADLINE_S_PER_MS = 0.0009
 
 
 class PeerContext(msgspec.Struct, frozen=True, kw_only=True):
@@ -73,7 +73,7 @@ def answer_hello(_context: PeerContext, _payload: bytes) -> bytes:
     return b""
 
 
-def keep_no_request(_request_id: str) -> None:
+def _ignore(_request_id: str) -> None:
     pass
 
 
@@ -88,11 +88,11 @@ class Inbound:
         handlers: Mapping[Method, Handler],
         upload: UploadHandler,
         download: DownloadHandler,
-        roster: auth.Roster,
+        roster: auth.IncarnationTable,
         clock: Clock,
         rng: Rng,
-        set_request_id: Callable[[str], object] = keep_no_request,
-        on_life: Callable[[str], None] = keep_no_request,
+        set_request_id: Callable[[str], object] = _ignore,
+        on_life: Callable[[str], None] = _ignore,
         on_refused: Callable[[str, PeerRefused], None] | None = None,
     ) -> None:
         """`on_life(peer)` is called for every batch; `on_refused(peer, why)` for every caller refused."""
@@ -234,7 +234,7 @@ class Inbound:
             peer=session.peer,
             incarnation=session.incarnation,
             request_id=opening.request_id,
-            deadline=self.clock.monotonic() + opening.bound_ms * _OF_BOUND_S,
+            deadline=self.clock.monotonic() + opening.bound_ms * _DEADLINE_S_PER_MS,
         )
         self.set_request_id(opening.request_id)
         return session, context, opening.header
@@ -397,7 +397,7 @@ class _Session:
             peer=self.peer,
             incarnation=self.incarnation,
             request_id=request_id,
-            deadline=received_at + call.bound_ms * _OF_BOUND_S,
+            deadline=received_at + call.bound_ms * _DEADLINE_S_PER_MS,
         )
         try:
             handler = inbound.handlers.get(call.method)  # type: ignore[call-overload]
@@ -449,7 +449,7 @@ class _Session:
         if call_id and self._open:
             self._replies.append((call_id, payload, error, detail))
             if self._gate is not None:
-                after_what_waits(self._gate.get_loop(), wake, self._gate)
+                call_after_pending_io(self._gate.get_loop(), wake, self._gate)
                 self._gate = None
 
     def _reply_error(self, call_id: int, error: BaseException) -> None:

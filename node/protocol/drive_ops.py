@@ -559,7 +559,7 @@ class Promised(msgspec.Struct, array_like=True, frozen=True, tag=111):
     generations: tuple[tuple[str, int], ...] = ()
 
 
-class StandingKind(enum.IntEnum):
+class TombstoneState(enum.IntEnum):
     """What a drive has of a tombstone."""
 
     LACKING = 0  # it has an older version, or may still take one in: not to be collected anywhere
@@ -568,8 +568,8 @@ class StandingKind(enum.IntEnum):
     NEWER = 3  # only newer versions are held: the key was written again
 
 
-class Standings(msgspec.Struct, array_like=True, frozen=True, tag=113):
-    """One StandingKind a byte, in the order of the question."""
+class TombstoneStates(msgspec.Struct, array_like=True, frozen=True, tag=113):
+    """One TombstoneState a byte, in the order of the question."""
 
     kinds: bytes
 
@@ -602,7 +602,7 @@ class ShardScanned(msgspec.Struct, array_like=True, frozen=True, tag=115):
     size_bytes: int
 
 
-class Tally(msgspec.Struct, array_like=True, frozen=True):
+class UsageCounts(msgspec.Struct, array_like=True, frozen=True):
     """What a drive knows of a bucket: decided objects and their bytes, and the same of older versions."""
 
     objects: int = 0
@@ -611,10 +611,10 @@ class Tally(msgspec.Struct, array_like=True, frozen=True):
     older_bytes: int = 0
 
 
-class Tallied(msgspec.Struct, array_like=True, frozen=True, tag=117):
+class BucketUsages(msgspec.Struct, array_like=True, frozen=True, tag=117):
     """Empty where this drive has not counted yet."""
 
-    tallies: tuple[Tally, ...]
+    tallies: tuple[UsageCounts, ...]
 
 
 class Recounted(msgspec.Struct, array_like=True, frozen=True, tag=118):
@@ -637,7 +637,7 @@ class Remembered(msgspec.Struct, array_like=True, frozen=True, tag=119):
     others: tuple[Watermark, ...] = ()
 
 
-class Answers(msgspec.Struct, array_like=True, frozen=True, tag=120):
+class BatchReply(msgspec.Struct, array_like=True, frozen=True, tag=120):
     """The encoded replies, in the order of the verbs."""
 
     replies: tuple[bytes, ...]
@@ -645,14 +645,14 @@ class Answers(msgspec.Struct, array_like=True, frozen=True, tag=120):
 
 Reply = (
     Failed | Done | State | Committed | RepairDone | Page | RawPage | PendingPage
-    | Count | Usage | Blob | Promised | Standings | TombstonePage
-    | ScrubPage | ShardScanned | Same | Tallied | Recounted | Remembered | Answers
+    | Count | Usage | Blob | Promised | TombstoneStates | TombstonePage
+    | ScrubPage | ShardScanned | Same | BucketUsages | Recounted | Remembered | BatchReply
 )  # fmt: skip
 
 # The library's own methods, with no frame of ours around them: they run for every key at every drive.
 # The decoders raise msgspec.MsgspecError for what is no such message.
 encode: Callable[[DriveOp | Reply], bytes] = msgspec.msgpack.Encoder().encode
-decode_verb: Callable[[bytes | memoryview], DriveOp] = msgspec.msgpack.Decoder(DriveOp).decode
+decode_op: Callable[[bytes | memoryview], DriveOp] = msgspec.msgpack.Decoder(DriveOp).decode
 decode_reply: Callable[[bytes | memoryview], Reply] = msgspec.msgpack.Decoder(Reply).decode
 
 

@@ -36,7 +36,7 @@ class Held:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class DriveResponse:
     """One drive's answer, `held` ascending by epoch. `floor` counts for what is older than all it holds."""
 
     highest: bytes
@@ -55,8 +55,8 @@ class Verdict:
     decided: bool = False  # some answer flags it (else it is decided by count)
 
 
-def judge(
-    answers: Mapping[int, Answer],
+def evaluate_responses(
+    answers: Mapping[int, DriveResponse],
     *,
     n: int,
     cleared: Mapping[int, bytes] | None = None,

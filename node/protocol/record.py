@@ -95,7 +95,7 @@ def decode(data: bytes) -> Record:
         raise RecordError(f"what stands there is no record: {error}") from error
 
 
-def decode_for_drive(data: bytes) -> Record | Measure:
+def decode_for_drive(data: bytes) -> Record | RecordHead:
     """`decode`, for half the price where the record names no shard files."""
     body = data[:-8]
     if body.startswith(_HEAD) and xxhash.xxh3_64_digest(body) == data[-8:]:
@@ -137,7 +137,7 @@ Counted = tuple[int, int]
 NOTHING: Counted = (0, 0)
 
 
-class Measure(msgspec.Struct, array_like=True, frozen=True, gc=False):
+class RecordHead(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """The first fields of a record: all that is counted, and all that a drive needs of one without shard files."""
 
     epoch: bytes
@@ -155,16 +155,16 @@ class Measure(msgspec.Struct, array_like=True, frozen=True, gc=False):
     inline: bool
 
 
-_measures = msgspec.msgpack.Decoder(Measure)
+_measures = msgspec.msgpack.Decoder(RecordHead)
 _OBJECT, _TOMBSTONE = int(Kind.OBJECT), int(Kind.TOMBSTONE)  # members of enums are slow to look up
 
 
-def measure_of(data: bytes) -> Record | Measure:
+def head_of(data: bytes) -> Record | RecordHead:
     """Of an encoded record whose row was verified. RecordError."""
     return decode(data) if data[0] != FORMAT else _measures.decode(data[1:-8])
 
 
-def counted(record: Record | Measure) -> Counted:
+def counted(record: Record | RecordHead) -> Counted:
     """Tombstones and delete markers are no objects."""
     return (1, record.size) if record.kind == _OBJECT else NOTHING
 
@@ -182,7 +182,7 @@ def is_tombstone(data: bytes) -> bool:
 
 def names_files(data: bytes) -> bool:
     """Whether an encoded record whose row was verified refers to shard files. RecordError."""
-    measure = measure_of(data)
+    measure = head_of(data)
     return measure.kind == _OBJECT and not measure.inline
 
 
@@ -190,10 +190,10 @@ def counted_of(data: bytes) -> Counted:
     """`counted` of an encoded record whose row was verified. RecordError."""
     if data.startswith(_HEAD) and data[_KIND_AT] != _OBJECT:
         return NOTHING
-    return counted(measure_of(data))
+    return counted(head_of(data))
 
 
-class Summary(Measure, array_like=True, frozen=True, gc=False):
+class Summary(RecordHead, array_like=True, frozen=True, gc=False):
     """A record as far as listings show it; the rest is skipped."""
 
     parts: msgspec.Raw

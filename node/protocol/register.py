@@ -7,7 +7,7 @@ and message to the new state and the answer; the drive process applies one insid
 catalog batch before it answers.
 
     commit(X, base)  X present: yes. highest <= base: add X, highest := X, yes. Otherwise: no
-                     (yes also if X was here and has gone: node.storage_engine.catalog.let_go remembers)
+                     (yes also if X was here and has gone: node.storage_engine.catalog.superseded remembers)
     fence(E)         highest := max(highest, E)
     decided(X)       X present: flag it, drop every older entry
     discard(X)       drop X; highest stays

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from node.protocol.drive_ops import Watermark
 
-OPENINGS_REMEMBERED = 4  # of each drive of others
+INCARNATIONS_REMEMBERED = 4  # of each drive of others
 
 
 class Watermarks:
@@ -26,7 +26,7 @@ class Watermarks:
         if not self.lacks(mark):
             return False
         numbers = self._numbers.setdefault(mark.drive, {})
-        if mark.opening not in numbers and len(numbers) == OPENINGS_REMEMBERED:
+        if mark.opening not in numbers and len(numbers) == INCARNATIONS_REMEMBERED:
             del numbers[min(numbers, key=lambda opening: (numbers[opening], opening))]
         numbers[mark.opening] = mark.number
         return True
@@ -62,7 +62,7 @@ class Watermarks:
         numbers = self._numbers.get(mark.drive, {})
         if numbers.get(mark.opening, -1) >= mark.number:
             return False
-        if mark.opening in numbers or len(numbers) < OPENINGS_REMEMBERED:
+        if mark.opening in numbers or len(numbers) < INCARNATIONS_REMEMBERED:
             return True
         lowest = min((number, opening) for opening, number in numbers.items())
         return (mark.number, mark.opening) > lowest

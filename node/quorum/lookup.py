@@ -24,7 +24,7 @@ from node.errors import DeadlineExceeded, PlacementChanged, QuorumLost, Undecide
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
-from node.protocol.read_rules import Answer, Held, Outcome, Verdict, judge
+from node.protocol.read_rules import DriveResponse, Held, Outcome, Verdict, evaluate_responses
 from node.protocol.record import Kind, Record
 from node.quorum import messages
 from node.quorum.batches import SkipNode, call_slots
@@ -87,7 +87,7 @@ class _Responses(msgspec.Struct):
     quorums: dict[bytes, int] = {}
     encoded: dict[bytes, bytes] = {}
     decoded: dict[bytes, Record] = {}
-    cleared: dict[int, bytes] = {}  # rule 0, see `judge`
+    cleared: dict[int, bytes] = {}  # rule 0, see `evaluate_responses`
 
     def take(self, answers: Iterable[tuple[int, drive_ops.Reply]]) -> None:
         """What drives said, by slot."""
@@ -125,14 +125,14 @@ class _Responses(msgspec.Struct):
                 holders = frozenset(self.states)
                 return Verdict(Outcome.VERSION, epoch, holders, 0, unanswered, decided=True)
         answers = {
-            slot: Answer(
+            slot: DriveResponse(
                 state.highest,
                 state.floor,
                 tuple([Held(e.epoch, e.base, e.decided, quorums[e.epoch]) for e in state.entries]),
             )
             for slot, state in self.states.items()
         }
-        return judge(answers, n=self.view.n, cleared=self.cleared)
+        return evaluate_responses(answers, n=self.view.n, cleared=self.cleared)
 
 
 class Lookup:

@@ -150,7 +150,7 @@ class LocalMember:
             found = [b""] * len(items)
             for which, answer in zip(places.values(), answers, strict=True):
                 reply = drive_ops.decode_reply(answer)
-                told = reply.replies if isinstance(reply, drive_ops.Answers) else repeat(answer)
+                told = reply.replies if isinstance(reply, drive_ops.BatchReply) else repeat(answer)
                 for index, one in zip(which, told, strict=False):
                     found[index] = one
             return made(tuple(found))

@@ -24,7 +24,7 @@ from node.guard.policy import JOBS
 from node.limits import KIB
 from node.model.objects import Subresource
 from node.remote_s3.target_file import TargetFile
-from node.runtime.http import Answer
+from node.runtime.http import HttpResponse
 from node.runtime.ports import Clock
 
 REPLICATION_ANSWER_BYTES = 64 * KIB
@@ -32,7 +32,7 @@ REMOTE_CHECK_S = 15.0  # for the request that checks a target's credentials and 
 
 Pairs = Sequence[tuple[str, str]]
 # (method, url, headers, body, max_bytes=...) -> the answer; Unavailable where there is none.
-Send = Callable[..., Awaitable[Answer]]
+Send = Callable[..., Awaitable[HttpResponse]]
 _CODE = re.compile(rb"<Code>([\w.]{1,80})</Code>")
 _MESSAGE = re.compile(rb"<Message>([^<\x00-\x1f]{1,300})</Message>")
 _ERROR_DOCUMENT = re.compile(rb"\s*(?:<\?xml[^>]*>\s*)?<Error[\s>]")
@@ -79,7 +79,7 @@ class Refused(TargetFailed):
     """A failure that may concern one request or all of them. RemoteBucket.check tells which."""
 
 
-def refusal(answer: Answer, query: Pairs = ()) -> TargetFailed | CodedError:
+def refusal(answer: HttpResponse, query: Pairs = ()) -> TargetFailed | CodedError:
     """Returns the error of a failed response: TargetFailed if other requests may fail too, else CodedError."""
     match = _CODE.search(answer.body)
     code = match[1].decode() if match else ""
@@ -93,7 +93,7 @@ def refusal(answer: Answer, query: Pairs = ()) -> TargetFailed | CodedError:
     return CodedError(code or "InvalidRequest", text)
 
 
-def _explanation(answer: Answer, code: str) -> str:
+def _explanation(answer: HttpResponse, code: str) -> str:
     region = answer.headers.get("x-amz-bucket-region", "")
     if code in _WRONG_REGION and _REGION.fullmatch(region):
         return f" (the bucket is in the region {region}: the target needs ?region={region})"
@@ -127,7 +127,9 @@ class Patience:
     row: str
     name: str
 
-    async def run(self, attempt: Callable[[float], Awaitable[Answer]], now: float) -> Answer:
+    async def run(
+        self, attempt: Callable[[float], Awaitable[HttpResponse]], now: float
+    ) -> HttpResponse:
         policy = JOBS[self.row]
         target = self.guard.target("remote", f"{self.name} (read)", "remote")
         try:
@@ -192,7 +194,7 @@ class RemoteBucket:
         """Returns the Server header, which a refusal has too."""
         return (await self._probe("HEAD", ())).headers.get("server", "")
 
-    async def _probe(self, method: str, query: Pairs) -> Answer:
+    async def _probe(self, method: str, query: Pairs) -> HttpResponse:
         path = f"/{_segment(self._bucket)}"
         try:
             async with asyncio.timeout(REMOTE_CHECK_S):
@@ -209,7 +211,7 @@ class RemoteBucket:
         body: bytes | AsyncIterator[bytes] = b"",
         size: int = 0,
         max_bytes: int = REPLICATION_ANSWER_BYTES,
-    ) -> Answer:
+    ) -> HttpResponse:
         """`size`: of the body, in bytes. The header x-amz-content-sha256, if given, is signed as the body's digest."""
         answer = await self.ask(method, key, query, headers, body, size, max_bytes)
         # Completing an upload, or a copy, may fail after a status of 200. The body of a GET is data.
@@ -231,7 +233,7 @@ class RemoteBucket:
         body: bytes | AsyncIterator[bytes] = b"",
         size: int = 0,
         max_bytes: int = REPLICATION_ANSWER_BYTES,
-    ) -> Answer:
+    ) -> HttpResponse:
         """Any answer. TargetFailed where there is none; with patience also where it says to come again."""
         parts = f"{self._bucket}/{key}".split("/") if key else [self._bucket]
         path = "/" + "/".join(_segment(part) for part in parts)
@@ -239,7 +241,7 @@ class RemoteBucket:
         if method in ("PUT", "POST"):
             given["content-length"] = str(size)
 
-        async def attempt(_deadline: float = 0.0) -> Answer:
+        async def attempt(_deadline: float = 0.0) -> HttpResponse:
             answer = await self._request(method, path, query, given, body, max_bytes)
             if self._patience is not None and answer.status in _PASSING:
                 raise refusal(answer)
@@ -249,7 +251,7 @@ class RemoteBucket:
             return await attempt()
         return await self._patience.run(attempt, self._clock.monotonic())
 
-    async def ask_admin(self, what: str) -> Answer:
+    async def ask_admin(self, what: str) -> HttpResponse:
         """A question of MinIO's administration protocol about this bucket. TargetFailed where there is no answer."""
         query = (("bucket", self._bucket),)
         return await self._request(
@@ -267,7 +269,7 @@ class RemoteBucket:
         *,
         region: str | None = None,
         payload: str = UNSIGNED_PAYLOAD,
-    ) -> Answer:
+    ) -> HttpResponse:
         if self._renewed is not None:
             self._remote = await self._renewed(self._remote)
         remote = self._remote
@@ -306,7 +308,7 @@ class RemoteBucket:
         return answer
 
 
-def _raise_if_of_all(probed: Answer) -> None:
+def _raise_if_of_all(probed: HttpResponse) -> None:
     """A listing may be denied or not implemented at a target that accepts objects."""
     if probed.status in (200, 501):
         return

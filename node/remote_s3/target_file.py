@@ -9,7 +9,7 @@ from node.config import text_files
 from node.config.options import BY_NAME, RemoteTargetConfig
 from node.limits import REMOTE_CREDENTIALS_S
 from node.observe.log import Log
-from node.runtime.files import Files
+from node.runtime.files import AsyncFileReader
 from node.runtime.ports import Clock
 
 
@@ -18,7 +18,7 @@ class TargetFile:
 
     def __init__(self, path: str, clock: Clock, log: Log) -> None:
         self._path = path
-        self._file = Files([path])
+        self._file = AsyncFileReader([path])
         self._clock = clock
         self._log = log
         self._remotes: Mapping[str, RemoteTargetConfig] = {}

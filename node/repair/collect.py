@@ -24,7 +24,7 @@ from node.errors import HoldfastError, QuorumLost
 from node.limits import COLLECT_AFTER_S, COLLECT_SETTLE_S, COLLECT_STRAY_S, REPAIR_DEADLINE_S
 from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol.drive_ops import StandingKind
+from node.protocol.drive_ops import TombstoneState
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 from node.repair.heal import KeyRepairer
 from node.repair.pending import rank_of
@@ -163,16 +163,18 @@ class TombstoneCollector:
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         answers = await self._healer.ask(view, dict.fromkeys(range(view.n), ask), deadline)
         kinds = [
-            reply.kinds for reply in answers.values() if isinstance(reply, drive_ops.Standings)
+            reply.kinds
+            for reply in answers.values()
+            if isinstance(reply, drive_ops.TombstoneStates)
         ]
         if len(kinds) < view.n:
             raise QuorumLost(f"{len(kinds)} of {view.n} drives told what they have of tombstones")
         whole, lacking = [], 0
         for index, tombstone in enumerate(tombstones):
             seen = {kind[index] for kind in kinds}
-            if seen <= {StandingKind.ALONE, StandingKind.GONE}:
+            if seen <= {TombstoneState.ALONE, TombstoneState.GONE}:
                 whole.append(tombstone)
-            elif StandingKind.LACKING in seen:
+            elif TombstoneState.LACKING in seen:
                 lacking += 1
                 slots = [slot for slot, reply in answers.items() if _lacks(reply, index)]
                 self._queue_repair(view, tombstone, tuple(slots))
@@ -212,4 +214,7 @@ class TombstoneCollector:
 
 
 def _lacks(reply: drive_ops.Reply, index: int) -> bool:
-    return isinstance(reply, drive_ops.Standings) and reply.kinds[index] == StandingKind.LACKING
+    return (
+        isinstance(reply, drive_ops.TombstoneStates)
+        and reply.kinds[index] == TombstoneState.LACKING
+    )

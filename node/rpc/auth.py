@@ -202,7 +202,7 @@ class OpeningSeal:
         return digest.digest()
 
 
-class Roster:
+class IncarnationTable:
     """The highest incarnation heard of each node; what comes from an older one is refused."""
 
     __slots__ = ("_highest",)

@@ -15,7 +15,7 @@ from node.errors import HoldfastError, TargetDown
 from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS, assert_tables
 from node.guard.targets import Target
-from node.rpc.auth import Roster
+from node.rpc.auth import IncarnationTable
 from node.rpc.errors import PeerRefused
 from node.rpc.link import Identity, Link, LinkState
 from node.rpc.methods import LANES, LINK_LANES, Lane, Method
@@ -29,7 +29,7 @@ _POLICIES = {method: PEER_METHODS[method.name] for method in Method}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Trouble:
+class LinkFailure:
     """Why a link to a peer does not stand: the last reason, and how often links to it failed."""
 
     reason: str  # a REASON of node.rpc.errors, or "unreachable"
@@ -43,7 +43,7 @@ def no_request() -> str:
     return ""
 
 
-def nobody(_peer: str) -> None:
+def _ignore_activity(_peer: str) -> None:
     pass
 
 
@@ -59,7 +59,7 @@ class Peers:
         guard: Guard,
         clock: Clock,
         rng: Rng,
-        roster: Roster,
+        roster: IncarnationTable,
         request_id: Callable[[], str] = no_request,
     ) -> None:
         assert me.node not in peers
@@ -68,9 +68,9 @@ class Peers:
         self._guard = guard
         self._clock = clock
         self._request_id = request_id
-        self._troubles: dict[str, Trouble] = {}
+        self._troubles: dict[str, LinkFailure] = {}
         self._linked_once: set[str] = set()
-        self._on_trouble: Callable[[str, Trouble], None] | None = None
+        self._on_trouble: Callable[[str, LinkFailure], None] | None = None
         self.links: dict[tuple[str, Lane], Link] = {}
         self._routes: dict[tuple[str, Method], tuple[Link, Target]] = {}
         for peer in self.peers:
@@ -85,7 +85,7 @@ class Peers:
                     rng=rng,
                     on_ready=self._ready,
                     on_lost=self._lost,
-                    on_life=nobody,
+                    on_life=_ignore_activity,
                 )
                 guard.target("peer", peer, lane)
             for method in Method:
@@ -107,7 +107,7 @@ class Peers:
         for link in self.links.values():
             link.on_life = heard
 
-    def on_trouble(self, notice: Callable[[str, Trouble], None]) -> None:
+    def on_trouble(self, notice: Callable[[str, LinkFailure], None]) -> None:
         """`notice(peer, trouble)` is called when the reason why a peer is not linked changes: log it."""
         self._on_trouble = notice
 
@@ -142,7 +142,7 @@ class Peers:
     def linked(self, peer: str, lane: Lane = Lane.FAST) -> bool:
         return self.links[(peer, lane)].state is LinkState.READY
 
-    def troubles(self) -> dict[str, Trouble]:
+    def troubles(self) -> dict[str, LinkFailure]:
         """Peers that a link could not be opened to, and why; for the console and the readiness page."""
         return dict(self._troubles)
 
@@ -220,7 +220,7 @@ class Peers:
         reason = error.reason if isinstance(error, PeerRefused) else "unreachable"
         before = self._troubles.get(link.peer)
         refused = isinstance(error, PeerRefused) and link.peer not in self._linked_once
-        trouble = Trouble(
+        trouble = LinkFailure(
             reason=reason,
             message=str(error),
             count=1 if before is None else before.count + 1,

@@ -31,9 +31,9 @@ from node.rpc.errors import BAD_MESSAGE, STALE_INCARNATION, WRONG_TARGET, PeerRe
 from node.rpc.methods import Lane, Method
 from node.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.ports import Clock, Rng, Wire, WireConnection, WireStream
-from node.runtime.turns import after_what_waits, wake
+from node.runtime.scheduling import call_after_pending_io, wake
 
-TELL_WAIT_S = 0.005  # how long a message that wants no reply waits for one to travel with
+NOTIFY_DELAY_S = 0.005  # how long a message that wants no reply waits for one to travel with
 
 CONNECT_S: dict[Lane, float] = {
     Lane.HEARTBEAT: 1.0,
@@ -94,7 +94,7 @@ class Link:
         *,
         me: Identity,
         wire: Wire,
-        roster: auth.Roster,
+        roster: auth.IncarnationTable,
         clock: Clock,
         rng: Rng,
         on_ready: Callable[[Link], None],
@@ -152,7 +152,7 @@ class Link:
     def tell(self, method: Method, payload: bytes, expires_at: float, request_id: str) -> None:
         """Queues a message that wants no reply. It may arrive twice, or not at all if the peer stays away.
 
-        It rides on the next call's batch, or goes by itself when none comes in TELL_WAIT_S.
+        It rides on the next call's batch, or goes by itself when none comes in NOTIFY_DELAY_S.
         """
         message = _Outgoing(method, payload, expires_at, request_id, None)
         # Calls get their ids as they leave the queue, so no earlier call has this one.
@@ -162,7 +162,7 @@ class Link:
             self._queue.append(message)
             if self._told is None:
                 loop = asyncio.get_running_loop()
-                self._told = loop.call_later(TELL_WAIT_S, self._open_gate)
+                self._told = loop.call_later(NOTIFY_DELAY_S, self._open_gate)
 
     def _tell_again(self) -> None:
         """Queues the one-way messages that the last session may have lost, ahead of the calls that wait."""
@@ -181,7 +181,7 @@ class Link:
             self._told.cancel()
             self._told = None
         if self._gate is not None:
-            after_what_waits(self._gate.get_loop(), wake, self._gate)
+            call_after_pending_io(self._gate.get_loop(), wake, self._gate)
             self._gate = None
 
     def _sweep(self) -> None:

@@ -18,7 +18,7 @@ from typing import TypeVar
 from node import limits
 from node.errors import DeadlineExceeded, HoldfastError, Shed, TargetFailed
 from node.guard.guard import Guard
-from node.guard.policy import PEER_METHODS, Call
+from node.guard.policy import PEER_METHODS, CallPolicy
 from node.guard.targets import Target
 from node.rpc.errors import decode_error
 from node.rpc.link import CONNECT_S, Link, Session
@@ -58,7 +58,7 @@ class _Transfer:
     name = ""
 
     def __init__(
-        self, streams: Streams, link: Link, target: Target, policy: Call, deadline: float
+        self, streams: Streams, link: Link, target: Target, policy: CallPolicy, deadline: float
     ) -> None:
         self.peer = link.peer
         self._streams = streams
@@ -158,7 +158,7 @@ class _Transfer:
             self._stream.abort()
 
 
-def _look(answer: asyncio.Task[bytes | None]) -> None:
+def _retrieve_exception(answer: asyncio.Task[bytes | None]) -> None:
     """A reply that nobody waits for any more is not worth a complaint."""
     if not answer.cancelled():
         answer.exception()
@@ -176,7 +176,7 @@ class Upload(_Transfer):
         # The reply is awaited from the start: a receiver that gives up early says why, and after a
         # failed send it would be too late to ask.
         self._answer = asyncio.get_running_loop().create_task(stream.receive())
-        self._answer.add_done_callback(_look)
+        self._answer.add_done_callback(_retrieve_exception)
 
     async def send(self, data: bytes | memoryview) -> None:
         """Returns when flow control takes more, and `data` may change. It is at most limits.PEER_FRAME_BYTES long."""
@@ -260,7 +260,7 @@ class Download(_Transfer):
         streams: Streams,
         link: Link,
         target: Target,
-        policy: Call,
+        policy: CallPolicy,
         deadline: float,
         header: bytes,
     ) -> None:

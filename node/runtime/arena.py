@@ -28,7 +28,7 @@ from collections import deque
 
 from node.errors import DeadlineExceeded, Shed
 from node.limits import ARENA_BYTES, ARENA_WAITERS
-from node.storage_engine.door import ARENA_SHIFT
+from node.storage_engine.worker_handoff import ARENA_SHIFT
 
 PAGE_BYTES = mmap.PAGESIZE
 CLIENT_SHARE = 0.625
@@ -120,7 +120,7 @@ class Arena:
         self._sizes = {self.base: size_bytes}
         self._used = [0, 0, 0]  # by share
         self._limits = [int(size_bytes * CLIENT_SHARE), size_bytes, int(size_bytes * SPARE_SHARE)]
-        self._queues: tuple[deque[_Place], deque[_Place]] = (deque(), deque())
+        self._queues: tuple[deque[_Waiter], deque[_Waiter]] = (deque(), deque())
 
     @property
     def waiting(self) -> int:
@@ -220,7 +220,7 @@ class Arena:
                 queue.popleft()
 
 
-_Place = tuple[int, asyncio.Future[Slab]]
+_Waiter = tuple[int, asyncio.Future[Slab]]
 
 
 def _span(nbytes: int) -> int:

@@ -28,7 +28,7 @@ from typing import cast
 from node import limits
 from node.errors import HoldfastError, TargetFailed
 from node.runtime.buffers import uncleared
-from node.runtime.tls import Certificates, Material, as_file
+from node.runtime.tls import CertificateBundle, Certificates, as_file
 
 CONNECT_S = 2.0
 OPENING_S = 3.0  # what a new connection gets to say what it wants
@@ -183,7 +183,7 @@ def _message(kind: Frame, data: bytes) -> bytes | None:
     raise TargetFailed(bytes(data).decode("utf-8", "replace"))
 
 
-def _context(material: Material, protocol: ssl._SSLMethod) -> ssl.SSLContext:
+def _context(material: CertificateBundle, protocol: ssl._SSLMethod) -> ssl.SSLContext:
     """Both sides show a certificate and ask for one of the same CA."""
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
@@ -236,7 +236,7 @@ class Listener:
     ) -> None:
         self._accept = accept
         self._certificates = certificates
-        self._shown: Material | None = None
+        self._shown: CertificateBundle | None = None
         self._socket: socket.socket | None = None
         self._greeting = secrets.token_bytes(_GREETING_BYTES)
         self._server: asyncio.Server | None = None

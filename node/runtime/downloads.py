@@ -157,7 +157,7 @@ class _Server:
                 connection.transport.abort()
 
 
-class Downloads:
+class DownloadClient:
     """Sends requests without a body. `trust` returns the context for TLS."""
 
     def __init__(self, trust: Callable[[], ssl.SSLContext]) -> None:

@@ -5,7 +5,7 @@ DRIVE_RESPAWN_MAX_S while it keeps dying. A process that hangs is left alone: it
 catalog and slabs that stay pinned, nothing else; a second one could not open the drive anyway.
 
 Where the node has workers, each has a connection of its own to the process, which the node hands in by a door
-(node.storage_engine.shared).
+(node.storage_engine.shared_server).
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
 from node.limits import DRIVE_RESPAWN_MAX_S, DRIVE_RESPAWN_MIN_S, DRIVE_UNLINK_AFTER_S
 from node.runtime.arena import Arena
 from node.runtime.drive_link import DriveLink, socket_pair
-from node.storage_engine.door import LETTER
-from node.storage_engine.witness import BYTES as WITNESS_BYTES
+from node.storage_engine.ack_record import BYTES as WITNESS_BYTES
+from node.storage_engine.worker_handoff import HANDOFF_MESSAGE
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,7 +94,7 @@ class DriveProcess(DriveLink):
             return None
         ours, theirs = socket_pair()
         try:
-            letter = LETTER.pack(caller, arena_bytes)
+            letter = HANDOFF_MESSAGE.pack(caller, arena_bytes)
             socket.send_fds(self._door, [letter], [theirs.fileno(), arena])
         except OSError:  # it has ended, or hangs: its callers are its watchers' business
             ours.close()

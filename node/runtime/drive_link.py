@@ -15,8 +15,8 @@ from functools import partial
 
 from node.errors import HoldfastError, Shed, TargetFailed
 from node.limits import DRIVE_QUEUE_CALLS
-from node.runtime.turns import after_what_waits
-from node.storage_engine.inbox import HEAD, Garbled, Inbox
+from node.runtime.scheduling import call_after_pending_io
+from node.storage_engine.message_reader import HEAD, FramingError, MessageReader
 
 Answered = Callable[[bytes | HoldfastError], None]
 
@@ -87,7 +87,7 @@ class DriveLink:
         self._out += HEAD.pack(len(frame) + 4, call), frame
         if not self._flush_planned and not self._writing:
             self._flush_planned = True
-            after_what_waits(loop, self._flush)
+            call_after_pending_io(loop, self._flush)
 
     def _flush(self) -> None:
         self._flush_planned = False
@@ -121,7 +121,7 @@ class DriveLink:
             self._writing = True
             self._loop.add_writer(connection.fileno(), self._flush)
 
-    def _readable(self, inbox: Inbox) -> None:
+    def _readable(self, inbox: MessageReader) -> None:
         try:
             answers = inbox.receive()
         except BlockingIOError:
@@ -129,7 +129,7 @@ class DriveLink:
         except EOFError:
             self._lost("drive process ended")
             return
-        except Garbled as error:
+        except FramingError as error:
             self.restart()
             self._lost(f"drive process: {error}")
             return
@@ -151,7 +151,9 @@ class DriveLink:
         assert self._loop is not None, "not started"
         self._socket = connection
         self._has_answered = False
-        self._loop.add_reader(connection.fileno(), self._readable, Inbox(connection, least_bytes=2))
+        self._loop.add_reader(
+            connection.fileno(), self._readable, MessageReader(connection, least_bytes=2)
+        )
         if self.on_change is not None:
             self.on_change(True)
 

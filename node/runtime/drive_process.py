@@ -17,11 +17,11 @@ import sys
 import threading
 
 from node.config.drive_reserve import DriveReserve
-from node.storage_engine.inbox import Garbled
-from node.storage_engine.serve import Server
-from node.storage_engine.shared import SharedServer
+from node.storage_engine.ack_record import BYTES, AckRecord
+from node.storage_engine.message_reader import FramingError
+from node.storage_engine.server import Server
+from node.storage_engine.shared_server import SharedServer
 from node.storage_engine.store import DriveOptions
-from node.storage_engine.witness import BYTES, Witness
 
 
 def main(arguments: list[str]) -> None:
@@ -43,7 +43,7 @@ def main(arguments: list[str]) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     connection = socket.socket(fileno=int(given["socket"]))
     arena = _shared(int(given["arena"]), int(given["arena_bytes"]))
-    witness = Witness(_shared(int(given["witness"]), BYTES))
+    witness = AckRecord(_shared(int(given["witness"]), BYTES))
     gc.freeze()
     gc.set_threshold(50_000, 20, 100)  # a page of a listing is not to pay for three collections
     status = 0
@@ -53,7 +53,7 @@ def main(arguments: list[str]) -> None:
             SharedServer(options, connection, arena, witness, door).run()
         else:
             Server(options, connection, arena, witness).run()
-    except Garbled as left:
+    except FramingError as left:
         print(f"drive {path}: {left}", file=sys.stderr, flush=True)
         status = 1
     finally:

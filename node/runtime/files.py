@@ -11,10 +11,10 @@ from collections.abc import Sequence
 
 import aiofiles
 
-from node.limits import FILES_ANSWER_S, MAX_CONFIG_BYTES
+from node.limits import FILE_READ_TIMEOUT_S, MAX_CONFIG_BYTES
 
 
-class Files:
+class AsyncFileReader:
     """A few small files that belong together."""
 
     def __init__(self, paths: Sequence[str]) -> None:
@@ -22,11 +22,11 @@ class Files:
         self._reading: asyncio.Task[list[bytes]] | None = None
 
     async def read(self) -> list[bytes]:
-        """What is in each, for node.config.text_files. OSError; TimeoutError after FILES_ANSWER_S."""
+        """What is in each, for node.config.text_files. OSError; TimeoutError after FILE_READ_TIMEOUT_S."""
         reading = self._reading = self._reading or asyncio.create_task(self._read())
-        await asyncio.wait({reading}, timeout=FILES_ANSWER_S)
+        await asyncio.wait({reading}, timeout=FILE_READ_TIMEOUT_S)
         if not reading.done():
-            raise TimeoutError(f"no answer within {FILES_ANSWER_S:g} s")
+            raise TimeoutError(f"no answer within {FILE_READ_TIMEOUT_S:g} s")
         self._reading = None
         return reading.result()
 

@@ -30,7 +30,7 @@ from grpc import aio
 from node import limits
 from node.errors import HoldfastError, TargetFailed
 from node.runtime.byte_streams import CONNECT_S, AcceptedStream, ByteLane, Listener, OpenedStream
-from node.runtime.grpc_tls import ServerProof, client_proof
+from node.runtime.grpc_tls import ServerCredentials, client_credentials
 from node.runtime.tls import Certificates
 
 SERVICE = "/holdfast.v1.Peer/"
@@ -47,7 +47,7 @@ _blocking_channel: Callable[..., Any] = grpc.insecure_channel
 _secure_blocking_channel: Callable[..., Any] = grpc.secure_channel
 
 STOP_S = 1.0
-LOOK_AGAIN_S = 30.0  # for a way past gRPC, where there was none
+BYTE_LANE_RETRY_S = 30.0  # for a way past gRPC, where there was none
 RENEW_AFTER_S = 1.0  # a heartbeat channel that fails is given this long to connect
 
 Options = list[tuple[str, int]]
@@ -192,7 +192,9 @@ class GrpcConnection:
         if certificates is None:
             self._channel = aio.insecure_channel(peer, options=options)
         else:
-            self._channel = aio.secure_channel(peer, client_proof(certificates), options=options)
+            self._channel = aio.secure_channel(
+                peer, client_credentials(certificates), options=options
+            )
         self._calls: dict[str, Any] = {}
         self._open = True
         self.byte_lane = ByteLane(peer.rpartition(":")[0].strip("[]"), certificates)
@@ -203,7 +205,7 @@ class GrpcConnection:
             if self.byte_lane.stands:
                 return self.byte_lane.open(kind)
             if time.monotonic() >= self._look_at:
-                self._look_at = time.monotonic() + LOOK_AGAIN_S
+                self._look_at = time.monotonic() + BYTE_LANE_RETRY_S
                 self._start(self.find_byte_lane())
         method = self._calls.get(kind)
         if method is None:
@@ -346,7 +348,7 @@ class GrpcServer:
         certificates: Certificates | None = None,
     ) -> None:
         """`certificates`: whoever has none of the same CA is not let in."""
-        self._proof = None if certificates is None else ServerProof(certificates)
+        self._proof = None if certificates is None else ServerCredentials(certificates)
         self.listener = Listener(accept, certificates)
         self._handlers = _Handlers(accept, beat, lambda: self.listener.place)
         self._server: Any = None
@@ -397,7 +399,7 @@ def _is_call(task: asyncio.Task[Any]) -> bool:
 
 
 # ---- heartbeats -----------------------------------------------------------------------------------------
-class _PulseLane:
+class _HeartbeatChannel:
     """One peer's channel of the pulse; opened and closed by the pulse's thread, used by those of its pool."""
 
     def __init__(self, peer: str, certificates: Certificates | None) -> None:
@@ -434,7 +436,7 @@ class _PulseLane:
             if self._certificates is None:
                 self._channel = _blocking_channel(self.peer, options=options)
             else:
-                proof = client_proof(self._certificates)
+                proof = client_credentials(self._certificates)
                 self._channel = _secure_blocking_channel(self.peer, proof, options=options)
             self._ask = self._channel.unary_unary(BEAT)
             self._opened_at = now
@@ -448,8 +450,8 @@ class _PulseLane:
             self._channel = None
 
 
-class GrpcPulse:
-    """node.runtime.ports.Pulse: a thread of its own with blocking gRPC, so a busy loop delays no heartbeat."""
+class GrpcHeartbeatSender:
+    """node.runtime.ports.HeartbeatSender: a thread of its own with blocking gRPC, so a busy loop delays no heartbeat."""
 
     def __init__(
         self,
@@ -475,7 +477,7 @@ class GrpcPulse:
         answered: Callable[[str, bytes, float], None],
     ) -> None:
         self._loop = asyncio.get_running_loop()
-        lanes = [_PulseLane(peer, self._certificates) for peer in peers]
+        lanes = [_HeartbeatChannel(peer, self._certificates) for peer in peers]
         self._thread = threading.Thread(
             target=self._run, args=(lanes, interval_s, make, answered), name="pulse", daemon=True
         )
@@ -494,7 +496,7 @@ class GrpcPulse:
 
     def _run(
         self,
-        lanes: list[_PulseLane],
+        lanes: list[_HeartbeatChannel],
         interval_s: float,
         make: Callable[[str], bytes],
         answered: Callable[[str, bytes, float], None],
@@ -522,7 +524,7 @@ class GrpcPulse:
 
     def _beat(
         self,
-        lane: _PulseLane,
+        lane: _HeartbeatChannel,
         ask: Callable[..., bytes],
         beat: bytes,
         answered: Callable[[str, bytes, float], None],

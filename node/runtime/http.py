@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from node.errors import Unavailable
-from node.runtime.downloads import Downloads
+from node.runtime.downloads import DownloadClient
 
 if TYPE_CHECKING:
     import httpx
@@ -62,7 +62,7 @@ async def post(url: str, data: bytes) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class HttpResponse:
     """`headers`: names in lower case."""
 
     status: int
@@ -70,14 +70,14 @@ class Answer:
     body: bytes
 
 
-class Requests:
+class HttpClient:
     """Requests over connections that are kept. Each wait for a byte is bounded, the whole is not."""
 
     def __init__(self) -> None:
         self._client: httpx.AsyncClient | None = None
         # Only httpx follows the proxy variables.
         uses_proxy = any(name.lower() in _PROXY_VARIABLES for name in os.environ)
-        self._downloads = None if uses_proxy else Downloads(trust_store)
+        self._downloads = None if uses_proxy else DownloadClient(trust_store)
 
     async def send(
         self,
@@ -87,7 +87,7 @@ class Requests:
         body: bytes | AsyncIterator[bytes],
         *,
         max_bytes: int,
-    ) -> Answer:
+    ) -> HttpResponse:
         """Unavailable where there is no answer, or one above `max_bytes`. What `body` raises goes to the caller.
 
         Who asks for the encoding "identity" gets the bytes as they came: an object may be compressed by itself.
@@ -95,7 +95,7 @@ class Requests:
         as_it_came = headers.get("accept-encoding") == "identity"
         if self._downloads and as_it_came and method in ("GET", "HEAD"):
             try:
-                return Answer(*await self._downloads.send(method, url, headers, max_bytes))
+                return HttpResponse(*await self._downloads.send(method, url, headers, max_bytes))
             except OSError as error:
                 raise Unavailable(f"cannot be reached ({_cause(error)})") from None
 
@@ -119,7 +119,7 @@ class Requests:
                     if len(found) > max_bytes:
                         raise Unavailable(f"answered with more than {max_bytes} bytes")
                 answer.headers.encoding = "latin-1"  # keeps the bytes, as the S3 API stores them
-                return Answer(answer.status_code, dict(answer.headers), bytes(found))
+                return HttpResponse(answer.status_code, dict(answer.headers), bytes(found))
         except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
             raise Unavailable(f"cannot be reached ({_cause(error)})") from None
 

@@ -109,7 +109,7 @@ class Wire(Protocol):
         ...
 
 
-class Pulse(Protocol):
+class HeartbeatSender(Protocol):
     """Sends heartbeats on time whatever the event loop does."""
 
     def start(

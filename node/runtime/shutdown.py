@@ -17,10 +17,10 @@ from node.limits import STOP_S
 
 # for the processes of the drives to write out what they have, when the node stops
 DRIVES_END_S = 2.5
-CHILD_LOOK_S = 0.02
+CHILD_POLL_INTERVAL_S = 0.02
 
 
-class Ending:
+class ShutdownRequest:
     """Whether this process is to end, and to start `anew` then. `late` is called when it takes longer than STOP_S."""
 
     def __init__(self) -> None:
@@ -45,12 +45,12 @@ class Ending:
         await self._asked.wait()
 
 
-async def drives_end() -> None:
+async def wait_for_drive_processes() -> None:
     """Their processes write out what they have. Who starts the node anew, or moves a drive, must not meet them."""
-    for _ in range(round(DRIVES_END_S / CHILD_LOOK_S)):
+    for _ in range(round(DRIVES_END_S / CHILD_POLL_INTERVAL_S)):
         if not _has_children():
             return
-        await asyncio.sleep(CHILD_LOOK_S)
+        await asyncio.sleep(CHILD_POLL_INTERVAL_S)
 
 
 def _has_children() -> bool:
@@ -62,7 +62,7 @@ def _has_children() -> bool:
     return True
 
 
-def leave(status: int, *, anew: bool) -> NoReturn:
+def exit_process(status: int, *, anew: bool) -> NoReturn:
     """At once, without a look at threads: one that asks a dead mount may hang for ever."""
     sys.stdout.flush()
     sys.stderr.flush()

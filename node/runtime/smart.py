@@ -8,7 +8,7 @@ import json
 import os
 from pathlib import Path
 
-ANSWER_S = 10.0
+SMARTCTL_TIMEOUT_S = 10.0
 
 
 def device_of(path: str, sysfs: Path = Path("/sys")) -> str | None:
@@ -37,7 +37,7 @@ async def expects_to_fail(path: str) -> bool | None:
     except OSError:
         return None
     try:
-        said, _ = await asyncio.wait_for(process.communicate(), ANSWER_S)
+        said, _ = await asyncio.wait_for(process.communicate(), SMARTCTL_TIMEOUT_S)
         return not json.loads(said)["smart_status"]["passed"]
     except (TimeoutError, ValueError, KeyError):
         return None

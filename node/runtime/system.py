@@ -62,7 +62,7 @@ def prepare_memory() -> None:
             mallopt(option, value)
 
 
-def settle_memory() -> None:
+def freeze_gc() -> None:
     """What was made so far stays for good: collections skip it from now on, and are rare.
 
     Without this a tenth of a small request is spent on walking through modules and tables. Nothing is collected

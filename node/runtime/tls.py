@@ -18,11 +18,11 @@ from cryptography import x509
 from node.config import text_files
 from node.config.tls import TlsFiles
 from node.errors import ConfigError
-from node.runtime.files import Files
+from node.runtime.files import AsyncFileReader
 
 
 @dataclass(frozen=True, slots=True)
-class Material:
+class CertificateBundle:
     """What is in the files: PEM texts, and the end of the certificate's time (wall clock)."""
 
     certificate: bytes
@@ -38,7 +38,7 @@ class Certificates:
         """ConfigError says which file is wrong."""
         self.files = files
         self._paths = (files.certificate, files.key, *([files.ca] if files.ca else []))
-        self._files = Files(self._paths)
+        self._files = AsyncFileReader(self._paths)
         self._found = [_read(path) for path in self._paths]
         self.material = self._material(self._found)
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -67,7 +67,7 @@ class Certificates:
         self.material, self._found = material, found
         return True
 
-    def _load(self, context: ssl.SSLContext, material: Material) -> None:
+    def _load(self, context: ssl.SSLContext, material: CertificateBundle) -> None:
         try:
             with as_file(material.certificate) as certificate, as_file(material.key) as key:
                 context.load_cert_chain(certificate, key)
@@ -77,13 +77,15 @@ class Certificates:
                 "own key, without a passphrase"
             ) from error
 
-    def _material(self, found: Sequence[bytes]) -> Material:
+    def _material(self, found: Sequence[bytes]) -> CertificateBundle:
         texts = [_decoded(path, data) for path, data in zip(self._paths, found, strict=True)]
         certificates = _certificates(self.files.certificate, texts[0])
         if self.files.ca:
             _certificates(self.files.ca, texts[2])
         ends = min(one.not_valid_after_utc for one in certificates)
-        return Material(texts[0], texts[1], texts[2] if self.files.ca else b"", ends.timestamp())
+        return CertificateBundle(
+            texts[0], texts[1], texts[2] if self.files.ca else b"", ends.timestamp()
+        )
 
 
 def _certificates(path: str, text: bytes) -> list[x509.Certificate]:

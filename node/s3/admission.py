@@ -27,7 +27,7 @@ from typing import Protocol, TypeVar
 from node import limits
 from node.errors import Shed
 from node.guard.bulkhead import Bulkhead
-from node.guard.policy import S3_LANES, Lane
+from node.guard.policy import S3_LANES, AdmissionClass
 from node.runtime.ports import Clock
 from node.s3.shapes import BodyKind, Operation
 
@@ -178,7 +178,9 @@ def _nothing_to_recall() -> None:
 class ClassQueue:
     """The permits of one class, and who waits in the queue for them."""
 
-    def __init__(self, traffic: Traffic, lane: Lane, memory_bytes: int, clock: Clock) -> None:
+    def __init__(
+        self, traffic: Traffic, lane: AdmissionClass, memory_bytes: int, clock: Clock
+    ) -> None:
         room = int(memory_bytes * lane.share)
         self.traffic = traffic
         self.wait_s = lane.wait_s
@@ -326,7 +328,7 @@ class Admission:
         clock: Clock,
         observer: Observer,
         memory_bytes: int,
-        lanes: Mapping[str, Lane] = S3_LANES,
+        lanes: Mapping[str, AdmissionClass] = S3_LANES,
     ) -> None:
         """`memory_bytes`: what requests may hold together."""
         self._clock = clock

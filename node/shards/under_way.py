@@ -1,6 +1,6 @@
 """Readings that take their time: drives are told not to clear away what they read.
 
-Theory of operation. A shard file outlives its last record by DRIVE_UNLINK_AFTER_S (node.storage_engine.shards.remains).
+Theory of operation. A shard file outlives its last record by DRIVE_UNLINK_AFTER_S (node.storage_engine.shards.deferred_unlink).
 A client may take an object for hours, while others overwrite or delete it. So each node names the data of its long
 readings to the drives, thrice in that time, whether their records are still there or not. A node that dies names
 nothing more, and the files go.

@@ -42,7 +42,7 @@ from node.repair.resolve import Resolver
 from node.repair.scrub import Scrubber
 from node.rpc.client import Peers
 from node.runtime.ports import Clock
-from node.runtime.shutdown import Ending
+from node.runtime.shutdown import ShutdownRequest
 
 
 class Trust(Protocol):
@@ -88,7 +88,7 @@ class Node(Protocol):
 
     settings: Settings
     incarnation: int
-    ending: Ending
+    ending: ShutdownRequest
     clock: Clock
     log: Log
     metrics: Metrics

@@ -96,7 +96,7 @@ def awaits_new_drive(path: str) -> bool:
     )
 
 
-def retired_is_spent(path: str) -> None:
+def mark_retired_spent(path: str) -> None:
     """The new drive has all that it should: what is left of the old one may go."""
     with contextlib.suppress(OSError):  # there is none, or the operator deletes it
         os.close(
@@ -178,7 +178,7 @@ class IdentityCopy:
         except OSError as error:
             raise of_os_error(error, f"reading {IDENTITY_NAME}", writing=False) from error
 
-    def write(self, op: drive_ops.IdentityWrite, space: Space) -> drive_ops.Done:
+    def write(self, op: drive_ops.IdentityWrite, space: FreeSpace) -> drive_ops.Done:
         """Whole or not at all, durable on return."""
         with self._lock:
             if op.version >= self._version:
@@ -243,7 +243,7 @@ def probe(path: str) -> float:
     return took_s
 
 
-class Space:
+class FreeSpace:
     """How much is left. Asks the file system at most every quarter second, and counts in between."""
 
     _EVERY_S = 0.25

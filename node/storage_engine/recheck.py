@@ -14,9 +14,9 @@ import os
 from collections.abc import Callable, Iterable
 
 from node.storage_engine import layout
-from node.storage_engine.catalog import lost_tail
+from node.storage_engine.catalog import log_tail
 from node.storage_engine.faults import DriveError, of_os_error
-from node.storage_engine.shards.whole import check_blocks
+from node.storage_engine.shards.verify import check_blocks
 
 
 def drop_cached(directory: str) -> None:
@@ -26,7 +26,7 @@ def drop_cached(directory: str) -> None:
             if entry.is_file(follow_symlinks=False):
                 _drop_cached(entry.path)
                 if entry.name.endswith(".log") or entry.name.startswith("MANIFEST-"):
-                    lost_tail.cut(entry.path)
+                    log_tail.truncate_unwritten(entry.path)
     except FileNotFoundError:
         return  # a catalog that is gone is for whoever opens it to say
     except OSError as error:
@@ -42,7 +42,9 @@ def _drop_cached(path: str) -> None:
         os.close(descriptor)
 
 
-def set_aside(path: str, data_ids: Iterable[bytes], path_of: Callable[[bytes], str]) -> int:
+def quarantine_corrupt(
+    path: str, data_ids: Iterable[bytes], path_of: Callable[[bytes], str]
+) -> int:
     """Reads these shard files from the device; those that fail go to quarantine. -> how many."""
     failed = 0
     for data_id in data_ids:

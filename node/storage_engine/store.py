@@ -18,30 +18,30 @@ from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout, recheck
+from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import rows
 from node.storage_engine.catalog.ballast import Ballast
+from node.storage_engine.catalog.batched_ops import run_batched_ops
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.engine import Engine, LockedError
-from node.storage_engine.catalog.keys import Keys
-from node.storage_engine.catalog.scans import Scans
-from node.storage_engine.catalog.scrub import Scrubs
-from node.storage_engine.catalog.several import several
+from node.storage_engine.catalog.key_ops import KeyOps
+from node.storage_engine.catalog.scans import ScanOps
+from node.storage_engine.catalog.scrub import ScrubOps
 from node.storage_engine.catalog.syncer import Encoded, Syncer
-from node.storage_engine.catalog.watermarks import Memory, forgetful
+from node.storage_engine.catalog.watermarks import WatermarkStore, rolled_back_error
 from node.storage_engine.faults import DriveError
 from node.storage_engine.shards import direct, sweep
-from node.storage_engine.shards.files import Files
-from node.storage_engine.shards.remains import Remains
-from node.storage_engine.witness import Witness
+from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
+from node.storage_engine.shards.files import ShardFiles
 
 # files synced so long before a failed sync are read again: since the last good check
-DRIVE_DOUBT_S = 3.0
+RECHECK_WINDOW_S = 3.0
 DRIVE_RETIRED_KEEP_S = (
     7 * 86400.0
 )  # what lay on a drive before it was made a new one, once that is filled
 
 # What a drive answers before the node has heard how far it had come.
-_BEFORE_IT_VOTES = (
+_ALLOWED_BEFORE_ROLLBACK_CHECK = (
     drive_ops.Remember,
     drive_ops.Check,
     drive_ops.FormatRead,
@@ -63,7 +63,7 @@ class DriveOptions:
     unlink_after_s: float = limits.DRIVE_UNLINK_AFTER_S
 
 
-class Outlet:
+class ReplyChannel:
     """Where answers go, and where the drive is condemned; both from any thread."""
 
     def __init__(
@@ -83,8 +83,8 @@ class Store:
         options: DriveOptions,
         drive_id: bytes,
         arena: mmap.mmap,
-        outlet: Outlet,
-        witness: Witness,
+        outlet: ReplyChannel,
+        witness: AckRecord,
         *,
         new_cluster: bool = True,
         fresh: bool = True,
@@ -106,7 +106,7 @@ class Store:
                     "`holdfast drive rebuild`",
                 )
             witness.meet(drive_id, empty=not there)
-            self._space = layout.Space(options.path, options.reserve)
+            self._space = layout.FreeSpace(options.path, options.reserve)
             self._ballast = Ballast(catalog, self._space)
             self._ballast.balance()
             layout.make_directories(options.path)
@@ -117,9 +117,9 @@ class Store:
             engine = self._ballast.opened(lambda: Engine(catalog))
             found = engine.sequence()
             try:
-                _hold_against(engine, witness)
-                if engine.get(rows.ROW_FORGOT) is not None:
-                    raise forgetful()
+                _check_acknowledged_writes(engine, witness)
+                if engine.get(rows.ROW_ROLLED_BACK) is not None:
+                    raise rolled_back_error()
                 self.catalog = Catalog(
                     engine, drive_id, time.time, new_cluster=new_cluster, fresh=fresh
                 )
@@ -132,7 +132,7 @@ class Store:
             os.close(self._directory)
             raise
         is_direct = options.direct_io and not options.relaxed
-        self.files = Files(
+        self.files = ShardFiles(
             options.path,
             arena,
             self._space,
@@ -140,22 +140,22 @@ class Store:
             direct_block_bytes=direct.block_bytes(options.path) if is_direct else 0,
         )
         self._syncer = Syncer(self.catalog, outlet.send, self._sync_failed, witness)
-        self._scans = Scans(self.catalog)
-        self._keys = Keys(self.catalog, self._space, time.monotonic)
+        self._scans = ScanOps(self.catalog)
+        self._keys = KeyOps(self.catalog, self._space, time.monotonic)
         if not there or options.relaxed:  # it has acknowledged nothing that could be missing
             witness.vouch()
-        self._memory = Memory(self.catalog, drive_id, witness, found)
+        self._memory = WatermarkStore(self.catalog, drive_id, witness, found)
         self._vouched = False
         self._small = self._small_verbs()
         self._identity = layout.IdentityCopy(options.path)
-        self._remains = Remains(self._owned, options.unlink_after_s)
+        self._remains = DeferredUnlinks(self._owned, options.unlink_after_s)
         self._sweeping = False
         self._next_housekeeping = 0.0
         if not self.catalog.was_clean:
             self._start_sweep()
 
     def _small_verbs(self) -> dict[type, Callable[..., tuple[drive_ops.Reply, bool]]]:
-        keys, scans, scrubs = self._keys, self._scans, Scrubs(self.catalog)
+        keys, scans, scrubs = self._keys, self._scans, ScrubOps(self.catalog)
         return {
             drive_ops.Read: keys.read,
             drive_ops.Fence: keys.fence,
@@ -188,9 +188,9 @@ class Store:
     def small(self, op: object) -> tuple[drive_ops.Reply, bool] | None:
         """The answer of a verb that is done here and now, and whether it waits; None for one on files."""
         if type(op) is drive_ops.Several:
-            return several(self.small, op)
+            return run_batched_ops(self.small, op)
         function = self._small.get(type(op))
-        if not self._vouched and not isinstance(op, _BEFORE_IT_VOTES):
+        if not self._vouched and not isinstance(op, _ALLOWED_BEFORE_ROLLBACK_CHECK):
             self._vouched = self._memory.vouched
             if not self._vouched:
                 raise DriveError(DriveFault.FILLING, "the other nodes were not heard yet")
@@ -273,7 +273,7 @@ class Store:
 
     def _filled(self, op: drive_ops.Filled) -> tuple[drive_ops.Reply, bool]:
         answer = self._keys.filled(op)
-        layout.retired_is_spent(self._options.path)
+        layout.mark_retired_spent(self._options.path)
         return answer
 
     def _owned(self, data_id: bytes) -> bool:
@@ -412,9 +412,9 @@ class Store:
 
     def _recheck(self) -> None:
         """Before the first answer after a failed sync (node.storage_engine.recheck)."""
-        files = filter(self._owned, self._witness.files_in_doubt(DRIVE_DOUBT_S))
+        files = filter(self._owned, self._witness.files_in_doubt(RECHECK_WINDOW_S))
         path_of = partial(layout.shard_file, self._options.path)
-        failed = recheck.set_aside(self._options.path, files, path_of)
+        failed = recheck.quarantine_corrupt(self._options.path, files, path_of)
         self.catalog.scrub_anew()
         self._witness.trust()
         print(
@@ -454,16 +454,16 @@ class Store:
         threading.Thread(target=run, name="sweep", daemon=True).start()
 
 
-def _hold_against(engine: Engine, witness: Witness) -> None:
+def _check_acknowledged_writes(engine: Engine, witness: AckRecord) -> None:
     """DriveError(CORRUPT) when the catalog lacks writes that an earlier process has acknowledged."""
     if engine.sequence() >= witness.durable:
         return
     with contextlib.suppress(
         DriveError
     ):  # the next node must know it, too, if it can be written down
-        engine.write({rows.ROW_FORGOT: rows.seal(rows.ROW_FORGOT, b"")}, {})
+        engine.write({rows.ROW_ROLLED_BACK: rows.seal(rows.ROW_ROLLED_BACK, b"")}, {})
         engine.flush()
-    raise forgetful()
+    raise rolled_back_error()
 
 
 def _lock(path: str) -> int:

@@ -22,7 +22,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from node.config.options import RemoteTargetConfig, Secret
 from node.errors import CodedError
 from node.migration.job import Task
-from node.runtime.http import Answer
+from node.runtime.http import HttpResponse
 from tests.compat.tool import CLIENTS
 from tests.conformance.one_node import running
 from tests.contract.test_migration import Operator, Receiving, restless  # noqa: F401
@@ -30,8 +30,8 @@ from tests.contract.test_migration import Operator, Receiving, restless  # noqa:
 pytestmark = pytest.mark.timeout(300)
 KEY, SECRET = "source-key", "source-secret"
 START_S = 120.0
-SLOW_DOWN = Answer(503, {}, b"<Error><Code>SlowDown</Code></Error>")
-DENIED = Answer(403, {}, b"<Error><Code>AccessDenied</Code></Error>")
+SLOW_DOWN = HttpResponse(503, {}, b"<Error><Code>SlowDown</Code></Error>")
+DENIED = HttpResponse(403, {}, b"<Error><Code>AccessDenied</Code></Error>")
 
 
 def free_port() -> int:
@@ -95,7 +95,9 @@ def operator(rclone: Any) -> Iterator[Operator]:
 
 
 @contextmanager
-def answering(operator: Operator, fault: Callable[[str, str], Answer | None]) -> Iterator[None]:
+def answering(
+    operator: Operator, fault: Callable[[str, str], HttpResponse | None]
+) -> Iterator[None]:
     """What the source answers meanwhile, where `fault(method, url)` says so."""
     world: Any = operator.node.cluster
     world.fault = fault

@@ -17,7 +17,7 @@ from tests.contract.drive_world import drive_world, new_epoch, object_record, to
 
 
 class Room:
-    """node.storage_engine.layout.Space, with as much room as is said."""
+    """node.storage_engine.layout.FreeSpace, with as much room as is said."""
 
     reserve_bytes = 8 * MIB
     free = 0

@@ -33,8 +33,8 @@ class Drive:
         if not block:
             pytest.skip("the temporary folder is on neither ext4 nor XFS")
         self.arena = mmap.mmap(-1, 4 * MIB)
-        space = layout.Space(str(path), NO_RESERVE)
-        self.files = files.Files(
+        space = layout.FreeSpace(str(path), NO_RESERVE)
+        self.files = files.ShardFiles(
             str(path), self.arena, space, relaxed=False, direct_block_bytes=block
         )
         self.path = Path(self.files.path_of(DATA))

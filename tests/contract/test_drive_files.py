@@ -169,8 +169,8 @@ def test_a_long_file_goes_to_the_device_while_it_is_written(
     monkeypatch.setattr(files, "start_writing", lambda _fd, at, size: began.append((at, size)))
     step, count = 3 * MIB, 20
     arena = mmap.mmap(-1, step)
-    space = layout.Space(str(tmp_path), NO_RESERVE)
-    store = files.Files(str(tmp_path), arena, space, relaxed=False)
+    space = layout.FreeSpace(str(tmp_path), NO_RESERVE)
+    store = files.ShardFiles(str(tmp_path), arena, space, relaxed=False)
     os.makedirs(os.path.dirname(store.path_of(b"1" * 16)))
     done: queue.SimpleQueue[object] = queue.SimpleQueue()
     store.open(drive_ops.StageOpen(b"1" * 16, b""), referenced=False, staged=False, finish=done.put)

@@ -16,12 +16,12 @@ import pytest
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout, recheck
-from node.storage_engine.catalog import lost_tail
+from node.storage_engine.ack_record import AckRecord
+from node.storage_engine.catalog import log_tail
 from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.faults import DriveError
-from node.storage_engine.serve import HEAD, Server
+from node.storage_engine.server import HEAD, Server
 from node.storage_engine.store import DriveOptions
-from node.storage_engine.witness import Witness
 from tests.contract.drive_world import (
     DRIVE,
     LONG_S,
@@ -39,7 +39,7 @@ OTHER = b"bucket\0other"
 class Life:
     """One process's life of a drive, on a thread; the next one is given the same witness."""
 
-    def __init__(self, path: Path, arena: mmap.mmap, witness: Witness) -> None:
+    def __init__(self, path: Path, arena: mmap.mmap, witness: AckRecord) -> None:
         self.path = path.resolve()
         self.socket, theirs = socket.socketpair()
         self.socket.settimeout(LONG_S)
@@ -102,7 +102,7 @@ def test_after_a_failed_sync_the_drive_is_read_back_before_it_answers(
     tmp_path: Path, arena: mmap.mmap, monkeypatch: pytest.MonkeyPatch, damaged: bool
 ) -> None:
     (tmp_path / layout.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
-    witness, sick, content = Witness(), Sick(monkeypatch), shard_file()
+    witness, sick, content = AckRecord(), Sick(monkeypatch), shard_file()
     life = Life(tmp_path, arena, witness)
     stage(life, arena, content)
     epoch = new_epoch(1)
@@ -149,7 +149,7 @@ def test_a_device_that_still_fails_is_not_opened(
     tmp_path: Path, arena: mmap.mmap, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / layout.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
-    witness = Witness()
+    witness = AckRecord()
     life = Life(tmp_path, arena, witness)
     assert isinstance(life.ask(drive_ops.Read(KEY)), drive_ops.State)
     life.end()
@@ -201,7 +201,7 @@ def test_a_drive_that_fails_once_more_while_it_is_read_back_is_tried_again(
 ) -> None:
     """By the same process: nobody starts another one for a read that failed."""
     (tmp_path / layout.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
-    witness = Witness()
+    witness = AckRecord()
     life = Life(tmp_path, arena, witness)
     stage(life, arena, shard_file())
     epoch = new_epoch(1)
@@ -240,6 +240,6 @@ def test_an_unreadable_end_of_a_log_goes_only_where_no_device_has_it(
 
     monkeypatch.setattr(os, "pread", failing)
     if not on_the_device:
-        monkeypatch.setattr(lost_tail, "is_unallocated", lambda _, offset: offset >= len(synced))
+        monkeypatch.setattr(log_tail, "is_unallocated", lambda _, offset: offset >= len(synced))
     recheck.drop_cached(str(tmp_path))
     assert (tmp_path / name).read_bytes() == (synced + tail if on_the_device else synced)

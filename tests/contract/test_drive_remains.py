@@ -7,7 +7,7 @@ from pathlib import Path
 
 from node.protocol import drive_ops
 from node.runtime.drive_client import DriveSettings
-from node.storage_engine.shards.remains import Remains
+from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
 from tests.contract.drive_world import (
     NO_RESERVE,
     World,
@@ -61,7 +61,7 @@ async def test_a_file_that_a_record_names_again_stays(tmp_path: Path) -> None:
 
 def test_files_go_in_their_order_once_durable_and_old_enough() -> None:
     now, owned = 100.0, {b"owned"}
-    remains = Remains(owned.__contains__, 10.0, lambda: now)
+    remains = DeferredUnlinks(owned.__contains__, 10.0, lambda: now)
     first, second = remains.add([b"a", b"owned"]), remains.add([b"b"])
     second()
     assert remains.due(all_of_them=True) == [], "the first is not durable"
@@ -81,7 +81,7 @@ def test_files_go_in_their_order_once_durable_and_old_enough() -> None:
 
 def test_files_that_are_read_stay_as_long_as_somebody_says_so() -> None:
     now = 100.0
-    remains = Remains(lambda _: False, 10.0, lambda: now)
+    remains = DeferredUnlinks(lambda _: False, 10.0, lambda: now)
     remains.add([b"read", b"unread"])()
     now = 109.0
     remains.are_read([b"read"])

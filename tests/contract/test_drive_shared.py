@@ -17,8 +17,8 @@ from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.runtime.arena import Arena
 from node.runtime.drive_client import SharedDrive
-from node.storage_engine.door import ARENA_SHIFT
-from node.storage_engine.inbox import HEAD
+from node.storage_engine.message_reader import HEAD
+from node.storage_engine.worker_handoff import ARENA_SHIFT
 from tests.contract.drive_world import (
     DRIVE,
     LONG_S,

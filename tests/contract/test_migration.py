@@ -22,7 +22,7 @@ from node.errors import CodedError
 from node.migration.admin import Migrations
 from node.migration.job import Task
 from node.protocol import record as records
-from node.runtime.http import Answer, Requests
+from node.runtime.http import HttpClient, HttpResponse
 from tests.conformance.one_node import OneNode, running
 from tests.fakes.cluster_world import ClusterWorld
 
@@ -43,10 +43,10 @@ class Receiving(ClusterWorld):
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
-        self.fault: Callable[[str, str], Answer | None] = lambda method, url: None
-        self._send = Requests().send
+        self.fault: Callable[[str, str], HttpResponse | None] = lambda method, url: None
+        self._send = HttpClient().send
 
-    async def request(self, method: str, url: str, *what: Any, **how: Any) -> Answer:
+    async def request(self, method: str, url: str, *what: Any, **how: Any) -> HttpResponse:
         return self.fault(method, url) or await self._send(method, url, *what, **how)
 
 
@@ -334,13 +334,13 @@ def test_an_older_node_in_the_cluster_stands_against_it(old: OneNode, operator: 
     assert bucket not in names
 
 
-def answers(**by_query: str) -> Callable[[str, str], Answer | None]:
+def answers(**by_query: str) -> Callable[[str, str], HttpResponse | None]:
     """A source that says this where it is asked for it."""
 
-    def fault(method: str, url: str) -> Answer | None:
+    def fault(method: str, url: str) -> HttpResponse | None:
         found = (text for name, text in by_query.items() if name.replace("_", "-") in url)
         text = next(found, None)
-        return None if text is None else Answer(200, {}, text.encode())
+        return None if text is None else HttpResponse(200, {}, text.encode())
 
     return fault
 

@@ -12,7 +12,7 @@ from node.config.options import RemoteTargetConfig, Secret
 from node.errors import CodedError, TargetFailed
 from node.model.replication import REPLICA_HEADER
 from node.remote_s3.client import RemoteBucket
-from node.runtime.http import Requests
+from node.runtime.http import HttpClient
 from node.runtime.system import SystemClock
 from tests.contract.test_s3_configuration import refused
 from tests.fakes.s3_world import ROOT, ROOT_SECRET, FakeSettings, World, client_of, listening
@@ -120,7 +120,7 @@ def test_a_version_arrives_over_real_connections(world: World) -> None:
             access_key=ROOT,
             secret=Secret(secret),
         )
-        there = RemoteBucket(remote, bucket, Requests().send, SystemClock())
+        there = RemoteBucket(remote, bucket, HttpClient().send, SystemClock())
         headers = {REPLICA_HEADER: replica, "x-amz-meta-a": "grün"}
         answer = await there.call("PUT", "x/../y +ü", headers=headers, body=data(), size=5)
         assert answer.headers["x-amz-version-id"] == ID

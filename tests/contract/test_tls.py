@@ -71,7 +71,7 @@ async def test_a_renewed_certificate_needs_no_restart(tmp_path: Path) -> None:
 async def test_a_mount_that_does_not_answer_holds_one_read_and_no_certificate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(files, "FILES_ANSWER_S", 0.05)
+    monkeypatch.setattr(files, "FILE_READ_TIMEOUT_S", 0.05)
     certificates = Certificates(Authority(tmp_path).files())
     used = certificates.material
     threads = []

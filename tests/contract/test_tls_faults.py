@@ -12,7 +12,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from node.config.tls import TlsFiles
 from node.runtime.grpc_wire import GrpcServer
 from node.runtime.tls import Certificates
-from node.runtime.trust import fault_between, own_fault
+from node.runtime.tls_diagnosis import fault_between, own_fault
 from tests.fakes.authority import DAY, Authority
 
 SERVER, CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH

@@ -11,10 +11,10 @@ from collections.abc import AsyncIterator, Callable
 from node.cluster.detector import DetectorRules, Status
 from node.cluster.membership import Membership
 from node.guard.observer import NullObserver
-from node.rpc.auth import ClusterKeys, Roster
+from node.rpc.auth import ClusterKeys, IncarnationTable
 from node.rpc.errors import WRONG_SECRET
 from node.rpc.link import Identity
-from node.runtime.grpc_wire import GrpcPulse, GrpcServer
+from node.runtime.grpc_wire import GrpcHeartbeatSender, GrpcServer
 from tests.contract.wire_world import CLOCK, SECRET
 from tests.fakes.waiting import until
 
@@ -61,11 +61,11 @@ class Node:
         self.membership = Membership(
             me=Identity(node=self.name, incarnation=incarnation, keys=ClusterKeys(secret)),
             peers=peers,
-            pulse=GrpcPulse(),
+            pulse=GrpcHeartbeatSender(),
             links=self.links,
             clock=CLOCK,
             observer=NullObserver(),
-            roster=Roster(),
+            roster=IncarnationTable(),
             rules=RULES,
         )
         self.membership.start()

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from node.guard.guard import Guard
 from node.peer_api.inbound import Answer, Handler, Inbound, PeerContext
-from node.rpc.auth import ClusterKeys, Roster
+from node.rpc.auth import ClusterKeys, IncarnationTable
 from node.rpc.client import Peers
 from node.rpc.link import Identity
 from node.rpc.methods import LINK_LANES, Lane, Method
@@ -36,7 +36,7 @@ class Callee:
     secret: bytes = SECRET
     incarnation: int = 100
     callers: tuple[str, ...] = ("caller:1",)
-    roster: Roster = field(default_factory=Roster)
+    roster: IncarnationTable = field(default_factory=IncarnationTable)
     name: str = ""
     inbound: Inbound | None = None
     server: GrpcServer | None = None
@@ -88,7 +88,7 @@ def make_peers(
         guard=guard or Guard(CLOCK, RNG),
         clock=clock,
         rng=RNG,
-        roster=Roster(),
+        roster=IncarnationTable(),
         request_id=request_id,
     )
 

@@ -16,13 +16,13 @@ from node.objects.upload_records import UploadRecords
 from node.protocol import drive_ops
 from node.protocol import register as reg
 from node.protocol.drive_ops import DriveFault
-from node.protocol.read_rules import Outcome, Verdict, judge
+from node.protocol.read_rules import Outcome, Verdict, evaluate_responses
 from node.protocol.record import Kind
 from node.quorum.lookup import Lookup
 from node.repair.heal import KeyRepairer, RepairResult
 from node.shards.receiver import ShardReceiver
 from node.storage_engine.catalog.catalog import Catalog
-from node.storage_engine.catalog.keys import Keys
+from node.storage_engine.catalog.key_ops import KeyOps
 from tests.crash import checkers
 from tests.crash.drive import CrashDrive
 from tests.crash.points import Back, Point, Unsynced, Victim, When
@@ -51,8 +51,8 @@ def complaint(story: Story, point: Point | None) -> str:
 def test_without_sync_before_the_answer(monkeypatch: pytest.MonkeyPatch) -> None:
     story, point = STORIES["overwrite-inline"], moment("FINISH to", Victim.ALL, "overwrite-inline")
     crash(story, point)
-    commit = Keys.commit
-    monkeypatch.setattr(Keys, "commit", lambda self, op: (commit(self, op)[0], False))
+    commit = KeyOps.commit
+    monkeypatch.setattr(KeyOps, "commit", lambda self, op: (commit(self, op)[0], False))
     assert "shows old, not one of ['new']: new was acknowledged" in complaint(story, point)
 
 
@@ -149,7 +149,7 @@ def test_without_the_decided_check_of_readers(monkeypatch: pytest.MonkeyPatch) -
     crash(HALF_DELETED, None)
 
     def believe(*arguments: Any, **options: Any) -> Verdict:
-        verdict = judge(*arguments, **options)
+        verdict = evaluate_responses(*arguments, **options)
         if verdict.outcome is Outcome.UNKNOWN:
             return replace(verdict, outcome=Outcome.VERSION)
         return verdict
@@ -244,7 +244,7 @@ def test_half_written_files_that_stay(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_flags_that_do_not_arrive(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Keys, "decided", lambda self, op: (drive_ops.Done(), False))
+    monkeypatch.setattr(KeyOps, "decided", lambda self, op: (drive_ops.Done(), False))
     assert "repair does not end" in complaint(STORIES["put-inline"], None)
 
 

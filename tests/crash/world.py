@@ -15,7 +15,7 @@ from node.identity.sealed_directory import Keks, Vault
 from node.identity.service import Identity
 from node.identity.uses import KeyUses
 from node.limits import DRIVE_STAGED_KEEP_S
-from node.peer_api.spread import PeerSpread
+from node.peer_api.identity_broadcast import PeerBroadcast
 from tests.crash.drive import CrashDrive
 from tests.crash.points import Event, Kind, Point, Unsynced, Victim, When
 from tests.fakes.cluster_world import TICKET_S, ClusterWorld, FakeNode
@@ -119,7 +119,7 @@ class CrashNode(FakeNode):
             len(world.names),
             self.engine.documents,
             DriveCopies(self.gate, self.clock),
-            PeerSpread(self.peers, self.membership),
+            PeerBroadcast(self.peers, self.membership),
             Vault(_KEKS, world.cluster_id, self.rng),
             self.guard,
             self.clock,

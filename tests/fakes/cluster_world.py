@@ -50,7 +50,7 @@ from node.quorum.sets import DRIVES_ONLINE, VIEW
 from node.repair.census import RedundancyReport
 from node.rpc.methods import Method
 from node.runtime.arena import Arena
-from node.runtime.http import Answer
+from node.runtime.http import HttpResponse
 from node.runtime.ports import Clock
 from node.shards.bodies import BytesBody
 from tests.fakes.memory_drive import Disk, MemoryDrive
@@ -457,7 +457,7 @@ class ClusterWorld:
     replication_targets: Mapping[str, RemoteTargetConfig] = {}
     storage_classes: Mapping[str, str] = {}
 
-    async def request(self, *_: Any, **__: Any) -> Answer:
+    async def request(self, *_: Any, **__: Any) -> HttpResponse:
         """The answer of another S3 endpoint."""
         raise NotImplementedError
 

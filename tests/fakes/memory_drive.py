@@ -21,13 +21,13 @@ from node.limits import (
 )
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
+from node.storage_engine.catalog.batched_ops import run_batched_ops
 from node.storage_engine.catalog.catalog import Catalog
-from node.storage_engine.catalog.keys import Keys
-from node.storage_engine.catalog.scans import Scans
-from node.storage_engine.catalog.scrub import Scrubs
-from node.storage_engine.catalog.several import several
+from node.storage_engine.catalog.key_ops import KeyOps
+from node.storage_engine.catalog.scans import ScanOps
+from node.storage_engine.catalog.scrub import ScrubOps
 from node.storage_engine.faults import DriveError
-from node.storage_engine.shards.remains import Remains
+from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
 
 DELAY_S = 0.0005
 
@@ -168,8 +168,8 @@ class MemoryDrive:
         )
         self._arena = arena
         time = asyncio.get_running_loop().time
-        keys, scans = Keys(self.catalog, disk, time), Scans(self.catalog)  # type: ignore[arg-type]
-        scrubs = Scrubs(self.catalog)
+        keys, scans = KeyOps(self.catalog, disk, time), ScanOps(self.catalog)  # type: ignore[arg-type]
+        scrubs = ScrubOps(self.catalog)
         self._small: dict[type, Callable[[Any], tuple[drive_ops.Reply, bool]]] = {
             drive_ops.Read: keys.read,
             drive_ops.Fence: keys.fence,
@@ -201,7 +201,7 @@ class MemoryDrive:
         self._touched: dict[bytes, float] = {}  # when a file being written was last written to
         self._wall = wall
         self._lazy: asyncio.TimerHandle | None = None
-        self._remains = Remains(self._owned, DRIVE_UNLINK_AFTER_S, time)
+        self._remains = DeferredUnlinks(self._owned, DRIVE_UNLINK_AFTER_S, time)
         self._waiting: list[Callable[[], None]] = []
         self.before_submit: Callable[[], bool] = lambda: True  # False: the message is lost
         for data_id in list(disk.files):
@@ -269,12 +269,12 @@ class MemoryDrive:
     # ---- verbs -----------------------------------------------------------------------------------
     def answer(self, frame: bytes) -> tuple[drive_ops.Reply, bool]:
         """-> the answer, and whether it waits for a flush."""
-        drive_id, op = frame[:16], drive_ops.decode_verb(frame[16:])
+        drive_id, op = frame[:16], drive_ops.decode_op(frame[16:])
         try:
             if drive_id != self.disk.drive_id and not isinstance(op, drive_ops.Check):
                 raise DriveError(DriveFault.WRONG_DRIVE, "another drive")
             if isinstance(op, drive_ops.Several):
-                return several(self._done, op)
+                return run_batched_ops(self._done, op)
             return self._done(op)
         except DriveError as error:
             return error.reply(), False
@@ -432,7 +432,7 @@ class MemoryDrive:
 
 
 def check_frames(data: bytes, data_id: bytes) -> None:
-    """What node.storage_engine.shards.whole does to a file, on bytes."""
+    """What node.storage_engine.shards.verify does to a file, on bytes."""
     scan_frames(data, data_id, 0, 1 << 62)
 
 
@@ -440,7 +440,7 @@ def scan_frames(data: bytes, data_id: bytes, block: int, max_bytes: int) -> tupl
     """The same to a piece of it."""
     import os
 
-    from node.storage_engine.shards.whole import scan_blocks
+    from node.storage_engine.shards.verify import scan_blocks
 
     descriptor = os.memfd_create("shard")
     try:

@@ -20,7 +20,7 @@ from node.errors import CodedError
 from node.migration.job import Task
 from node.model.objects import NewObject
 from node.model.replication import Replica, replica_annotations
-from node.runtime.http import Answer
+from node.runtime.http import HttpResponse
 from node.shards.bodies import BytesBody
 from tests.conformance.one_node import running
 from tests.contract.test_migration import Operator, Receiving, restless  # noqa: F401
@@ -35,9 +35,9 @@ pytestmark = pytest.mark.timeout(600)
 class Relaying(Receiving):
     """A cluster that lets a test edit the source's responses."""
 
-    edit: Callable[[str, Answer], Answer] | None = None
+    edit: Callable[[str, HttpResponse], HttpResponse] | None = None
 
-    async def request(self, method: str, url: str, *what: Any, **how: Any) -> Answer:
+    async def request(self, method: str, url: str, *what: Any, **how: Any) -> HttpResponse:
         answer = await super().request(method, url, *what, **how)
         return self.edit(url, answer) if self.edit else answer
 
@@ -58,7 +58,9 @@ def operator(minio: Minio) -> Iterator[Operator]:
 
 
 @contextmanager
-def editing(operator: Operator, edit: Callable[[str, Answer], Answer]) -> Iterator[None]:
+def editing(
+    operator: Operator, edit: Callable[[str, HttpResponse], HttpResponse]
+) -> Iterator[None]:
     operator.node.cluster.edit = edit
     try:
         yield
@@ -66,8 +68,8 @@ def editing(operator: Operator, edit: Callable[[str, Answer], Answer]) -> Iterat
         operator.node.cluster.edit = None
 
 
-def with_headers(by_key: dict[str, dict[str, str]]) -> Callable[[str, Answer], Answer]:
-    def edit(url: str, answer: Answer) -> Answer:
+def with_headers(by_key: dict[str, dict[str, str]]) -> Callable[[str, HttpResponse], HttpResponse]:
+    def edit(url: str, answer: HttpResponse) -> HttpResponse:
         return replace(answer, headers={**answer.headers, **by_key.get(url.rpartition("/")[2], {})})
 
     return edit
@@ -114,9 +116,9 @@ def test_what_cannot_be_kept_is_named_for_each_object(minio: Minio, operator: Op
         {"tiered": tiered, "read-first": tiered, "summed": {"x-amz-checksum-crc32": "AAAAAA=="}}
     )
 
-    def edit(url: str, answer: Answer) -> Answer:
+    def edit(url: str, answer: HttpResponse) -> HttpResponse:
         if "attributes" in url or "partNumber" in url:
-            return Answer(501, {}, b"")
+            return HttpResponse(501, {}, b"")
         return replace(answer, body=b"dada") if url.endswith("/rotten") else headers(url, answer)
 
     with editing(operator, edit):
@@ -163,7 +165,7 @@ def test_a_denied_version_listing_is_reported_before_anything_starts(
 ) -> None:
     minio.s3.create_bucket(Bucket="closed")
     set_versioning(minio.s3, "closed")
-    denied = Answer(403, {}, b"<Error><Code>AccessDenied</Code></Error>")
+    denied = HttpResponse(403, {}, b"<Error><Code>AccessDenied</Code></Error>")
     with (
         editing(operator, lambda url, answer: denied if "versions=" in url else answer),
         pytest.raises(CodedError, match="needs s3:ListBucketVersions"),

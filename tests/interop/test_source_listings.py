@@ -11,7 +11,7 @@ import pytest
 from node.config.options import RemoteTargetConfig, Secret
 from node.migration.source_pages import SourcePages
 from node.remote_s3.client import RemoteBucket
-from node.runtime.http import Requests
+from node.runtime.http import HttpClient
 from node.runtime.system import SystemClock
 from tests.interop.source_data import set_versioning
 from tests.servers import garage, minio, seaweedfs
@@ -68,7 +68,7 @@ async def test_pages_of_any_size_hold_everything(
         access_key=module.USER,
         secret=Secret(module.PASSWORD),
     )
-    there = RemoteBucket(remote, bucket, Requests().send, SystemClock())
+    there = RemoteBucket(remote, bucket, HttpClient().send, SystemClock())
 
     async def listed(**options: Any) -> list[tuple[str, list[str]]]:
         found, after = [], ""

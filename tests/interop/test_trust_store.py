@@ -21,7 +21,7 @@ async def webhook(url):
 
 
 async def remote_s3_and_vault(url):
-    assert (await http.Requests().send("GET", url, {}, b"", max_bytes=10_000)).status == 200
+    assert (await http.HttpClient().send("GET", url, {}, b"", max_bytes=10_000)).status == 200
 
 
 @pytest.fixture(scope="module")

@@ -15,7 +15,7 @@ from node.identity.kms.keys import VaultKeys
 from node.identity.kms.token import TokenKeeper
 from node.limits import TRANSIT_KEY_S, TRANSIT_REDIRECTS, TRANSIT_REST_S, VAULT_TOKEN_CHECK_S
 from node.observe.metrics import Metrics
-from node.runtime.http import Requests, trust_store
+from node.runtime.http import HttpClient, trust_store
 from node.runtime.system import SystemClock, SystemRng, ThreadCpu
 from tests.fakes.memory_store import PlainRing
 from tests.servers.process import until
@@ -40,7 +40,7 @@ class Process:
 
     def __init__(self, vault, address="", alter=lambda answer: answer):
         self.clock, self.metrics, self.asked = Clock(), Metrics(), []
-        requests = Requests()
+        requests = HttpClient()
 
         async def send(method, url, *rest, **options):
             self.asked.append(url)

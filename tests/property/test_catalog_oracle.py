@@ -19,9 +19,9 @@ from node.protocol import register as reg
 from node.protocol.register import Entry, Register
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.engine import Engine
-from node.storage_engine.catalog.keys import Keys
+from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.faults import DriveError
-from node.storage_engine.layout import Space
+from node.storage_engine.layout import FreeSpace
 from tests.contract.drive_world import NO_RESERVE
 
 DRIVE = bytes(range(16))
@@ -152,7 +152,7 @@ class Drive:
     def open(self) -> None:
         self.engine = Engine(str(self.path / "catalog"))
         self.catalog = Catalog(self.engine, DRIVE, lambda: 1000.0)
-        self.keys = Keys(self.catalog, Space(str(self.path), NO_RESERVE))
+        self.keys = KeyOps(self.catalog, FreeSpace(str(self.path), NO_RESERVE))
         self.verbs: dict[type, Callable[..., tuple[drive_ops.Reply, bool]]] = {
             drive_ops.Read: self.keys.read,
             drive_ops.Commit: self.keys.commit,

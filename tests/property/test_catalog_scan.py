@@ -18,9 +18,9 @@ from node.protocol import record as rec
 from node.storage_engine.catalog import rows
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.engine import Engine
-from node.storage_engine.catalog.keys import Keys
-from node.storage_engine.catalog.scans import Scans
-from node.storage_engine.layout import Space
+from node.storage_engine.catalog.key_ops import KeyOps
+from node.storage_engine.catalog.scans import ScanOps
+from node.storage_engine.layout import FreeSpace
 from tests.contract.drive_world import NO_RESERVE
 
 OBJECT, TOMBSTONE, UNDECIDED = "object", "tombstone", "undecided"
@@ -36,8 +36,8 @@ class Listing:
     def __init__(self, root: Path) -> None:
         self.engine = Engine(str(root / "catalog"))
         self.catalog = Catalog(self.engine, bytes(range(16)), lambda: 0.0)
-        self.keys = Keys(self.catalog, Space(str(root), NO_RESERVE))
-        self.scans = Scans(self.catalog)
+        self.keys = KeyOps(self.catalog, FreeSpace(str(root), NO_RESERVE))
+        self.scans = ScanOps(self.catalog)
         self.attempts = ep.Attempts("test", 1)
         self.number = 0
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from node.protocol import epoch as ep
 from node.protocol import register as reg
-from node.protocol.read_rules import Answer, Held, Outcome, judge
+from node.protocol.read_rules import DriveResponse, Held, Outcome, evaluate_responses
 from node.protocol.register import Entry, Register, Repaired
 from tests.model.commit_model import INIT, YES, Model
 
@@ -126,7 +126,7 @@ class Cluster:
         want = self.model.resolve(snaps, attempts)
         bases = {epoch: base for epoch, base, _ in self.attempts}
         answers = {
-            i: Answer(
+            i: DriveResponse(
                 ours(d.highest),
                 ours(d.floor),
                 tuple(
@@ -136,7 +136,9 @@ class Cluster:
             )
             for i, d in ((i, self.drives[i]) for i in chosen)
         }
-        got = judge(answers, n=self.n, cleared={i: ours(e) for i, e in cleared.items()})
+        got = evaluate_responses(
+            answers, n=self.n, cleared={i: ours(e) for i, e in cleared.items()}
+        )
         what, epoch, held, last = want
         if what == "serve":
             outcome = Outcome.VERSION if epoch else Outcome.ABSENT

@@ -24,16 +24,16 @@ from node import limits
 from node.errors import HoldfastError, Shed, TargetFailed
 from node.protocol.drive_ops import DriveFault
 from node.runtime.arena import Arena
-from node.storage_engine import layout, serve, store
+from node.storage_engine import layout, server, store
+from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import watermarks
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.syncer import Encoded
 from node.storage_engine.faults import DriveError
-from node.storage_engine.inbox import HEAD, Message
-from node.storage_engine.serve import Server
-from node.storage_engine.shards import direct, files, remains, sweep, vectors, whole
+from node.storage_engine.message_reader import HEAD, Message
+from node.storage_engine.server import Server
+from node.storage_engine.shards import deferred_unlink, direct, files, sweep, vectored_io, verify
 from node.storage_engine.store import DriveOptions
-from node.storage_engine.witness import Witness
 from tests.fakes.memory_drive import MemoryEngine
 from tests.sim.filesystem import Disk, FileSystem, SimOpen, SimOs
 from tests.sim.loop import Life, current_life
@@ -158,7 +158,7 @@ class SimSyncer:
         catalog: Catalog,
         send: Callable[[Sequence[Encoded]], None],
         fail: Callable[[DriveError, Sequence[Encoded]], None],
-        witness: Witness,
+        witness: AckRecord,
     ) -> None:
         self._catalog, self._send, self._fail = catalog, send, fail
         self._witness = witness
@@ -326,7 +326,7 @@ class SimDriveProcess:
         self._arena = arena
         self._owner = owner
         self._unlink_after_s = unlink_after_s
-        self._witness = Witness()  # it outlives the drive's processes, not the node's
+        self._witness = AckRecord()  # it outlives the drive's processes, not the node's
         self._calls: dict[int, Answered] = {}
         self._next_call = 0
         self._pause_s = limits.DRIVE_RESPAWN_MIN_S
@@ -531,14 +531,14 @@ def installed(room: DriveRoom) -> Iterator[DriveRoom]:
     clock: Any = SimpleNamespace(monotonic=monotonic, time=lambda: room.current().wall())
     threads: Any = SimpleNamespace(Thread=_Thread, Lock=threading.Lock)
     open_: Any = SimOpen(room.os, room.files)
-    kept: Any = functools.partial(remains.Remains, monotonic=monotonic)
+    kept: Any = functools.partial(deferred_unlink.DeferredUnlinks, monotonic=monotonic)
     lock: Any = SimpleNamespace(flock=lambda *_: None, LOCK_EX=0, LOCK_NB=0)
     with contextlib.ExitStack() as stack:
-        for module in (direct, files, layout, store, sweep, vectors, watermarks, whole):
+        for module in (direct, files, layout, store, sweep, vectored_io, watermarks, verify):
             stack.enter_context(mock.patch.object(module, "os", room.os))
         for module in (files, layout, store):
             stack.enter_context(mock.patch.object(module, "time", clock))
-        for module in (files, store, serve):
+        for module in (files, store, server):
             stack.enter_context(mock.patch.object(module, "threading", threads))
         stack.enter_context(mock.patch.object(layout, "open", open_, create=True))
         stack.enter_context(mock.patch.object(files, "queue", SimpleNamespace(SimpleQueue=_Jobs)))
@@ -546,10 +546,10 @@ def installed(room: DriveRoom) -> Iterator[DriveRoom]:
         stack.enter_context(mock.patch.object(limits, "DRIVE_DIRECT_FILE_BYTES", _DIRECT_BYTES))
         stack.enter_context(mock.patch.object(store, "fcntl", lock))
         stack.enter_context(mock.patch.object(store, "print", room.say, create=True))
-        for module in (store, serve):
+        for module in (store, server):
             stack.enter_context(mock.patch.object(module, "Engine", SimEngine))
         stack.enter_context(mock.patch.object(store, "Syncer", SimSyncer))
-        stack.enter_context(mock.patch.object(store, "Remains", kept))
+        stack.enter_context(mock.patch.object(store, "DeferredUnlinks", kept))
         before, _room = _room, room
         try:
             yield room

@@ -15,10 +15,10 @@ from locks.driver import HeldLock
 from node.protocol import drive_ops
 from node.protocol import read_rules as judging
 from node.protocol import register as registers
-from node.protocol.read_rules import Answer, Outcome, Verdict
+from node.protocol.read_rules import DriveResponse, Outcome, Verdict
 from node.protocol.register import Entry, Register
 from node.quorum import lookup
-from node.storage_engine.catalog.let_go import LetGo
+from node.storage_engine.catalog.superseded import SupersededEpochs
 from node.storage_engine.catalog.syncer import Encoded
 from node.storage_engine.store import Store
 from tests.sim.drive import SimSyncer
@@ -75,19 +75,19 @@ def _answer_unsynced(self: SimSyncer, answers: Sequence[Encoded]) -> None:
     self.touch()
 
 
-def _newest_is_the_version(answers: Mapping[int, Answer], **options: Any) -> Verdict:
+def _newest_is_the_version(answers: Mapping[int, DriveResponse], **options: Any) -> Verdict:
     """Serves what nobody knows to be decided."""
-    verdict = judging.judge(answers, **options)
+    verdict = judging.evaluate_responses(answers, **options)
     if verdict.outcome is Outcome.UNKNOWN:
         return replace(verdict, outcome=Outcome.VERSION)
     return verdict
 
 
-def _older_will_do(answers: Mapping[int, Answer], **options: Any) -> Verdict:
+def _older_will_do(answers: Mapping[int, DriveResponse], **options: Any) -> Verdict:
     """Serves the version before the one that nobody knows about."""
     left = dict(answers)
     while True:
-        verdict = judging.judge(left, **options)
+        verdict = judging.evaluate_responses(left, **options)
         if verdict.outcome is not Outcome.UNKNOWN:
             return verdict
         left = {
@@ -101,7 +101,7 @@ def _valid_for_ever(self: HeldLock) -> bool:
     return not self._released
 
 
-def _forget_at_once(self: LetGo, _epoch: bytes) -> None:
+def _forget_at_once(self: SupersededEpochs, _epoch: bytes) -> None:
     """Says no to a commit that it had taken from somebody else, once a newer version is there."""
 
 
@@ -117,8 +117,8 @@ _TARGETS: dict[str, tuple[tuple[Any, str, Any], ...]] = {
     "refusal": ((lookup, "judge", _older_will_do),),
     "predecessors": ((registers, "commit", _commit_alone),),
     "tombstone floor": ((registers, "collect", _collect_without_floor),),
-    "taken once": ((LetGo, "add", _forget_at_once),),
-    "forgotten": ((LetGo, "recalls_ms", _everything),),
+    "taken once": ((SupersededEpochs, "add", _forget_at_once),),
+    "forgotten": ((SupersededEpochs, "recalls_ms", _everything),),
     "lease check": ((HeldLock, "valid", _valid_for_ever),),
 }
 SWITCHES = tuple(_TARGETS)

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from node.limits import UPLOADS_AT_ONCE
+from node.limits import UPLOAD_CONCURRENCY
 from tests.sim.world import World, simulate
 
 HERE = 1
@@ -24,7 +24,7 @@ def test_256_uploads_at_once_all_end_though_others_send_a_byte_a_second() -> Non
             asyncio.create_task(
                 world.client.request(HERE, "PUT", f"/bucket/slow{n}", body=BODY, trickles=True)
             )
-            for n in range(UPLOADS_AT_ONCE + 4)
+            for n in range(UPLOAD_CONCURRENCY + 4)
         ]
         await asyncio.sleep(2.0)
         began = world.now
@@ -63,6 +63,6 @@ def test_256_uploads_at_once_all_end_though_others_send_a_byte_a_second() -> Non
         assert refusals_s and max(refusals_s) < 0.1, "who is refused is told so at once"
         told = [(await slow_client).code for slow_client in slow_clients]
         # Who found no place was refused, and who is left when nobody waits any more is not hurried.
-        assert told.count("RequestTimeout") > UPLOADS_AT_ONCE // 4
+        assert told.count("RequestTimeout") > UPLOAD_CONCURRENCY // 4
 
     assert simulate(scenario, seed=1).anomalies == []

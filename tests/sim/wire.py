@@ -421,7 +421,7 @@ class SimPeerServer:
 
 @dataclass(eq=False, slots=True)
 class SimPulse:
-    """node.runtime.ports.Pulse: one heartbeat after the other, lost where the way is not free."""
+    """node.runtime.ports.HeartbeatSender: one heartbeat after the other, lost where the way is not free."""
 
     network: Network
     life: Life

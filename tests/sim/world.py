@@ -53,7 +53,7 @@ from node.config.volumes import Volume
 from node.drives.gate import DriveState
 from node.guard.breaker import BreakerState
 from node.limits import MIB
-from node.runtime.shutdown import Ending
+from node.runtime.shutdown import ShutdownRequest
 from tests.fakes.virtual_time import SeededRng
 from tests.sim.client import Client
 from tests.sim.crew import SimLine, SimWorkplace
@@ -109,7 +109,7 @@ class SimWeb:
         self._box.apps.get(self._port, {}).pop(self._life, None)
 
 
-class SimEnding(Ending):
+class SimEnding(ShutdownRequest):
     """`begin` is called once, with the first word."""
 
     def __init__(self, begin: Callable[[], object]) -> None:
@@ -351,7 +351,7 @@ class World:
                 self.wrong(f"{box.name}: the node cannot run: {type(error).__name__}: {error}")
                 return
 
-    def _ending(self, box: Box, life: Life) -> Ending:
+    def _ending(self, box: Box, life: Life) -> ShutdownRequest:
         async def end() -> None:
             assert box.node is not None
             await box.node.stop()

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any, TypeVar
 
 from node.guard.guard import Guard
-from node.guard.policy import Call, Policy
+from node.guard.policy import CallPolicy, Policy
 from tests.fakes.virtual_time import LoopClock
 
 T = TypeVar("T")
@@ -51,8 +51,8 @@ def make_guard(**options: Any) -> tuple[Guard, Notes]:
     return Guard(LoopClock(), StillRng(), notes, **options), notes
 
 
-def once(*, attempt_s: float = 2.0, most: int = 100) -> Call:
-    return Call(attempt_s=attempt_s, most=most)
+def once(*, attempt_s: float = 2.0, most: int = 100) -> CallPolicy:
+    return CallPolicy(attempt_s=attempt_s, most=most)
 
 
 def policy(**changes: Any) -> Policy:

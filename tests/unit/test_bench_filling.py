@@ -10,9 +10,9 @@ from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.engine import Engine
-from node.storage_engine.catalog.keys import Keys
-from node.storage_engine.catalog.scans import Scans
-from node.storage_engine.layout import Space
+from node.storage_engine.catalog.key_ops import KeyOps
+from node.storage_engine.catalog.scans import ScanOps
+from node.storage_engine.layout import FreeSpace
 from tests.contract.drive_world import NO_RESERVE
 
 DRIVE = bytes(range(16))
@@ -27,7 +27,7 @@ def test_a_filled_bucket_is_listed_and_counted(tmp_path: Path) -> None:
     epoch = ep.make(1, ep.Attempts("test", 1).next())
     record = rec.Record(epoch=epoch, base=ep.ZERO, kind=rec.Kind.OBJECT, mtime_ns=7, owner="me")
     name = rec.catalog_key("bucket", "k0")
-    keys = Keys(catalog, Space(str(tmp_path), NO_RESERVE))
+    keys = KeyOps(catalog, FreeSpace(str(tmp_path), NO_RESERVE))
     keys.commit(drive_ops.Commit(name, rec.encode(record)))
     keys.decided(drive_ops.Decided(name, epoch))
     catalog.write_out()
@@ -36,14 +36,14 @@ def test_a_filled_bucket_is_listed_and_counted(tmp_path: Path) -> None:
     fill(tmp_path, "bucket", "k0", [f"k{n}" for n in range(1, 4)])
 
     catalog = opened(tmp_path)
-    page, _ = Scans(catalog).scan(drive_ops.Scan("bucket"))
+    page, _ = ScanOps(catalog).scan(drive_ops.Scan("bucket"))
     assert isinstance(page, drive_ops.Page)
     assert [(one.key, one.decided, one.owner) for one in page.entries] == [
         (b"k%d" % n, True, "me") for n in range(4)
     ]
     assert len({one.epoch for one in page.entries}) == 4
-    assert catalog.tallies.tell(drive_ops.Tallies(("bucket",)))[0] == drive_ops.Tallied(
-        (drive_ops.Tally(4),)
+    assert catalog.tallies.tell(drive_ops.Tallies(("bucket",)))[0] == drive_ops.BucketUsages(
+        (drive_ops.UsageCounts(4),)
     )
     counted, _ = catalog.tallies.recount(drive_ops.Recount(100))
     assert counted == drive_ops.Recounted(True, 4)

@@ -28,7 +28,7 @@ from node.cli.client import RequestFailed, access_from, console_of
 from node.cli.examples import EXAMPLES
 from node.config.settings import InvalidConfig
 from node.errors import ConfigError
-from node.runtime.shutdown import Ending
+from node.runtime.shutdown import ShutdownRequest
 
 assert boto3  # botocore comes with it
 
@@ -186,11 +186,11 @@ process.serve(None)
 
 async def test_who_wants_a_node_to_stay_away_is_obeyed() -> None:
     for words in ((True, False), (False, True), (True, False, True)):
-        ending = Ending()
+        ending = ShutdownRequest()
         for anew in words:
             ending.ask(anew=anew)
         assert ending.asked and not ending.anew
-    ending = Ending()
+    ending = ShutdownRequest()
     ending.ask(anew=True)
     ending.ask(anew=True)
     assert ending.anew

@@ -15,7 +15,7 @@ from node.model.lifecycle_rules import rules_of
 from node.model.objects import ByteRange
 from node.object_jobs import cold_storage, cold_transfer
 from node.objects import cold as cold_reading
-from node.runtime.http import Answer
+from node.runtime.http import HttpResponse
 from tests.fakes.cluster_world import simulate_with
 from tests.unit.test_objects_everyday import content
 from tests.unit.test_objects_moving import move
@@ -103,14 +103,14 @@ def test_the_endpoint_is_down_and_nobody_says_that_the_object_is_not_there() -> 
         await world.begin()
         await world.write("k", LARGE)
         await world.midnight()
-        world.fault = lambda method, url: Answer(503, {}, b"")
+        world.fault = lambda method, url: HttpResponse(503, {}, b"")
         await world.work()
         assert await world.get("k") == LARGE, "it has not left"
         world.fault = lambda method, url: None
         await world.midnight()
         await world.work()
         assert cold.storage_class(await world.record()) == "COLD"
-        world.fault = lambda method, url: Answer(404, {}, b"<Code>NoSuchKey</Code>")
+        world.fault = lambda method, url: HttpResponse(404, {}, b"<Code>NoSuchKey</Code>")
         with pytest.raises(Unavailable):
             await world.get("k")
         world.fault = lambda method, url: None
@@ -153,16 +153,16 @@ class Apart(Archiving):
 
     async def request(
         self, method: str, url: str, headers: Any, body: Any, *, max_bytes: int
-    ) -> Answer:
+    ) -> HttpResponse:
         kept = self.kept = self.kept or {}
         if method == "PUT":
             if self.told:
-                return Answer(507, {}, b"")
+                return HttpResponse(507, {}, b"")
             kept[url] = b"".join([bytes(chunk) async for chunk in body])
         elif method == "DELETE":
             kept.pop(url, None)
         elif url not in kept:
-            return Answer(404, {}, b"<Code>NoSuchKey</Code>")
+            return HttpResponse(404, {}, b"<Code>NoSuchKey</Code>")
         else:
             if not self.told:
                 self.told = True
@@ -173,8 +173,8 @@ class Apart(Archiving):
             span = headers["range"].removeprefix("bytes=")
             first, last = span.split("-")
             described = {"content-range": f"bytes {span}/{len(kept[url])}"}
-            return Answer(206, described, kept[url][int(first) : int(last) + 1])
-        return Answer(200, {}, b"")
+            return HttpResponse(206, described, kept[url][int(first) : int(last) + 1])
+        return HttpResponse(200, {}, b"")
 
 
 @pytest.mark.parametrize("nodes", [2, 4])
@@ -208,7 +208,7 @@ def test_an_endpoint_that_loses_power_before_it_answers_keeps_nothing_for_good()
     class Deaf(Archiving):
         taken = 0
 
-        async def request(self, method: str, url: str, *what: Any, **how: Any) -> Answer:
+        async def request(self, method: str, url: str, *what: Any, **how: Any) -> HttpResponse:
             answer = await super().request(method, url, *what, **how)
             if method == "PUT" and f"{THERE}/holdfast/" in url:
                 self.taken += 1
@@ -294,7 +294,7 @@ def test_a_restored_object_is_here_for_its_days() -> None:
         await asyncio.sleep(60)
         record = await world.record()
         assert 'ongoing-request="false"' in record.headers[cold.RESTORE_HEADER]
-        world.fault = lambda method, url: Answer(503, {}, b"")
+        world.fault = lambda method, url: HttpResponse(503, {}, b"")
         assert await world.get("k") == LARGE, "from here"
         world.fault = lambda method, url: None
         await world.midnight()
@@ -311,7 +311,7 @@ def test_an_object_that_is_overwritten_while_its_restored_copy_expires_keeps_its
     class Overwriting(Archiving):
         armed = False
 
-        async def request(self, method: str, url: str, *what: Any, **how: Any) -> Answer:
+        async def request(self, method: str, url: str, *what: Any, **how: Any) -> HttpResponse:
             if self.armed and "/holdfast/" in url:
                 self.armed = False
                 await self.write("k", LARGE[::-1], at=2)
@@ -338,7 +338,7 @@ def test_a_failed_transition_stays_in_the_status_and_is_tried_again_the_same_day
         await world.begin()
         await world.write("k", LARGE)
         await world.midnight()
-        denied = Answer(403, {}, b"<Error><Code>AccessDenied</Code></Error>")
+        denied = HttpResponse(403, {}, b"<Error><Code>AccessDenied</Code></Error>")
         world.fault = lambda method, url: denied
         status = world.node(1).engine.lifecycle.status
         for _ in range(4):

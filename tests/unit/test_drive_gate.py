@@ -47,7 +47,7 @@ class FakeDrive:
         if not self.running:
             future.set_exception(TargetFailed("not running"))
             return future
-        reply = self.reply(drive_ops.decode_verb(frame[16:]))
+        reply = self.reply(drive_ops.decode_op(frame[16:]))
         if reply is None:
             self.held.append(future)
         else:
@@ -145,7 +145,7 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
     }
     monkeypatch.setattr(gate, "DRIVE_OPERATIONS", rows)
     monkeypatch.setattr(gate, "DRIVE_STATE_CHECK_S", CHECK_S)
-    monkeypatch.setattr(gate, "DRIVE_SICK_CHECK_S", CHECK_S / 2)
+    monkeypatch.setattr(gate, "DRIVE_UNRESPONSIVE_CHECK_S", CHECK_S / 2)
     monkeypatch.setattr(gate, "NEXT_PROBE_S", CHECK_S / 10)
     one = World()
     one.gate.start()

@@ -73,7 +73,7 @@ def again(name: str) -> bytes:
         case "staged":
             return rows.encode(row, rows.decode_staged(row, value))
         case "tally":
-            return rows.encode(row, rows.decode_tally(row, value))
+            return rows.encode(row, rows.decode_usage(row, value))
         case "undecided" | "tombstone_since" | "counted":
             return rows.encode_since(row, rows.decode_since(row, value))
         case "scrub":

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from node.limits import DRIVE_MESSAGE_BYTES, MIB
-from node.storage_engine.inbox import HEAD, Garbled, Inbox
+from node.storage_engine.message_reader import HEAD, FramingError, MessageReader
 
 
 class Cutting:
@@ -24,7 +24,7 @@ class Cutting:
 
 
 def received(data, rng):
-    inbox, found = Inbox(Cutting(data, rng), least_bytes=2), []
+    inbox, found = MessageReader(Cutting(data, rng), least_bytes=2), []
     while True:
         try:
             found += [(call, bytes(body)) for call, body in inbox.receive()]
@@ -47,5 +47,5 @@ def test_messages_arrive_whole_and_in_order(seed):
 
 @pytest.mark.parametrize("length", [0, 5, DRIVE_MESSAGE_BYTES + 1])
 def test_a_length_that_cannot_be_is_refused_before_its_bytes_come(length):
-    with pytest.raises(Garbled):
+    with pytest.raises(FramingError):
         received(HEAD.pack(length, 1), random.Random(0))

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from node.limits import ATTEMPT_LIFE_S, DRIVE_LET_GO_KEPT, DRIVE_RECALL_S
+from node.limits import ATTEMPT_LIFE_S, DRIVE_RECALL_S, DRIVE_SUPERSEDED_KEPT
 from node.protocol import drive_ops
-from node.storage_engine.catalog.keys import Keys
-from node.storage_engine.catalog.let_go import LetGo
-from node.storage_engine.layout import Space
+from node.storage_engine.catalog.key_ops import KeyOps
+from node.storage_engine.catalog.superseded import SupersededEpochs
+from node.storage_engine.layout import FreeSpace
 from tests.contract.drive_world import NO_RESERVE
 from tests.property.test_catalog_oracle import KEYS, SMALL, Drive, drive, epoch, record
 
@@ -14,7 +14,7 @@ FIRST, SECOND, THIRD = (epoch(number, 1) for number in (1, 2, 3))
 RIVAL = epoch(2, 2)  # on the first, as the second is
 
 
-def _commit(keys: Keys, of: bytes, base: bytes) -> drive_ops.Committed:
+def _commit(keys: KeyOps, of: bytes, base: bytes) -> drive_ops.Committed:
     data = record(of, base, tombstone=False, shard=SMALL)
     reply, _ = keys.commit(drive_ops.Commit(KEYS[0], data, SMALL))
     assert isinstance(reply, drive_ops.Committed)
@@ -28,8 +28,8 @@ class Clock:
         return self.now_s
 
 
-def _opened(one: Drive, clock: Clock) -> Keys:
-    return Keys(one.catalog, Space(str(one.path), NO_RESERVE), clock)
+def _opened(one: Drive, clock: Clock) -> KeyOps:
+    return KeyOps(one.catalog, FreeSpace(str(one.path), NO_RESERVE), clock)
 
 
 def test_a_late_commit_is_refused_for_sure_only_by_a_drive_that_cannot_have_had_it() -> None:
@@ -54,12 +54,12 @@ def test_a_late_commit_is_refused_for_sure_only_by_a_drive_that_cannot_have_had_
 def test_it_remembers_as_long_as_votes_count_or_knows_that_it_does_not() -> None:
     assert DRIVE_RECALL_S > ATTEMPT_LIFE_S
     clock = Clock()
-    let_go = LetGo(clock)
+    let_go = SupersededEpochs(clock)
     clock.now_s += DRIVE_RECALL_S
     let_go.add(b"old")
     clock.now_s += DRIVE_RECALL_S + 1
     let_go.add(b"new")
     assert let_go.recalls_ms == 0 and b"new" in let_go.since and b"old" not in let_go.since
-    for number in range(DRIVE_LET_GO_KEPT):
+    for number in range(DRIVE_SUPERSEDED_KEPT):
         let_go.add(b"%d" % number)
     assert b"new" not in let_go.since and let_go.recalls_ms == 1

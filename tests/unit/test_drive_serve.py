@@ -24,7 +24,7 @@ from node.storage_engine import layout
 from node.storage_engine.catalog import syncer
 from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.faults import DriveError
-from node.storage_engine.serve import HEAD, Server
+from node.storage_engine.server import HEAD, Server
 from node.storage_engine.shards import files, sweep
 from node.storage_engine.store import DriveOptions
 from tests.contract.drive_world import NO_RESERVE
@@ -119,7 +119,7 @@ class Served:
 @pytest.fixture
 def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Served]:
     """A device that takes its time: the serving thread never flushes by itself."""
-    monkeypatch.setattr(limits, "DRIVE_SYNC_HERE_S", 0.0)
+    monkeypatch.setattr(limits, "DRIVE_INLINE_SYNC_MAX_S", 0.0)
     one = Served(tmp_path, monkeypatch)
     one.ask(drive_ops.Read(KEY))
     yield one
@@ -475,11 +475,11 @@ def test_a_drive_that_was_full_takes_files_as_soon_as_there_is_room(
     """Whoever is refused leaves the drive out, and drops nothing there."""
     monkeypatch.setattr(limits, "DRIVE_OPEN_STAGES", 2)
 
-    def full(_space: layout.Space, _count: int) -> None:
+    def full(_space: layout.FreeSpace, _count: int) -> None:
         raise DriveError(DriveFault.NO_SPACE)
 
     with monkeypatch.context() as patch:
-        patch.setattr(layout.Space, "need", full)
+        patch.setattr(layout.FreeSpace, "need", full)
         for number in range(4):
             reply = served.ask(drive_ops.StageOpen(bytes([number]) * 16, b"header"))
             assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.NO_SPACE

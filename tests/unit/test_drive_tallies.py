@@ -9,11 +9,11 @@ import pytest
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
-from node.protocol.drive_ops import Tally
+from node.protocol.drive_ops import UsageCounts
 from node.protocol.record import SYSTEM_BUCKET, VERSION_PREFIX
 from node.storage_engine.catalog import rows
 from node.storage_engine.catalog.catalog import Catalog
-from node.storage_engine.catalog.keys import Keys
+from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.faults import DriveError
 from tests.fakes.memory_drive import Disk
 
@@ -31,7 +31,7 @@ class Drive:
 
     def open(self) -> None:
         self.catalog = Catalog(self.disk.engine, DRIVE, lambda: 7.0)  # type: ignore[arg-type]
-        self.keys = Keys(self.catalog, self.disk)  # type: ignore[arg-type]
+        self.keys = KeyOps(self.catalog, self.disk)  # type: ignore[arg-type]
 
     def epoch(self) -> bytes:
         self.number += 1
@@ -46,9 +46,9 @@ class Drive:
         self.keys.commit(drive_ops.Commit(name, rec.encode(record)))
         self.keys.decided(drive_ops.Decided(name, record.epoch))
 
-    def tallies(self) -> dict[str, Tally]:
+    def tallies(self) -> dict[str, UsageCounts]:
         answer, _ = self.catalog.tallies.tell(drive_ops.Tallies(BUCKETS))
-        assert isinstance(answer, drive_ops.Tallied)
+        assert isinstance(answer, drive_ops.BucketUsages)
         return dict(zip(BUCKETS, answer.tallies, strict=False))
 
     def recount(self, keys: int = 1000) -> drive_ops.Recounted:
@@ -56,7 +56,7 @@ class Drive:
         assert isinstance(answer, drive_ops.Recounted)
         return answer
 
-    def held(self) -> dict[str, Tally]:
+    def held(self) -> dict[str, UsageCounts]:
         self.catalog.write_out()
         found = dict.fromkeys(BUCKETS, (0, 0, 0, 0))
         for row, _ in self.disk.engine.scan(rows.REGISTER, rows.after(rows.REGISTER)):
@@ -73,7 +73,7 @@ class Drive:
                         found[bucket] = (objects, size, olders + 1, older_size + record.size)
                     else:
                         found[bucket] = (objects + 1, size + record.size, olders, older_size)
-        return {bucket: Tally(*numbers) for bucket, numbers in found.items()}
+        return {bucket: UsageCounts(*numbers) for bucket, numbers in found.items()}
 
 
 def step(drive: Drive, rng: random.Random) -> None:
@@ -134,7 +134,7 @@ def test_a_recount_under_way_takes_in_what_changes_on_both_sides_of_its_place() 
         drive.put("one", key, 100)
     assert drive.recount() == drive_ops.Recounted(True, 6, mended=1)
     assert drive.tallies() == drive.held() == {
-        "one": Tally(8, 440), "two": Tally(), "empty": Tally()
+        "one": UsageCounts(8, 440), "two": UsageCounts(), "empty": UsageCounts()
     }  # fmt: skip
     drive.catalog.write_out()
     drive.open()
@@ -145,14 +145,14 @@ def test_a_catalog_from_before_there_were_tallies_tells_nothing_until_it_is_coun
     drive = Drive()
     drive.put("one", "a", 5)
     drive.catalog.write_out()
-    drive.disk.engine.write({rows.ROW_COUNTED: None, rows.TALLY + b"one": None}, {})
+    drive.disk.engine.write({rows.ROW_COUNTED: None, rows.USAGE + b"one": None}, {})
     drive.open()
     assert drive.tallies() == {} and not drive.catalog.tallies.counted_s
     assert drive.recount() == drive_ops.Recounted(True, 1)
-    assert drive.tallies()["one"] == Tally(1, 5)
+    assert drive.tallies()["one"] == UsageCounts(1, 5)
 
 
-@pytest.mark.parametrize("row", [rows.TALLY + b"one", rows.ROW_COUNTED])
+@pytest.mark.parametrize("row", [rows.USAGE + b"one", rows.ROW_COUNTED])
 def test_rotten_tallies_are_counted_anew(row: bytes) -> None:
     drive = Drive()
     drive.put("one", "a", 5)

@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 
 from node.errors import DeadlineExceeded, Shed, TargetDown, TargetFailed
-from node.guard.bounds import TICK_S, Bounds
 from node.guard.breaker import BreakerState
 from node.guard.calls import PENDING, Answered, Send
 from node.guard.guard import Guard
 from node.guard.targets import Target
+from node.guard.timer_wheel import TICK_S, TimerWheel
 from tests.fakes.virtual_time import LoopClock, run_virtual
 from tests.unit.guard_world import Notes, make_guard, once
 
@@ -224,7 +224,7 @@ def test_what_the_caller_makes_of_the_answers_may_fail() -> None:
 def test_bounds_are_met_in_order_never_early_and_not_when_cancelled() -> None:
     async def story() -> None:
         clock = LoopClock()
-        bounds, met = Bounds(clock), []
+        bounds, met = TimerWheel(clock), []
         began = clock.monotonic()
 
         def note(name: str) -> None:
@@ -251,13 +251,13 @@ def test_calls_that_have_ended_do_not_wake_the_loop(monkeypatch: pytest.MonkeyPa
         call_later = loop.call_later
 
         def counted(delay_s, action, *arguments):
-            if isinstance(getattr(action, "__self__", None), Bounds):
+            if isinstance(getattr(action, "__self__", None), TimerWheel):
                 return call_later(delay_s, lambda: woken.append(action()))
             return call_later(delay_s, action, *arguments)
 
         monkeypatch.setattr(loop, "call_later", counted)
         clock = LoopClock()
-        bounds, met = Bounds(clock), []
+        bounds, met = TimerWheel(clock), []
         for number in range(100):  # a call every 50 ms, each with a bound of two seconds
             cancel = bounds.add(clock.monotonic() + 2.0, lambda: met.append("late"))
             cancel()

@@ -17,7 +17,7 @@ from node.guard.policy import (
     JOBS,
     PEER_METHODS,
     S3_OPERATIONS,
-    Call,
+    CallPolicy,
     Policy,
     assert_tables,
 )
@@ -159,5 +159,5 @@ def test_every_field_of_a_row_is_read() -> None:
         for node in ast.walk(ast.parse((ROOT / f"node/guard/{name}.py").read_text()))
         if isinstance(node, ast.Attribute)
     }
-    fields = {field.name for kind in (Policy, Call) for field in dataclasses.fields(kind)}
+    fields = {field.name for kind in (Policy, CallPolicy) for field in dataclasses.fields(kind)}
     assert fields - read == set()

@@ -332,17 +332,17 @@ def test_what_the_standing_says_outlives_a_power_off_of_everything() -> None:
             ),
         )
         told = [reply.kinds[0] for _, reply in sorted(answers.items())]
-        assert drive_ops.StandingKind.ALONE in told
+        assert drive_ops.TombstoneState.ALONE in told
         for number in (1, 2, 3, 4):
             world.power_off(number)
         for number in (1, 2, 3, 4):
             await world.power_on(number)
         for slot, kind in enumerate(told):
-            if kind == drive_ops.StandingKind.ALONE:
-                after = drive_ops.StandingKind(
+            if kind == drive_ops.TombstoneState.ALONE:
+                after = drive_ops.TombstoneState(
                     await _standing(world, slot, ask)  # of the new life
                 )
-                assert after is drive_ops.StandingKind.ALONE, slot
+                assert after is drive_ops.TombstoneState.ALONE, slot
 
     simulate(story)
 
@@ -354,7 +354,7 @@ async def _standing(world: ClusterWorld, slot: int, ask: drive_ops.Standing) -> 
         node.life, node.engine.healer.ask(view, {slot: ask}, world.clock.monotonic() + 5)
     )
     reply = answers[slot]
-    assert isinstance(reply, drive_ops.Standings)
+    assert isinstance(reply, drive_ops.TombstoneStates)
     return reply.kinds[0]
 
 

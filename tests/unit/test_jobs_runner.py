@@ -11,8 +11,8 @@ import pytest
 from node.app.runner import Job, Runner
 from node.guard.guard import Guard
 from node.limits import BACKGROUND_TICK_S
+from node.runtime.scheduling import aligned_delay
 from node.runtime.system import SystemClock, SystemRng
-from node.runtime.turns import in_company
 
 
 class Clock(SystemClock):
@@ -55,7 +55,7 @@ async def test_what_is_not_due_is_not_run_and_a_question_that_fails_ends_no_job(
 @pytest.mark.parametrize("now", [0.0, 12.34, 99.999, 1e6 + 0.05])
 def test_pauses_of_different_lengths_end_on_common_ticks(now: float) -> None:
     for pause_s in (0.1, 0.47, 2.0, 3.3):
-        taken_s = in_company(now, pause_s)
+        taken_s = aligned_delay(now, pause_s)
         ticks = (now + taken_s) / BACKGROUND_TICK_S
         assert abs(ticks - round(ticks)) < 1e-6
         assert abs(taken_s - pause_s) <= BACKGROUND_TICK_S / 2 + 1e-6

@@ -8,7 +8,7 @@ import pytest
 
 from node import limits
 from node.errors import HoldfastError, Shed, TargetFailed
-from node.rpc.auth import ClusterKeys, Roster
+from node.rpc.auth import ClusterKeys, IncarnationTable
 from node.rpc.link import Identity, Link, LinkState
 from node.rpc.methods import Lane, Method
 from tests.fakes.virtual_time import LoopClock, run_virtual
@@ -76,7 +76,7 @@ def make_link(wire: HandWire, lost: list[str] | None = None) -> Link:
         Lane.FAST,
         me=Identity(node="n1:9002", incarnation=1, keys=ClusterKeys(b"secret")),
         wire=wire,
-        roster=Roster(),
+        roster=IncarnationTable(),
         clock=CLOCK,
         rng=StillRng(),
         on_ready=lambda _link: None,

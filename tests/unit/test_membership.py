@@ -12,7 +12,7 @@ from node.cluster.detector import DetectorRules, FailureDetector, Status
 from node.cluster.membership import TICK_S, Membership
 from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
-from node.rpc.auth import ClusterKeys, Roster
+from node.rpc.auth import ClusterKeys, IncarnationTable
 from node.rpc.errors import (
     BAD_MESSAGE,
     STALE_INCARNATION,
@@ -201,7 +201,7 @@ class Node:
             links=self.links,
             clock=hand,
             observer=self.notes,
-            roster=Roster(),
+            roster=IncarnationTable(),
         )
         self.membership.on_change(lambda *change: self.changes.append(change))
 

@@ -13,7 +13,7 @@ from node import limits
 from node.errors import Unavailable
 from node.migration.job import Task, queue_task, unverified_reason
 from node.migration.source_versions import SourceVersion, with_sort_keys
-from node.runtime.http import Answer
+from node.runtime.http import HttpResponse
 from tests.fakes.cluster_world import simulate_with
 from tests.fakes.moving_world import HERE, SOURCE, Moving, copied
 from tests.unit.test_objects_everyday import content
@@ -88,7 +88,7 @@ def test_a_source_that_is_down_or_slows_us_down_is_waited_for() -> None:
         await world.write("a", to=SOURCE)
         await world.begin()
         slow = b"<Error><Code>SlowDown</Code></Error>"
-        world.fault = lambda method, url: Answer(503, {}, slow)
+        world.fault = lambda method, url: HttpResponse(503, {}, slow)
         job = await world.work(lambda job: bool(job.waits))
         assert "default/there answered 503 SlowDown" in job.waits
         world.fault = lambda method, url: None
@@ -102,7 +102,7 @@ def test_a_source_that_takes_too_long_is_asked_again_and_said_so() -> None:
     class Slow(Moving):
         lag_s = 0.0
 
-        async def request(self, *what: Any, **how: Any) -> Answer:
+        async def request(self, *what: Any, **how: Any) -> HttpResponse:
             await asyncio.sleep(self.lag_s)
             return await super().request(*what, **how)
 
@@ -126,7 +126,7 @@ def test_an_object_that_changes_while_it_is_read_comes_in_the_next_round() -> No
         for key in ("a", "b"):
             await world.write(key, to=SOURCE)
         await world.begin()
-        changed = Answer(412, {}, b"<Error><Code>PreconditionFailed</Code></Error>")
+        changed = HttpResponse(412, {}, b"<Error><Code>PreconditionFailed</Code></Error>")
         world.fault = lambda method, url: changed if url.endswith("/a") else None
         job = await world.work(copied)
         assert job.reports[Task.COPY].named == ("a: changes there; the next round looks again",)
@@ -324,11 +324,11 @@ def test_a_source_that_breaks_off_costs_no_count_and_no_second_copy() -> None:
         await world.begin()
         read: list[str] = []
 
-        def fault(method: str, url: str) -> Answer | None:
+        def fault(method: str, url: str) -> HttpResponse | None:
             """Down from the third object on, until somebody has waited."""
             if method == "GET" and "/k" in url:
                 read.append(url)
-                return Answer(503, {}, b"") if len(read) > 2 and not waited else None
+                return HttpResponse(503, {}, b"") if len(read) > 2 and not waited else None
             return None
 
         waited: list[bool] = []

@@ -10,7 +10,7 @@ from node.limits import MAX_MIGRATION_REPORT_LINES
 from node.migration import job as jobs
 from node.migration.job import Counters, CrossCheckResult, Job, Task, Totals, unverified_reason
 from node.model.objects import Conditions
-from node.runtime.http import Answer
+from node.runtime.http import HttpResponse
 from tests.fakes.cluster_world import simulate_with
 from tests.fakes.moving_world import HERE, SOURCE, Moving, copied
 
@@ -49,7 +49,7 @@ def test_a_version_that_failed_once_is_copied_before_it_is_compared():
         await world.source()
         await world.write("a", to=SOURCE)
         await world.begin()
-        gone = Answer(404, {}, b"<Error><Code>NoSuchKey</Code></Error>")
+        gone = HttpResponse(404, {}, b"<Error><Code>NoSuchKey</Code></Error>")
         world.fault = lambda method, url: gone if url.endswith("/a") else None
         assert (await world.work(copied)).reports[Task.COPY].tally.failed == 1
         assert (await world.task(Task.VERIFY)).reports[Task.VERIFY].named == ("a: is not here",)

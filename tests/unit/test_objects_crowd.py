@@ -27,7 +27,7 @@ def make_drives_slow(monkeypatch: pytest.MonkeyPatch) -> Counter[MemoryDrive]:
     submit = MemoryDrive.submit
 
     def submit_slowly(self: MemoryDrive, frame: bytes) -> asyncio.Future[bytes]:
-        if not isinstance(drive_ops.decode_verb(frame[16:]), drive_ops.StageWrite):
+        if not isinstance(drive_ops.decode_op(frame[16:]), drive_ops.StageWrite):
             return submit(self, frame)
         loop = asyncio.get_running_loop()
         answer: asyncio.Future[bytes] = loop.create_future()

@@ -21,7 +21,7 @@ from node.model.notifications import RequestOrigin
 from node.model.objects import NewObject
 from node.model.replication import REPLICATION, ResyncScan, status
 from node.protocol.record import Record
-from node.runtime.http import Answer
+from node.runtime.http import HttpResponse
 from node.s3.app import create_app
 from node.shards.bodies import BytesBody
 from node.status.replication import replication
@@ -61,7 +61,7 @@ class Mirrored(AnnouncingWorld):
         super().__init__(**options)
         self.requests: list[tuple[str, str]] = []
         self.apps: dict[Any, Any] = {}  # by the node that answers
-        self.fault: Callable[[str, str], Answer | None] = lambda method, url: None
+        self.fault: Callable[[str, str], HttpResponse | None] = lambda method, url: None
 
     def run_once(self, engine: Engine) -> Awaitable[None]:
         return engine.replication.run_once()
@@ -74,7 +74,7 @@ class Mirrored(AnnouncingWorld):
         body: bytes | AsyncIterator[bytes],
         *,
         max_bytes: int,
-    ) -> Answer:
+    ) -> HttpResponse:
         self.requests.append((method, httpx.URL(url).raw_path.decode()))
         await asyncio.sleep(0.01)
         fault = self.fault(method, url)
@@ -96,7 +96,7 @@ class Mirrored(AnnouncingWorld):
         encoded = [(name.encode(), value.encode()) for name, value in headers.items()]
         async with httpx.AsyncClient(transport=httpx.ASGITransport(app=app)) as client:
             answer = await client.request(method, url, headers=encoded, content=body)
-        return Answer(answer.status_code, dict(answer.headers), answer.content)
+        return HttpResponse(answer.status_code, dict(answer.headers), answer.content)
 
 
 def _copying(app: Any) -> Any:
@@ -112,10 +112,10 @@ def _copying(app: Any) -> Any:
     return copying
 
 
-def of_others(method: str, url: str) -> Answer | None:
+def of_others(method: str, url: str) -> HttpResponse | None:
     """What tells another endpoint from a Holdfast."""
     if method == "HEAD" or "holdfast" in url:
-        return Answer(200, {"server": "other"}, b"")
+        return HttpResponse(200, {"server": "other"}, b"")
     return None
 
 
@@ -194,11 +194,11 @@ def test_an_object_in_parts_keeps_its_etag(known: bool) -> None:
 
         record = await world.on(1, upload)
         breaks, refusals = iter((True, False, False, False)), iter((not known, False))
-        refusal = Answer(400, {}, b"<Error><Code>InvalidRequest</Code></Error>")
+        refusal = HttpResponse(400, {}, b"<Error><Code>InvalidRequest</Code></Error>")
 
-        def fault(method: str, url: str) -> Answer | None:
+        def fault(method: str, url: str) -> HttpResponse | None:
             if "partNumber" in url:
-                return Answer(503, {}, b"") if next(breaks) else None
+                return HttpResponse(503, {}, b"") if next(breaks) else None
             return refusal if "uploads" in url and next(refusals) else None
 
         world.fault = fault
@@ -278,7 +278,7 @@ def test_an_endpoint_that_is_down_gets_everything_when_it_is_back() -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
 
-        def down(method: str, url: str) -> Answer:
+        def down(method: str, url: str) -> HttpResponse:
             raise Unavailable("cannot be reached")
 
         world.fault = down
@@ -426,11 +426,11 @@ def test_a_holdfast_behind_a_proxy_gets_older_versions_as_well() -> None:
         await rules(world, to="there")
         await put(world, "k", b"new")
         await world.turns()
-        busy = [Answer(503, {"server": "nginx"}, b"<html>")] * 2
+        busy = [HttpResponse(503, {"server": "nginx"}, b"<html>")] * 2
 
-        def proxy(method: str, url: str) -> Answer | None:
+        def proxy(method: str, url: str) -> HttpResponse | None:
             if method == "HEAD":
-                return Answer(200, {"server": "nginx"}, b"")
+                return HttpResponse(200, {"server": "nginx"}, b"")
             return busy.pop() if "holdfast" in url and busy else None
 
         world.fault = proxy
@@ -468,7 +468,7 @@ def test_a_version_that_is_refused_for_days_has_failed(monkeypatch: pytest.Monke
     async def story(world: Mirrored) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
-        refusal = Answer(400, {}, b"<Error><Code>InvalidRequest</Code></Error>")
+        refusal = HttpResponse(400, {}, b"<Error><Code>InvalidRequest</Code></Error>")
         world.fault = lambda method, url: refusal if url.endswith("bad") else None
         await put(world, "bad")
         await put(world, "good")
@@ -484,7 +484,7 @@ def test_a_version_that_is_refused_for_days_has_failed(monkeypatch: pytest.Monke
 def test_a_version_that_is_queued_twice_counts_once() -> None:
     async def story(world: Mirrored) -> None:
         await bucket(world, "here", to="there")
-        world.fault = lambda method, url: Answer(503, {}, b"")
+        world.fault = lambda method, url: HttpResponse(503, {}, b"")
         for data in (b"1", b"2"):
             await put(world, "k", data)
         assert (await walked(world)).lined_up == 2
@@ -508,9 +508,13 @@ def test_every_failing_target_is_reported_with_its_own_error() -> None:
             for number in range(12):
                 await put(world, f"k{number}", to=f"to-{name}")
 
-        def fault(method: str, url: str) -> Answer | None:
+        def fault(method: str, url: str) -> HttpResponse | None:
             code = codes.get(httpx.URL(url).path.split("/")[1])
-            return Answer(400, {}, f"<Error><Code>{code}</Code></Error>".encode()) if code else None
+            return (
+                HttpResponse(400, {}, f"<Error><Code>{code}</Code></Error>".encode())
+                if code
+                else None
+            )
 
         world.fault = fault
         for _ in range(10):

@@ -16,7 +16,7 @@ from node.model.objects import Subresource
 from node.model.protection import OBJECT_LOCK, Mode, Protection
 from node.protocol import record as records
 from node.protocol.record import Record
-from node.runtime.http import Answer
+from node.runtime.http import HttpResponse
 from node.s3.authorization.access import OWNERSHIP
 from node.s3.authorization.acl import ALL_USERS
 from node.s3.bucket_rules import WRITER
@@ -189,7 +189,7 @@ def test_a_refused_change_holds_up_its_key_alone_and_one_of_a_deleted_version_no
         await world.on(
             1, lambda o, d: o.delete("there", "gone", version=gone.version_id, deadline=d)
         )
-        denied = Answer(403, {}, b"<Error><Code>AccessDenied</Code></Error>")
+        denied = HttpResponse(403, {}, b"<Error><Code>AccessDenied</Code></Error>")
         world.fault = lambda method, url: denied if "refused?tagging" in url else None
         for key in ("gone", "refused", "other"):
             await tag(world, key, a="1")

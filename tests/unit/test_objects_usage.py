@@ -132,7 +132,7 @@ def test_drives_that_do_not_know_are_left_out_and_count_anew() -> None:
         drives = [drive for node in world.up() for drive in node.drives]
         for drive in drives[:8]:  # as a program from before there were tallies leaves them
             drive.catalog.tallies.doubt()
-            drive.catalog.delete(rows.TALLY + b"bucket")
+            drive.catalog.delete(rows.USAGE + b"bucket")
         assert await usage(world) == BucketUsage(objects=1, size_bytes=5)
         drives[8].catalog.tallies.doubt()
         with pytest.raises(QuorumLost, match="know how much"):
@@ -166,8 +166,8 @@ def test_a_drive_that_counted_wrongly_mends_itself_and_says_so() -> None:
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
         await world.spawn(node.life, node.engine.recounter.run_once())
         assert sorted(mended) == [0, 0, 0, 1]
-        assert tallies.tell(drive_ops.Tallies(("bucket",)))[0] == drive_ops.Tallied(
-            (drive_ops.Tally(1, 5),)
+        assert tallies.tell(drive_ops.Tallies(("bucket",)))[0] == drive_ops.BucketUsages(
+            (drive_ops.UsageCounts(1, 5),)
         )
 
     simulate(story)

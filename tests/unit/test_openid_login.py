@@ -15,7 +15,7 @@ from node.console.app import create_console
 from node.iam_api.inside import Inside
 from node.identity.code_flow import CodeFlow
 from node.identity.openid import Issuers
-from node.runtime.http import Requests, fetch
+from node.runtime.http import HttpClient, fetch
 from tests.fakes.console_world import Console, FakeSettings
 from tests.fakes.issuer import Issuer
 from tests.fakes.virtual_time import SeededRng
@@ -39,7 +39,7 @@ async def console(issuer: Issuer) -> Console:
     issuers = Issuers(fetch, found.guard, found.clock)
     name = issuer.url.partition("://")[2]
     logins = BY_NAME["openid_logins"].parse(f"work=http://ci@{name}?role=staff")
-    flow = CodeFlow(logins, issuers, Requests().send, found.guard, found.clock, SeededRng(7))
+    flow = CodeFlow(logins, issuers, HttpClient().send, found.guard, found.clock, SeededRng(7))
     found.app = create_console(
         found.store, identity, found.s3.inside,
         Inside(identity, issuers, found.clock, proxies, flow), found.identities.store,

@@ -139,7 +139,7 @@ def test_what_is_remembered_of_openings_is_bounded() -> None:
 
 
 def test_the_roster_refuses_the_past() -> None:
-    roster = auth.Roster()
+    roster = auth.IncarnationTable()
     assert roster.current("a") == 0
     assert roster.heard("a", 5) and roster.heard("a", 5) and roster.heard("a", 7)
     assert not roster.heard("a", 6)

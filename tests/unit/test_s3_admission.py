@@ -95,9 +95,9 @@ def test_256_long_uploads_at_once_are_taken_or_refused_at_once() -> None:
         tasks = port.begin(256, Traffic.UPLOAD, **upload(1 << 30, 4 * MIB))
         await asyncio.sleep(0.001)
         refused = [task for task in tasks if task.done()]
-        assert len(refused) == 256 - limits.UPLOADS_AT_ONCE == port.seen.refusals["upload"]
+        assert len(refused) == 256 - limits.UPLOAD_CONCURRENCY == port.seen.refusals["upload"]
         assert all(isinstance(task.exception(), Shed) for task in refused)
-        assert port.seen.now["upload", "running"] == limits.UPLOADS_AT_ONCE
+        assert port.seen.now["upload", "running"] == limits.UPLOAD_CONCURRENCY
         await port.end()
 
     run_virtual(tell())
@@ -109,10 +109,10 @@ def test_one_place_that_comes_free_soon_is_one_prospect() -> None:
         port.begin(1, Traffic.UPLOAD, **upload(8 * MIB, 2 * MIB))
         tasks = port.begin(255, Traffic.UPLOAD, **upload(1 << 30, 4 * MIB))
         await asyncio.sleep(0.1)
-        assert sum(task.done() for task in tasks) == 255 - limits.UPLOADS_AT_ONCE
+        assert sum(task.done() for task in tasks) == 255 - limits.UPLOAD_CONCURRENCY
         await asyncio.sleep(20.0)
-        assert port.seen.refusals["upload"] == 255 - limits.UPLOADS_AT_ONCE
-        assert port.seen.now["upload", "running"] == limits.UPLOADS_AT_ONCE
+        assert port.seen.refusals["upload"] == 255 - limits.UPLOAD_CONCURRENCY
+        assert port.seen.now["upload", "running"] == limits.UPLOAD_CONCURRENCY
         await port.end()
 
     run_virtual(tell())
@@ -123,7 +123,9 @@ def test_uploads_that_end_soon_are_waited_for() -> None:
 
     async def tell() -> None:
         port = Port()
-        tasks = port.begin(2 * limits.UPLOADS_AT_ONCE, Traffic.UPLOAD, **upload(8 * MIB, 2 * MIB))
+        tasks = port.begin(
+            2 * limits.UPLOAD_CONCURRENCY, Traffic.UPLOAD, **upload(8 * MIB, 2 * MIB)
+        )
         waited = await asyncio.gather(*tasks)
         assert max(waited) == pytest.approx(4.0, abs=0.1) and not port.seen.refusals
         await port.end()
@@ -197,7 +199,7 @@ def test_a_request_that_turns_out_to_be_long_changes_its_class() -> None:
 def test_clients_that_are_slow_are_evicted_also_for_those_who_wait_already() -> None:
     async def tell() -> None:
         port = Port()
-        slow = port.begin(limits.UPLOADS_AT_ONCE, Traffic.UPLOAD, **upload(MIB, 1.0))
+        slow = port.begin(limits.UPLOAD_CONCURRENCY, Traffic.UPLOAD, **upload(MIB, 1.0))
         await asyncio.sleep(limits.SLOW_CLIENT_S + 1)
         assert await port.request(Traffic.UPLOAD, **upload(MIB, MIB)) < 0.1
         assert sum(task.cancelled() for task in slow) == 1

@@ -9,7 +9,7 @@ import pytest
 from node.errors import TargetFailed
 from node.migration.source_pages import SourcePages
 from node.migration.source_versions import SourceVersion, with_sort_keys
-from node.runtime.http import Answer
+from node.runtime.http import HttpResponse
 
 
 class Scripted:
@@ -18,10 +18,10 @@ class Scripted:
     def __init__(self, *responses: str) -> None:
         self.responses, self.queries = list(responses), []
 
-    async def call(self, method: str, key: str, query: Any, *_: Any, **__: Any) -> Answer:
+    async def call(self, method: str, key: str, query: Any, *_: Any, **__: Any) -> HttpResponse:
         self.queries.append(dict(query))
         response = self.responses[min(len(self.queries), len(self.responses)) - 1]
-        return Answer(200, {}, f"<Result>{response}</Result>".encode())
+        return HttpResponse(200, {}, f"<Result>{response}</Result>".encode())
 
 
 def entry(key: str, version: str = "") -> str:

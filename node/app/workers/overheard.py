@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from node.runtime.ports import Pulse
+from node.runtime.ports import HeartbeatSender
 
 
 class Overheard:
-    """node.runtime.ports.Pulse: another one, and `heard(peer, beat, round trip)` for each answer."""
+    """node.runtime.ports.HeartbeatSender: another one, and `heard(peer, beat, round trip)` for each answer."""
 
-    def __init__(self, pulse: Pulse, heard: Callable[[str, bytes, float], None]) -> None:
+    def __init__(self, pulse: HeartbeatSender, heard: Callable[[str, bytes, float], None]) -> None:
         self._pulse = pulse
         self._heard = heard
 

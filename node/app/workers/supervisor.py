@@ -28,7 +28,7 @@ from node.app.workers.told_epochs import ToldEpochs
 from node.app.workers.workplace import Hired, Workplace
 from node.buckets.pace import Throttle
 from node.buckets.registry import BucketRegistry
-from node.drives.boot import Finding
+from node.drives.boot import DriveProbe
 from node.drives.format import Format, encode_format
 from node.errors import HoldfastError
 from node.identity.replica import VERSION_NAME
@@ -39,10 +39,10 @@ from node.quorum import messages
 from node.quorum.sets import SetMember
 from node.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.memory import shared_bytes
-from node.runtime.turns import in_company
+from node.runtime.scheduling import aligned_delay
 from node.s3.app import S3App
 from node.status import parts
-from node.storage_engine.door import CALLERS
+from node.storage_engine.worker_handoff import MAX_CALLERS
 
 WORKER_TICK_S = 0.1  # how often a node with workers tells them what it heard,
 WORKER_AGAIN_S = 0.1  # before another worker takes the place of one that ended,
@@ -174,7 +174,7 @@ class Crew:
 
     async def _one_life(self, hand: Hand) -> None:
         self._number += 1
-        assert self._number < CALLERS, "numbers are never used again"
+        assert self._number < MAX_CALLERS, "numbers are never used again"
         hand.begin(self._number, is_early=not self._shape)
         counted = Taker(self._node.metrics)
         try:
@@ -241,7 +241,7 @@ class Crew:
         self._beats.append((peer, beat, rtt_s))
         self._newest[peer or _sender(beat)] = self._beats[-1]
 
-    def shaped(self, cluster: Format, drives: Sequence[Finding]) -> None:
+    def shaped(self, cluster: Format, drives: Sequence[DriveProbe]) -> None:
         """The node knows its cluster, or it has changed."""
         left_out = tuple(each.drive for each in drives if each.is_another)
         self._shape = letters.encode(letters.Shape(encode_format(cluster), left_out))
@@ -261,7 +261,7 @@ class Crew:
         """Tells the news, and looks who keeps silent."""
         due = self._clock.monotonic()
         while True:
-            pause_s = in_company(self._clock.monotonic(), WORKER_TICK_S)
+            pause_s = aligned_delay(self._clock.monotonic(), WORKER_TICK_S)
             due = self._clock.monotonic() + pause_s
             await self._clock.sleep(pause_s)
             beats, self._beats = tuple(self._beats), []

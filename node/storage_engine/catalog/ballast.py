@@ -15,7 +15,7 @@ from typing import TypeVar
 
 from node.limits import MIB
 from node.storage_engine.faults import DriveError
-from node.storage_engine.layout import Space
+from node.storage_engine.layout import FreeSpace
 
 DRIVE_BALLAST_BYTES = (
     64 * MIB
@@ -24,11 +24,11 @@ T = TypeVar("T")
 
 NAME = "ballast"  # RocksDB passes over names that are none of its own
 PARTS = 4
-NO_ROOM = os.strerror(errno.ENOSPC)
+NO_SPACE = os.strerror(errno.ENOSPC)
 
 
 class Ballast:
-    def __init__(self, catalog: str, space: Space) -> None:
+    def __init__(self, catalog: str, space: FreeSpace) -> None:
         """`catalog`: its directory. Takes half of the reserve at the most."""
         self._path = os.path.join(catalog, NAME)
         self._space = space
@@ -58,7 +58,7 @@ class Ballast:
             try:
                 return open_catalog()
             except DriveError as error:
-                if NO_ROOM not in error.detail or not self.give():
+                if NO_SPACE not in error.detail or not self.give():
                     raise
 
     def give(self) -> bool:

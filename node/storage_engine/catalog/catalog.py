@@ -22,7 +22,7 @@ from node.protocol.drive_ops import DriveFault
 from node.protocol.register import Entry, Register
 from node.storage_engine.catalog import rows
 from node.storage_engine.catalog.engine import Engine
-from node.storage_engine.catalog.tallies import Tallies
+from node.storage_engine.catalog.usage_counters import UsageCounters
 from node.storage_engine.faults import DriveError
 
 DRIVE_REGISTERS_KEPT = 1024  # that a drive keeps decoded, since the next verb will be about them
@@ -72,9 +72,9 @@ class Catalog:
         self._unsynced: dict[bytes, int] = {}
         self._unsynced_most = _UNSYNCED  # then those that are durable by now are forgotten
         self.marked = 0  # the last batch with a marked row
-        self.tallies = Tallies(self)
+        self.tallies = UsageCounters(self)
         self.was_clean = self._open(drive_id, new_cluster, fresh=fresh)
-        self.filling = self.get(rows.ROW_FILLING) is not None
+        self.filling = self.get(rows.ROW_REBUILDING) is not None
         self._load()
 
     # ---- opening and closing ---------------------------------------------------------------------
@@ -90,7 +90,7 @@ class Catalog:
             self.put(rows.ROW_DRIVE, rows.seal(rows.ROW_DRIVE, drive_id))
             self.put(rows.ROW_FORMAT, rows.encode_generation(rows.ROW_FORMAT, rows.CATALOG_FORMAT))
             if not new_cluster:
-                self.put(rows.ROW_FILLING, rows.seal(rows.ROW_FILLING, b""))
+                self.put(rows.ROW_REBUILDING, rows.seal(rows.ROW_REBUILDING, b""))
             self.tallies.complete()
             clean = True
         else:
@@ -133,7 +133,7 @@ class Catalog:
             self.staged[row[1:]] = rows.decode_staged(row, value)
         self.queue_depth = sum(1 for _ in self._all(rows.QUEUE))
         self.tombstones = sum(1 for _ in self._all(rows.TOMBSTONE))
-        self.tallies.load(self._all(rows.TALLY))
+        self.tallies.load(self._all(rows.USAGE))
         self.scrub = self._load_scrub()
 
     def _load_scrub(self) -> drive_ops.ScrubState:

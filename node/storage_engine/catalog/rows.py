@@ -7,7 +7,7 @@
     s data_id      a shard file that is whole and synced, but that no record refers to yet
     t key          a tombstone was accepted here, when: a hint for the collector, the register is the truth
     b bucket       the bucket's fenced generation
-    c bucket       how many objects it has, and their bytes (node.storage_engine.catalog.tallies)
+    c bucket       how many objects it has, and their bytes (node.storage_engine.catalog.usage_counters)
     m name         format of the catalog, floor, clean shutdown
     (shards) key epoch   inline shards too large to be embedded, in a column family with blob files
 
@@ -26,7 +26,7 @@ from xxhash import xxh3_64_digest, xxh3_64_intdigest
 
 from node.limits import DRIVE_EMBEDDED_SHARD_BYTES
 from node.protocol import epoch as ep
-from node.protocol.drive_ops import DriveFault, ScrubState, Tally
+from node.protocol.drive_ops import DriveFault, ScrubState, UsageCounts
 from node.storage_engine.faults import DriveError
 
 T = TypeVar("T")
@@ -35,18 +35,18 @@ B = TypeVar("B", bytes, memoryview)
 CATALOG_FORMAT = 1
 
 REGISTER, IN_DOUBT, QUEUE, DATA, STAGED, BUCKET, META = b"r", b"u", b"q", b"d", b"s", b"b", b"m"
-TOMBSTONE, TALLY = b"t", b"c"
+TOMBSTONE, USAGE = b"t", b"c"
 ROW_FORMAT = META + b"format"
 ROW_FLOOR = META + b"floor"
 ROW_CLEAN = META + b"clean"
-ROW_FILLING = META + b"filling"  # a replaced drive until it is rebuilt
+ROW_REBUILDING = META + b"filling"  # a replaced drive until it is rebuilt
 ROW_VIEW = META + b"view"  # the newest view of the set that was adopted
 ROW_DRIVE = META + b"drive"
 ROW_SCRUB = META + b"scrub"
 ROW_COUNTED = (
     META + b"counted"
 )  # when all registers were counted last; absent: tallies are not known
-ROW_FORGOT = META + b"forgot"  # writes that were synced are gone: it must not vote any more
+ROW_ROLLED_BACK = META + b"forgot"  # writes that were synced are gone: it must not vote any more
 
 SHARD_NONE = b""
 SHARD_APART = b"\x01"  # in a row of its own
@@ -129,7 +129,7 @@ decode_queue = partial(_decode, msgspec.msgpack.Decoder(QueueRow))
 decode_data = partial(_decode, msgspec.msgpack.Decoder(DataRow))
 decode_staged = partial(_decode, msgspec.msgpack.Decoder(StagedRow))
 decode_scrub = partial(_decode, msgspec.msgpack.Decoder(ScrubState))
-decode_tally = partial(_decode, msgspec.msgpack.Decoder(Tally))
+decode_usage = partial(_decode, msgspec.msgpack.Decoder(UsageCounts))
 
 
 def newest_epoch(row: bytes, value: bytes) -> bytes:

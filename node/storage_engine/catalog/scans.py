@@ -21,7 +21,7 @@ _MAX_TOMBSTONES_SEEN = 5_000  # rows that one question for old tombstones looks 
 _MAX_PAGE_DATA = 20_000  # shard files named in one page of the census walk
 
 
-class Scans:
+class ScanOps:
     """Answers walks over one drive's keys. A walk sees the gathered batch, so it writes it out first."""
 
     def __init__(self, catalog: Catalog) -> None:
@@ -184,7 +184,7 @@ class Scans:
         """The epoch of a tombstone that stands decided and alone. A hint that is none any more is dropped."""
         try:
             register = self._catalog.load(key)
-            buried = [entry for entry in register.entries if _buried(entry)]
+            buried = [entry for entry in register.entries if _is_tombstone(entry)]
         except (DriveError, rec.RecordError):
             return None  # a rotten row is found by the scrub and rebuilt by repair
         if not buried:
@@ -236,7 +236,7 @@ class Scans:
         return page, catalog.anything_unsynced()
 
 
-def _buried(entry: Entry) -> bool:
+def _is_tombstone(entry: Entry) -> bool:
     return rec.decode(entry.payload.record).kind == rec.Kind.TOMBSTONE
 
 

@@ -20,7 +20,7 @@ from node.storage_engine.faults import DriveError
 _MAX_FILES = 10_000  # named on one page
 
 
-class Scrubs:
+class ScrubOps:
     """Answers the scrub's walk over one drive, and keeps its progress."""
 
     def __init__(self, catalog: Catalog) -> None:

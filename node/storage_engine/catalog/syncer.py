@@ -6,7 +6,7 @@ flushes, and only then sends. What arrives during a flush waits for the next one
 for are flushed by a timer, DRIVE_LAZY_SYNC_S after the first of them.
 
 Where flushes are quick (a device with a protected cache), handing over costs more than the flush: then the
-serving thread flushes by itself. Each flush is timed; when they take longer than DRIVE_SYNC_HERE_S, the
+serving thread flushes by itself. Each flush is timed; when they take longer than DRIVE_INLINE_SYNC_MAX_S, the
 syncer's thread has them again, so that reads do not wait for the device.
 """
 
@@ -17,9 +17,9 @@ import time
 from collections.abc import Callable, Sequence
 
 from node import limits
+from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.faults import DriveError
-from node.storage_engine.witness import Witness
 
 Encoded = tuple[int, bytes]  # call id, encoded reply
 
@@ -34,7 +34,7 @@ class Syncer:
         catalog: Catalog,
         send: Callable[[Sequence[Encoded]], None],
         fail: Callable[[DriveError, Sequence[Encoded]], None],
-        witness: Witness,
+        witness: AckRecord,
     ) -> None:
         self._catalog = catalog
         self._witness = witness
@@ -45,7 +45,7 @@ class Syncer:
         self._afterwards: list[Callable[[], None]] = []
         self._lazy_until: float | None = None
         self._stopping = False
-        self._flush_s = limits.DRIVE_SYNC_HERE_S  # smoothed; nothing is known yet
+        self._flush_s = limits.DRIVE_INLINE_SYNC_MAX_S  # smoothed; nothing is known yet
         self.is_quick = False  # so that the serving thread may flush by itself
         self._thread = threading.Thread(target=self._run, name="syncer", daemon=True)
         self._thread.start()
@@ -61,7 +61,7 @@ class Syncer:
         # Never lowered by much: the other thread may set an older one, which only means one flush more.
         catalog.durable = max(catalog.durable, written)
         self._flush_s += (time.monotonic() - began - self._flush_s) * _WEIGHT
-        self.is_quick = self._flush_s < limits.DRIVE_SYNC_HERE_S
+        self.is_quick = self._flush_s < limits.DRIVE_INLINE_SYNC_MAX_S
 
     def answer(self, answers: Sequence[Encoded]) -> None:
         """Send these after a flush that begins from now on."""

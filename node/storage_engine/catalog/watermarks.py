@@ -22,34 +22,34 @@ import msgspec
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault, Watermark
 from node.protocol.watermarks import Watermarks
+from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import rows
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.faults import DriveError
-from node.storage_engine.witness import Witness
 
-DRIVE_OPENINGS_KEPT = 1000  # of each drive: what others remember of earlier ones says nothing
-ROW_OPENINGS = rows.META + b"openings"
+DRIVE_INCARNATIONS_KEPT = 1000  # of each drive: what others remember of earlier ones says nothing
+ROW_INCARNATIONS = rows.META + b"openings"
 ROW_WATERMARKS = rows.META + b"watermarks"
 
-_NO_OPENING = 0
+_NO_INCARNATION = 0
 
 _encoder = msgspec.msgpack.Encoder()
-_openings = msgspec.msgpack.Decoder(tuple[tuple[int, int], ...])
+_incarnations = msgspec.msgpack.Decoder(tuple[tuple[int, int], ...])
 _watermarks = msgspec.msgpack.Decoder(tuple[Watermark, ...])
 
 
-class Memory:
+class WatermarkStore:
     """Of one open drive. Only the serving thread calls in here."""
 
-    def __init__(self, catalog: Catalog, drive_id: bytes, witness: Witness, found: int) -> None:
+    def __init__(self, catalog: Catalog, drive_id: bytes, witness: AckRecord, found: int) -> None:
         """`found`: number of the last write before this process wrote anything."""
         self._catalog = catalog
         self._drive_id = drive_id
         self._witness = witness
         self._known = Watermarks(self._stored())
-        row = catalog.get(ROW_OPENINGS)
-        before = () if row is None else _openings.decode(rows.unseal(ROW_OPENINGS, row))
+        row = catalog.get(ROW_INCARNATIONS)
+        before = () if row is None else _incarnations.decode(rows.unseal(ROW_INCARNATIONS, row))
         if witness.vouched and before:  # the same opening goes on, in another process
             self.opening = before[-1][0]
             self._ends = dict(before[:-1])
@@ -57,9 +57,9 @@ class Memory:
         self.opening = int.from_bytes(os.urandom(7), "big")
         ended = list(before[:-1])
         ended += [(name, found) for name, _ in before[-1:]]
-        kept = [*ended, (self.opening, found)][-DRIVE_OPENINGS_KEPT:]
+        kept = [*ended, (self.opening, found)][-DRIVE_INCARNATIONS_KEPT:]
         self._ends = dict(kept[:-1])
-        catalog.put(ROW_OPENINGS, rows.seal(ROW_OPENINGS, _encoder.encode(kept)))
+        catalog.put(ROW_INCARNATIONS, rows.seal(ROW_INCARNATIONS, _encoder.encode(kept)))
         catalog.write_out()
         catalog.engine.flush()
 
@@ -97,31 +97,37 @@ class Memory:
         if mark.opening == self.opening:
             return
         knew = self._ends.get(mark.opening)
-        if knew is None and len(self._ends) >= DRIVE_OPENINGS_KEPT - 1:
+        if knew is None and len(self._ends) >= DRIVE_INCARNATIONS_KEPT - 1:
             return  # from before all that the list has
         if knew is not None and mark.number <= knew:
             return
-        engine.write({rows.ROW_FORGOT: rows.seal(rows.ROW_FORGOT, b"")}, {})
+        engine.write({rows.ROW_ROLLED_BACK: rows.seal(rows.ROW_ROLLED_BACK, b"")}, {})
         engine.flush()
         lost = "all since its last start" if knew is None else f"{mark.number - knew} writes"
-        raise forgetful(lost, condemns=True)
+        raise rolled_back_error(lost, condemns=True)
 
 
-def believe(engine: Engine, marks: Iterable[Watermark]) -> None:
+def accept_rollback(engine: Engine, marks: Iterable[Watermark]) -> None:
     """Somebody has decided that the catalog is as good as it gets: what these say is missing counts as known."""
-    row = engine.get(ROW_OPENINGS)
-    openings = () if row is None else _openings.decode(rows.unseal(ROW_OPENINGS, row))
+    row = engine.get(ROW_INCARNATIONS)
+    openings = () if row is None else _incarnations.decode(rows.unseal(ROW_INCARNATIONS, row))
     ends = dict(openings[:-1]) | {name: engine.sequence() for name, _ in openings[-1:]}
     for mark in marks:
         ends[mark.opening] = max(mark.number, ends.get(mark.opening, 0))
-    kept = [*ends.items(), (_NO_OPENING, 0)][-DRIVE_OPENINGS_KEPT:]  # the last one has not ended
+    kept = [*ends.items(), (_NO_INCARNATION, 0)][
+        -DRIVE_INCARNATIONS_KEPT:
+    ]  # the last one has not ended
     engine.write(
-        {rows.ROW_FORGOT: None, ROW_OPENINGS: rows.seal(ROW_OPENINGS, _encoder.encode(kept))}, {}
+        {
+            rows.ROW_ROLLED_BACK: None,
+            ROW_INCARNATIONS: rows.seal(ROW_INCARNATIONS, _encoder.encode(kept)),
+        },
+        {},
     )
     engine.flush()
 
 
-def forgetful(lost: str = "writes", *, condemns: bool = False) -> DriveError:
+def rolled_back_error(lost: str = "writes", *, condemns: bool = False) -> DriveError:
     """Of a drive that has lost what it acknowledged: its next answer could contradict an earlier one."""
     return DriveError(
         DriveFault.FORGETFUL,

@@ -27,13 +27,13 @@ from node import limits
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
-from node.storage_engine.door import ARENA_SHIFT
 from node.storage_engine.faults import DriveError, of_os_error
 from node.storage_engine.shards.direct import DirectFile
-from node.storage_engine.shards.vectors import read_all, write_all
+from node.storage_engine.shards.vectored_io import read_all, write_all
 from node.storage_engine.shards.writeback import start_writing
+from node.storage_engine.worker_handoff import ARENA_SHIFT
 
-DRIVE_FRAME_HERE_S = 0.002  # nor is a read or a write of a shard file
+INLINE_IO_MAX_S = 0.002  # nor is a read or a write of a shard file
 REBUILD_SUFFIX = ".new"
 _WEIGHT = 1 / 16  # of one frame in the smoothed time
 _NO_ARENA = memoryview(b"")
@@ -41,7 +41,7 @@ Finish = Callable[[drive_ops.Reply | DriveError], None]
 Operation = Callable[[], None]
 
 
-class Stage:
+class StagedFile:
     """One shard file being written. `operations` run one after the other."""
 
     __slots__ = (
@@ -64,7 +64,7 @@ class Stage:
         self.path = target + REBUILD_SUFFIX if rebuild else target
         self.descriptor = -1
         self.direct: DirectFile | None = None  # while it is written past the page cache
-        self.operations: deque[tuple[Callable[[Stage], drive_ops.Reply], Finish]] = deque()
+        self.operations: deque[tuple[Callable[[StagedFile], drive_ops.Reply], Finish]] = deque()
         self.running = False
         self.broken: DriveError | None = None
         self.idle_since = time.monotonic()
@@ -101,22 +101,22 @@ class _Timing:
     """How long reads or writes of frames take lately."""
 
     def __init__(self) -> None:
-        self._smoothed_s = 2 * DRIVE_FRAME_HERE_S  # nothing is known yet
+        self._smoothed_s = 2 * INLINE_IO_MAX_S  # nothing is known yet
         self.is_quick = False
 
     def note(self, began: float) -> None:
         self._smoothed_s += (time.monotonic() - began - self._smoothed_s) * _WEIGHT
-        self.is_quick = self._smoothed_s < DRIVE_FRAME_HERE_S
+        self.is_quick = self._smoothed_s < INLINE_IO_MAX_S
 
 
-class Files:
+class ShardFiles:
     """The shard files of one drive. Verbs return at once; `finish` is called on any thread."""
 
     def __init__(
         self,
         path: str,
         arena: mmap.mmap,
-        space: layout.Space,
+        space: layout.FreeSpace,
         *,
         relaxed: bool,
         direct_block_bytes: int = 0,
@@ -130,7 +130,7 @@ class Files:
         self._relaxed = relaxed
         self._direct_block_bytes = direct_block_bytes
         self._lock = threading.Lock()
-        self._stages: dict[bytes, Stage] = {}
+        self._stages: dict[bytes, StagedFile] = {}
         self.seen: set[bytes] | None = None  # ids opened while a sweep runs: not its business
         self.new_batch = True  # the serving thread has moved no frame in this one
         self._reads, self._writes = _Timing(), _Timing()
@@ -150,7 +150,7 @@ class Files:
             if known is None and len(self._stages) >= limits.DRIVE_OPEN_STAGES:
                 finish(DriveError(DriveFault.BAD_REQUEST, "too many shard files are being written"))
                 return
-            stage = known or Stage(op.data_id, target, rebuild=referenced or staged)
+            stage = known or StagedFile(op.data_id, target, rebuild=referenced or staged)
             self._stages[op.data_id] = stage
             if self.seen is not None:
                 self.seen.add(op.data_id)
@@ -162,7 +162,7 @@ class Files:
         is_quick = self._writes.is_quick and known is not None and not self._is_behind(known, op)
         self._on_stage(op.data_id, lambda stage: self._write(stage, op), finish, is_quick)
 
-    def _is_behind(self, stage: Stage, op: drive_ops.StageWrite) -> bool:
+    def _is_behind(self, stage: StagedFile, op: drive_ops.StageWrite) -> bool:
         gathered = op.offset + op.length - stage.started
         cached = stage.direct is None and not self._relaxed
         return cached and gathered >= limits.DRIVE_WRITE_BEHIND_BYTES
@@ -256,7 +256,7 @@ class Files:
     def _on_stage(
         self,
         data_id: bytes,
-        work: Callable[[Stage], drive_ops.Reply],
+        work: Callable[[StagedFile], drive_ops.Reply],
         finish: Finish,
         is_quick: bool = False,
     ) -> None:
@@ -269,8 +269,8 @@ class Files:
 
     def _queue(
         self,
-        stage: Stage,
-        work: Callable[[Stage], drive_ops.Reply],
+        stage: StagedFile,
+        work: Callable[[StagedFile], drive_ops.Reply],
         finish: Finish,
         is_quick: bool = False,
     ) -> None:
@@ -282,7 +282,7 @@ class Files:
             stage.running = True
         self._start(lambda: self._run_stage(stage), is_quick)
 
-    def _run_stage(self, stage: Stage) -> None:
+    def _run_stage(self, stage: StagedFile) -> None:
         while True:
             with self._lock:
                 if not stage.operations:
@@ -298,7 +298,7 @@ class Files:
             finish(result)
 
     # ---- on a file thread ------------------------------------------------------------------------
-    def _open(self, stage: Stage, header: bytes) -> drive_ops.Reply:
+    def _open(self, stage: StagedFile, header: bytes) -> drive_ops.Reply:
         self._space.need(len(header))
         with self._lock:  # an open that overtook the end of a drop takes its place again
             self._stages.setdefault(stage.data_id, stage)
@@ -327,7 +327,7 @@ class Files:
                     return DirectFile(path, size, header, self._direct_block_bytes)
         return None
 
-    def _write(self, stage: Stage, op: drive_ops.StageWrite) -> drive_ops.Reply:
+    def _write(self, stage: StagedFile, op: drive_ops.StageWrite) -> drive_ops.Reply:
         if stage.broken is not None or stage.descriptor < 0:
             raise stage.broken or DriveError(DriveFault.NOT_FOUND, "the file was dropped")
         view = self._slab(op.arena_offset, op.length)
@@ -350,7 +350,7 @@ class Files:
         self._writes.note(began)
         return drive_ops.Done()
 
-    def _sync(self, stage: Stage, size: int, whole: Callable[[], None]) -> drive_ops.Reply:
+    def _sync(self, stage: StagedFile, size: int, whole: Callable[[], None]) -> drive_ops.Reply:
         if stage.broken is not None or stage.descriptor < 0:
             raise stage.broken or DriveError(DriveFault.NOT_FOUND, "the file was dropped")
         if stage.written != [(0, size)]:
@@ -374,13 +374,13 @@ class Files:
         self._end(stage)
         return drive_ops.Done()
 
-    def _drop(self, stage: Stage) -> drive_ops.Reply:
+    def _drop(self, stage: StagedFile) -> drive_ops.Reply:
         if stage.descriptor >= 0:
             self._remove(stage.path)
         self._end(stage)
         return drive_ops.Done()
 
-    def _end(self, stage: Stage) -> None:
+    def _end(self, stage: StagedFile) -> None:
         stage.close_direct()
         descriptor, stage.descriptor = stage.descriptor, -1
         with self._lock:
@@ -431,7 +431,7 @@ class Files:
         return found
 
     def _check(self, op: drive_ops.ShardCheck, path: str = "") -> drive_ops.Reply:
-        from node.storage_engine.shards.whole import check_blocks
+        from node.storage_engine.shards.verify import check_blocks
 
         try:
             descriptor = os.open(path or self.path_of(op.data_id), os.O_RDONLY | os.O_CLOEXEC)
@@ -450,7 +450,7 @@ class Files:
         return drive_ops.Count(found)
 
     def _scan(self, op: drive_ops.ShardScan) -> drive_ops.Reply:
-        from node.storage_engine.shards.whole import scan_blocks
+        from node.storage_engine.shards.verify import scan_blocks
 
         try:
             descriptor = os.open(self.path_of(op.data_id), os.O_RDONLY | os.O_CLOEXEC)

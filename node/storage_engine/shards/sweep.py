@@ -29,11 +29,11 @@ def sweep(path: str, owned: Callable[[bytes], bool], rebuilding: Callable[[bytes
         ):
             names = [entry.name for entry in entries]
             for name in names:
-                moved += _judge(path, os.path.join(root, directory), name, owned, rebuilding)
+                moved += _sweep_file(path, os.path.join(root, directory), name, owned, rebuilding)
     return moved
 
 
-def _judge(
+def _sweep_file(
     path: str,
     directory: str,
     name: str,

@@ -19,7 +19,7 @@ _DELALLOC = 0x4
 _READ_BYTES = 1 << 20
 
 
-def cut(path: str) -> None:
+def truncate_unwritten(path: str) -> None:
     """Of a file that is only appended to, and was just synced. OSError."""
     descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
     try:

@@ -25,16 +25,16 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from node.protocol import drive_ops
+from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.syncer import Encoded
-from node.storage_engine.door import LETTER
-from node.storage_engine.inbox import HEAD, Inbox, Message
-from node.storage_engine.serve import DRIVE_ID_BYTES, Server
+from node.storage_engine.message_reader import HEAD, Message, MessageReader
+from node.storage_engine.server import DRIVE_ID_BYTES, Server
 from node.storage_engine.store import DriveOptions
-from node.storage_engine.witness import Witness
+from node.storage_engine.worker_handoff import HANDOFF_MESSAGE
 
 _CALL_BITS = 32
 _CALL = (1 << _CALL_BITS) - 1
-_PATIENCE_S = 0.5
+_SEND_TIMEOUT_S = 0.5
 _CHECK = int(drive_ops.Check.__struct_config__.tag)  # type: ignore[arg-type]
 _STAGES = frozenset(
     int(op.__struct_config__.tag)  # type: ignore[arg-type]
@@ -48,7 +48,7 @@ class _Caller:
     def __init__(self, number: int, connection: socket.socket) -> None:
         self.number = number
         self.connection = connection
-        self.inbox = Inbox(connection, DRIVE_ID_BYTES)
+        self.inbox = MessageReader(connection, DRIVE_ID_BYTES)
         self.sending = threading.Lock()
 
 
@@ -60,7 +60,7 @@ class SharedServer(Server):
         options: DriveOptions,
         connection: socket.socket,
         arena: mmap.mmap,
-        witness: Witness,
+        witness: AckRecord,
         door: socket.socket,
     ) -> None:
         super().__init__(options, connection, arena, witness)
@@ -92,17 +92,17 @@ class SharedServer(Server):
 
     def _let_in(self, waiting: selectors.BaseSelector) -> None:
         try:
-            data, descriptors, _, _ = socket.recv_fds(self._door, LETTER.size, 2)
+            data, descriptors, _, _ = socket.recv_fds(self._door, HANDOFF_MESSAGE.size, 2)
         except OSError:
             return
-        if len(data) != LETTER.size or len(descriptors) != 2:
+        if len(data) != HANDOFF_MESSAGE.size or len(descriptors) != 2:
             if not data:  # the node is gone
                 waiting.unregister(self._door)
             return
-        number, arena_bytes = LETTER.unpack(data)
+        number, arena_bytes = HANDOFF_MESSAGE.unpack(data)
         caller = _Caller(number, socket.socket(fileno=descriptors[0]))
         # An answer that finds no room for so long is an error, where Python alone would wait for ever.
-        bound = struct.pack("ll", 0, int(_PATIENCE_S * 1e6))
+        bound = struct.pack("ll", 0, int(_SEND_TIMEOUT_S * 1e6))
         caller.connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, bound)
         self._arenas[number] = memoryview(mmap.mmap(descriptors[1], arena_bytes))
         os.close(descriptors[1])
@@ -146,7 +146,7 @@ class SharedServer(Server):
     def _note_stage(self, caller: int, payload: memoryview) -> None:
         """Who ends in the middle of an upload tells nobody to drop it."""
         try:
-            op = drive_ops.decode_verb(payload)
+            op = drive_ops.decode_op(payload)
         except msgspec.MsgspecError:
             return  # it is answered
         if isinstance(op, drive_ops.StageOpen):

@@ -14,7 +14,7 @@ from node.rpc.client import Peers
 from node.rpc.methods import Method
 
 
-class PeerSpread:
+class PeerBroadcast:
     """node.identity.ports.Spread over Method.IDENTITY."""
 
     def __init__(self, peers: Peers, membership: Membership) -> None:
@@ -34,7 +34,7 @@ class PeerSpread:
         return count()
 
 
-class SpreadHere:
+class PeerAndWorkerBroadcast:
     """The same, and the other processes of this node, who apply it meanwhile: `tell(announcement, deadline)`."""
 
     def __init__(self, peers: Spread, tell: Callable[[bytes, float], Awaitable[object]]) -> None:

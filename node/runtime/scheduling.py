@@ -7,10 +7,10 @@ from collections.abc import Callable
 
 from node.limits import BACKGROUND_TICK_S
 
-GATHER_TURNS = 4  # of the event loop, that a batch of messages or verbs waits for company
+GATHER_ITERATIONS = 4  # of the event loop, that a batch of messages or verbs waits for company
 
 
-def after_what_waits(
+def call_after_pending_io(
     loop: asyncio.AbstractEventLoop, action: Callable[..., None], *arguments: object
 ) -> None:
     """`action(*arguments)` some turns of the loop later: at once when it is idle, else when waiting input was taken.
@@ -20,7 +20,7 @@ def after_what_waits(
     """
     soon: Callable[..., object] = loop.call_soon
     soon(
-        *(soon,) * GATHER_TURNS, action, *arguments
+        *(soon,) * GATHER_ITERATIONS, action, *arguments
     )  # each turn plans the next, without the interpreter
 
 
@@ -30,7 +30,7 @@ def wake(waiting: asyncio.Future[None]) -> None:
         waiting.set_result(None)
 
 
-def in_company(now: float, pause_s: float) -> float:
+def aligned_delay(now: float, pause_s: float) -> float:
     """How long to pause for about `pause_s`, so that it ends on a tick on which other background work begins, too.
 
     `now`: monotonic. An idle node is mostly woken by timers, and each wake-up costs more than what is then done.

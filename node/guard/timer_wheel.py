@@ -22,7 +22,7 @@ TICK_S = 0.01
 _ROUND_UP = 0.999999  # what lies on a slot's time but for the last digits belongs to that slot
 
 
-class Bounds:
+class TimerWheel:
     """For one event loop."""
 
     def __init__(self, clock: Clock) -> None:

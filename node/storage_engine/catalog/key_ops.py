@@ -17,10 +17,10 @@ from node.protocol.drive_ops import DriveFault
 from node.protocol.register import Entry, Register
 from node.storage_engine.catalog import rows
 from node.storage_engine.catalog.catalog import MAX_KEY_BYTES, Catalog, bad_key
-from node.storage_engine.catalog.let_go import LetGo
-from node.storage_engine.catalog.tallies import tallied
+from node.storage_engine.catalog.superseded import SupersededEpochs
+from node.storage_engine.catalog.usage_counters import usage_of
 from node.storage_engine.faults import DriveError
-from node.storage_engine.layout import Space
+from node.storage_engine.layout import FreeSpace
 
 Answer = tuple[drive_ops.Reply, bool]
 
@@ -32,22 +32,22 @@ _KEPT = rec.catalog_key(
 )  # versions that are not the current one
 
 
-class Keys:
+class KeyOps:
     """Answers for the keys of one drive."""
 
     def __init__(
-        self, catalog: Catalog, space: Space, monotonic: Callable[[], float] = time.monotonic
+        self, catalog: Catalog, space: FreeSpace, monotonic: Callable[[], float] = time.monotonic
     ) -> None:
         self._catalog = catalog
         self._space = space
-        self._let_go = LetGo(monotonic)
+        self._let_go = SupersededEpochs(monotonic)
 
     # ---- reading ---------------------------------------------------------------------------------
     def read(self, op: drive_ops.Read) -> Answer:
         catalog, key = self._catalog, op.key
         register = catalog.load(key)
         if catalog.filling and not register.entries:
-            raise _filling()
+            raise _rebuilding_error()
         entries = []
         for entry in register.entries:
             row = entry.payload
@@ -77,14 +77,14 @@ class Keys:
         """
         register = self._catalog.load(key)
         if self._catalog.filling and not register.entries:
-            raise _filling()
+            raise _rebuilding_error()
         return register
 
     def filled(self, op: drive_ops.Filled) -> Answer:
         catalog = self._catalog
         if catalog.filling:
             catalog.raise_floor(op.floor)
-            catalog.delete(rows.ROW_FILLING)
+            catalog.delete(rows.ROW_REBUILDING)
             catalog.filling = False
             return drive_ops.Done(), True
         return drive_ops.Done(), catalog.anything_unsynced()
@@ -142,7 +142,7 @@ class Keys:
             raise DriveError(DriveFault.CORRUPT, str(error)) from error
         epoch = record.epoch
         if catalog.filling and not register.entries:
-            raise _filling()
+            raise _rebuilding_error()
         if op.view < catalog.view:
             raise DriveError(
                 DriveFault.OLD_VIEW, "a drive of the set was replaced since this commit was sent"
@@ -222,7 +222,7 @@ class Keys:
         catalog.alone.pop(key, None)  # an older version may come in below an in-doubt one
         if lost:
             self._forget_lost(key)
-        catalog.tallies.change(key, tallied(register), tallied(after))
+        catalog.tallies.change(key, usage_of(register), usage_of(after))
         self._forget(key, gone, after, keep=record.epoch)
         catalog.store(key, after)
         catalog.drop_in_doubt(key, record.epoch)
@@ -263,7 +263,7 @@ class Keys:
         register = catalog.at_hand.get(key) or catalog.load(key)
         after, gone = reg.decided(register, epoch)
         plan = catalog.plan_references(None, gone) if gone else []
-        catalog.tallies.change(key, tallied(register), tallied(after))
+        catalog.tallies.change(key, usage_of(register), usage_of(after))
         catalog.drop_in_doubt(key, epoch)
         if gone:
             self._forget(key, gone, after)
@@ -316,26 +316,26 @@ class Keys:
     def standing(self, op: drive_ops.Standing) -> Answer:
         catalog = self._catalog
         if catalog.filling:
-            raise _filling()
+            raise _rebuilding_error()
         kinds = bytes(self._standing(_key(key), epoch) for key, epoch in op.tombstones)
         # Waits for a flush whatever is marked: flags, and what they let go, are durable with the answer.
-        return drive_ops.Standings(kinds), True
+        return drive_ops.TombstoneStates(kinds), True
 
-    def _standing(self, key: bytes, epoch: bytes) -> drive_ops.StandingKind:
+    def _standing(self, key: bytes, epoch: bytes) -> drive_ops.TombstoneState:
         try:
             register = self._catalog.load(key)
         except DriveError:
-            return drive_ops.StandingKind.LACKING  # the row is rotten; repair rebuilds it
+            return drive_ops.TombstoneState.LACKING  # the row is rotten; repair rebuilds it
         if not register.entries:
             # Its own promise is not enough: only a floor refuses a repair, too.
             gone = epoch <= self._catalog.floor
-            return drive_ops.StandingKind.GONE if gone else drive_ops.StandingKind.LACKING
+            return drive_ops.TombstoneState.GONE if gone else drive_ops.TombstoneState.LACKING
         if register.entries[0].epoch > epoch:
-            return drive_ops.StandingKind.NEWER
+            return drive_ops.TombstoneState.NEWER
         only = register.entries[0]
         if len(register.entries) == 1 and only.epoch == epoch and only.decided:
-            return drive_ops.StandingKind.ALONE
-        return drive_ops.StandingKind.LACKING
+            return drive_ops.TombstoneState.ALONE
+        return drive_ops.TombstoneState.LACKING
 
     def bucket_fence(self, op: drive_ops.BucketFence) -> Answer:
         catalog = self._catalog
@@ -394,7 +394,7 @@ def _key(key: bytes) -> bytes:
     return key
 
 
-def _filling() -> DriveError:
+def _rebuilding_error() -> DriveError:
     return DriveError(DriveFault.FILLING, "this drive was replaced and is being rebuilt")
 
 

@@ -20,11 +20,11 @@ _DRIVE = struct.Struct("=16s")
 _NUMBER = struct.Struct("=Q")
 _TIME = struct.Struct("=d")
 _FILE = struct.Struct("=16sd")
-_DURABLE_AT, _DOUBTED_AT, _COUNT_AT, _VOUCHED_AT, _FILES_AT = 16, 24, 32, 40, 64
+_DURABLE_AT, _DOUBTED_AT, _COUNT_AT, _CHECKED_AT, _FILES_AT = 16, 24, 32, 40, 64
 _FILES = (BYTES - _FILES_AT) // _FILE.size
 
 
-class Witness:
+class AckRecord:
     """One drive's. Written by one process at a time, from any of its threads."""
 
     def __init__(self, memory: mmap.mmap | None = None) -> None:
@@ -53,10 +53,10 @@ class Witness:
     @property
     def vouched(self) -> bool:
         """Whether the node has heard of the others that this drive knows all it should."""
-        return bool(self._memory[_VOUCHED_AT])
+        return bool(self._memory[_CHECKED_AT])
 
     def vouch(self) -> None:
-        self._memory[_VOUCHED_AT] = 1
+        self._memory[_CHECKED_AT] = 1
 
     def file_synced(self, data_id: bytes) -> None:
         """A shard file became whole. The last 168 are remembered."""

@@ -12,7 +12,7 @@ import ssl
 from node.config.tls import TlsFiles
 from node.runtime.tls import Certificates, as_file
 
-ASK_S = 1.0  # for each step of a handshake that looks for the reason
+STEP_TIMEOUT_S = 1.0  # for each step of a handshake that looks for the reason
 
 # OpenSSL's X509_V_ERR_ codes, as ssl.SSLCertVerificationError has them in `verify_code`.
 _NOT_YET_VALID, _EXPIRED, _WRONG_PURPOSE, _WRONG_HOST, _WRONG_ADDRESS = 9, 10, 26, 62, 64
@@ -35,7 +35,7 @@ def own_fault(mine: Certificates, host: str) -> str:
         except ssl.SSLWantReadError:
             continue
         except ssl.SSLCertVerificationError as error:
-            return _lack(error, use, host, mine.files)
+            return _explain(error, use, host, mine.files)
     return ""
 
 
@@ -44,12 +44,12 @@ async def fault_between(mine: Certificates, peer: str) -> str:
     host, _, port = peer.rpartition(":")
     host = host.strip("[]")
     context = _context(mine, ssl.PROTOCOL_TLS_CLIENT)
-    for pause_s in (ASK_S, 0.0):
+    for pause_s in (STEP_TIMEOUT_S, 0.0):
         try:
             if await _is_welcome(context, host, int(port)):
                 return ""
         except ssl.SSLCertVerificationError as error:
-            return f"the peer's certificate: {_lack(error, 'serverAuth', host, mine.files)}"
+            return f"the peer's certificate: {_explain(error, 'serverAuth', host, mine.files)}"
         except ssl.SSLError as error:
             if error.reason in _NO_TLS:
                 return "the peer does without TLS: set HOLDFAST_TLS_CA on all nodes, or on none"
@@ -65,10 +65,10 @@ async def fault_between(mine: Certificates, peer: str) -> str:
 
 async def _is_welcome(context: ssl.SSLContext, host: str, port: int) -> bool:
     """Whether the peer goes on after it has seen this node's certificate, which it judges behind the handshake."""
-    async with asyncio.timeout(ASK_S):
+    async with asyncio.timeout(STEP_TIMEOUT_S):
         reader, writer = await asyncio.open_connection(host, port, ssl=context)
     try:
-        async with asyncio.timeout(ASK_S):
+        async with asyncio.timeout(STEP_TIMEOUT_S):
             return bool(await reader.read(1))
     except ConnectionError:
         return False
@@ -76,7 +76,7 @@ async def _is_welcome(context: ssl.SSLContext, host: str, port: int) -> bool:
         writer.transport.abort()
 
 
-def _lack(error: ssl.SSLCertVerificationError, use: str, host: str, files: TlsFiles) -> str:
+def _explain(error: ssl.SSLCertVerificationError, use: str, host: str, files: TlsFiles) -> str:
     """What it is, and what to do."""
     code = error.verify_code
     if code == _WRONG_PURPOSE:

@@ -13,13 +13,15 @@ from node.storage_engine.faults import DriveError
 Answer = tuple[drive_ops.Reply, bool]
 
 
-def several(small: Callable[[drive_ops.DriveOp], Answer | None], op: drive_ops.Several) -> Answer:
+def run_batched_ops(
+    small: Callable[[drive_ops.DriveOp], Answer | None], op: drive_ops.Several
+) -> Answer:
     """`small` answers one; None: not here and now. A fault of the drive itself ends them all, and is raised."""
     found: list[bytes] = []
     waits = False
     for data in op.verbs:
         try:
-            one = drive_ops.decode_verb(data)
+            one = drive_ops.decode_op(data)
             answer = small(one)
             if answer is None:
                 raise DriveError(DriveFault.BAD_REQUEST, f"{type(one).__name__} travels alone")
@@ -32,4 +34,4 @@ def several(small: Callable[[drive_ops.DriveOp], Answer | None], op: drive_ops.S
         except msgspec.MsgspecError as error:
             reply = drive_ops.Failed(DriveFault.BAD_REQUEST, str(error))
         found.append(drive_ops.encode(reply))
-    return drive_ops.Answers(tuple(found)), waits
+    return drive_ops.BatchReply(tuple(found)), waits

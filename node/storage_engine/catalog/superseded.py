@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable
 
-from node.limits import DRIVE_LET_GO_KEPT, DRIVE_RECALL_S
+from node.limits import DRIVE_RECALL_S, DRIVE_SUPERSEDED_KEPT
 
 
-class LetGo:
+class SupersededEpochs:
     """Epochs that were accepted once and are not held any more."""
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
@@ -26,7 +26,7 @@ class LetGo:
         self.since[epoch] = now
         while next(iter(self.since.values())) < now - DRIVE_RECALL_S:
             self.since.popitem(last=False)
-        if len(self.since) > DRIVE_LET_GO_KEPT:
+        if len(self.since) > DRIVE_SUPERSEDED_KEPT:
             _, since = self.since.popitem(last=False)
             self._complete_since = max(self._complete_since, since)
 

@@ -22,17 +22,17 @@ import msgspec
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
+from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.catalog.syncer import Encoded
-from node.storage_engine.catalog.watermarks import believe
+from node.storage_engine.catalog.watermarks import accept_rollback
 from node.storage_engine.faults import DriveError
-from node.storage_engine.inbox import HEAD, Inbox, Message
-from node.storage_engine.store import DriveOptions, Outlet, Store
-from node.storage_engine.witness import Witness
+from node.storage_engine.message_reader import HEAD, Message, MessageReader
+from node.storage_engine.store import DriveOptions, ReplyChannel, Store
 
 DRIVE_ID_BYTES = 16
 NO_DRIVE = bytes(DRIVE_ID_BYTES)
-_OF_THE_DIRECTORY = frozenset(
+_DIRECTORY_OPS = frozenset(
     {drive_ops.FormatRead, drive_ops.FormatWrite, drive_ops.Retire, drive_ops.Believe}
 )
 _CLOSE_S = 2.0
@@ -47,14 +47,14 @@ class Server:
         options: DriveOptions,
         connection: socket.socket,
         arena: mmap.mmap,
-        witness: Witness | None = None,
+        witness: AckRecord | None = None,
     ) -> None:
         self._options = options
         self._socket = connection
         self._arena = arena
-        self._witness = witness or Witness()
+        self._witness = witness or AckRecord()
         self._sending = threading.Lock()
-        self._outlet = Outlet(self._send, self._condemn)
+        self._outlet = ReplyChannel(self._send, self._condemn)
         self.store: Store | None = None
         self._closed: DriveError = DriveError(DriveFault.UNFORMATTED)  # why there is no store
         self.condemned: DriveError | None = None
@@ -62,7 +62,7 @@ class Server:
     def run(self) -> None:
         """Until the other end is closed."""
         self.try_open()
-        inbox = Inbox(self._socket, DRIVE_ID_BYTES)
+        inbox = MessageReader(self._socket, DRIVE_ID_BYTES)
         with contextlib.suppress(EOFError, ConnectionError):
             while True:
                 self.take(inbox.receive())
@@ -81,7 +81,7 @@ class Server:
         for call, frame in frames:
             waits = False
             try:
-                op = drive_ops.decode_verb(frame[DRIVE_ID_BYTES:])
+                op = drive_ops.decode_op(frame[DRIVE_ID_BYTES:])
                 drive_id, store = frame[:DRIVE_ID_BYTES].tobytes(), self.store
                 answer = None
                 if store is not None and drive_id == store.drive_id and self.condemned is None:
@@ -118,7 +118,7 @@ class Server:
         if self.store is None and isinstance(op, drive_ops.Check | drive_ops.FormatRead):
             self.try_open()
         store = self.store
-        if store is None or type(op) in _OF_THE_DIRECTORY:
+        if store is None or type(op) in _DIRECTORY_OPS:
             return self._without_store(drive_id, op)
         if drive_id != store.drive_id and not (
             drive_id == NO_DRIVE and isinstance(op, drive_ops.Check)
@@ -199,7 +199,7 @@ class Server:
                 return self._believe(op)
             case drive_ops.Check() if drive_id == NO_DRIVE and self._unformatted():
                 # Nothing is written where a cluster has not been formed.
-                space = layout.Space(self._options.path, self._options.reserve)
+                space = layout.FreeSpace(self._options.path, self._options.reserve)
                 total, free = space.refresh()
                 return drive_ops.Usage(
                     total, free, 0, 0, 0, 0.0, reserve_bytes=space.reserve_bytes, formatted=False
@@ -213,7 +213,7 @@ class Server:
             raise DriveError(DriveFault.BAD_REQUEST, "this drive has forgotten nothing")
         engine = Engine(os.path.join(self._options.path, layout.CATALOG))
         try:
-            believe(engine, op.watermarks)
+            accept_rollback(engine, op.watermarks)
         finally:
             engine.close()
         self._witness.meet(NO_DRIVE, empty=True)  # what it remembers is not to count either

@@ -19,7 +19,7 @@ import msgspec
 
 from node.protocol import drive_ops
 from node.protocol import record as rec
-from node.protocol.drive_ops import Tally
+from node.protocol.drive_ops import UsageCounts
 from node.protocol.record import NOTHING, Counted
 from node.protocol.register import Register
 from node.storage_engine.catalog import rows
@@ -54,7 +54,7 @@ class Catalog(Protocol):
     def write_out(self) -> bool: ...
 
 
-class Tallies:
+class UsageCounters:
     """The tallies of one catalog."""
 
     def __init__(self, catalog: Catalog) -> None:
@@ -70,7 +70,7 @@ class Tallies:
         for row, value in stored:
             try:
                 self._tallies[row[1:]] = list(
-                    msgspec.structs.astuple(rows.decode_tally(row, value))
+                    msgspec.structs.astuple(rows.decode_usage(row, value))
                 )
             except DriveError:
                 self._tallies[row[1:]], rotten = [-1], True  # like no other
@@ -100,13 +100,13 @@ class Tallies:
     def write(self) -> None:
         """Puts the rows of changed tallies into the batch that is being gathered."""
         for bucket in self.changed:
-            row = rows.TALLY + bucket
+            row = rows.USAGE + bucket
             numbers = self._tallies.get(bucket, _NONE)
             if numbers == _NONE:
                 self._tallies.pop(bucket, None)
                 self._catalog.delete(row)
             else:
-                self._catalog.put(row, rows.encode(row, Tally(*numbers)))
+                self._catalog.put(row, rows.encode(row, UsageCounts(*numbers)))
         self.changed.clear()
 
     def doubt(self) -> None:
@@ -123,12 +123,12 @@ class Tallies:
     # ---- verbs -----------------------------------------------------------------------------------
     def tell(self, op: drive_ops.Tallies) -> tuple[drive_ops.Reply, bool]:
         if not self.counted_s or self._catalog.filling:
-            return drive_ops.Tallied(()), False
+            return drive_ops.BucketUsages(()), False
         if not op.buckets:
             total = map(sum, zip(_NONE, *self._tallies.values(), strict=True))
-            return drive_ops.Tallied((Tally(*total),)), False
-        found = (Tally(*self._tallies.get(bucket.encode(), _NONE)) for bucket in op.buckets)
-        return drive_ops.Tallied(tuple(found)), False
+            return drive_ops.BucketUsages((UsageCounts(*total),)), False
+        found = (UsageCounts(*self._tallies.get(bucket.encode(), _NONE)) for bucket in op.buckets)
+        return drive_ops.BucketUsages(tuple(found)), False
 
     def recount(self, op: drive_ops.Recount) -> tuple[drive_ops.Reply, bool]:
         catalog = self._catalog
@@ -170,7 +170,7 @@ class Tallies:
         return len(wrong) if known else 0
 
 
-def tallied(register: Register) -> Counted:
+def usage_of(register: Register) -> Counted:
     """What a register counts: only its oldest entry can be decided."""
     if not register.entries or not register.entries[0].decided:
         return NOTHING

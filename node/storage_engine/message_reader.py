@@ -18,11 +18,11 @@ _READ_BYTES = 256 * KIB  # at once: a drive makes one batch of them
 _KEPT_BYTES = 2 * _READ_BYTES  # memory that a longer message took goes back to the system
 
 
-class Garbled(Exception):
+class FramingError(Exception):
     """What came is no message: the other end is not to be believed any more."""
 
 
-class Inbox:
+class MessageReader:
     """Receives into one buffer, again and again; its pages are touched only when they are needed."""
 
     def __init__(self, connection: socket.socket, least_bytes: int) -> None:
@@ -49,7 +49,7 @@ class Inbox:
         while end - at >= 8:
             length, call = HEAD.unpack_from(buffer, at)
             if not self._least <= length <= DRIVE_MESSAGE_BYTES:
-                raise Garbled(f"a message of {length} bytes")
+                raise FramingError(f"a message of {length} bytes")
             past = at + 4 + length
             if past > end:
                 break

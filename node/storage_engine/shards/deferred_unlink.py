@@ -21,7 +21,7 @@ class _Batch:
     durable_at: float | None = None  # None: not flushed yet
 
 
-class Remains:
+class DeferredUnlinks:
     """`owned(data_id)`: whether a record or a staged file has this id again."""
 
     def __init__(
