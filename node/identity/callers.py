@@ -1,4 +1,4 @@
-"""Who asks, as the rest of the node sees it: values without any behaviour of their own."""
+"""Value types that describe the authenticated caller of a request."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from iam.sigv4 import Authentication, Verified
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Caller:
-    """Who asks. `access_key` and `name` are empty for anonymous callers."""
+    """The sender of a request. `access_key` and `name` are empty for anonymous callers."""
 
     access_key: str
     name: str
@@ -22,12 +22,12 @@ class Caller:
 
     @property
     def owner(self) -> str:
-        """The name under which the caller owns what it makes; root's survives a change of its access key."""
+        """The owner name for buckets and objects that the caller creates. Root's does not depend on its access key."""
         return self.principal.owner
 
     @property
     def speaks_for_owner(self) -> bool:
-        """Whether the caller is that owner, and not a user or a role of an account that is."""
+        """Whether the caller is the owner itself rather than a user or role in the owner's account."""
         return self.principal.speaks_for_owner
 
 
@@ -35,7 +35,7 @@ NOBODY = Caller(access_key="", name="", anonymous=True)
 
 
 class Authenticated(msgspec.Struct, frozen=True, kw_only=True):
-    """A request whose claim holds. `verification` seeds an aws-chunked body, None for anonymous."""
+    """An authenticated request. `verification` seeds the check of an aws-chunked body and is None if anonymous."""
 
     caller: Caller
     verification: Verified | None
@@ -44,7 +44,7 @@ class Authenticated(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True)
 class Credential:
-    """An access key in use: whom it proves, and with what."""
+    """An active access key: the caller that it authenticates, and its secret."""
 
     caller: Caller
     secret: str = field(repr=False)
@@ -53,7 +53,7 @@ class Credential:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scope:
-    """What a signature may be meant for: services, and regions beside the cluster's own."""
+    """The services, and the regions other than the cluster's own, that a signature may be scoped to."""
 
     services: tuple[str, ...]
     regions: frozenset[str] = frozenset()

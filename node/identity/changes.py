@@ -1,4 +1,4 @@
-"""The changes of the directory that this node's API layers ask for: users, keys, policies, master keys, accounts."""
+"""Write operations on the IAM directory: users, access keys, policies, master keys and accounts."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from node.runtime.ports import Clock, Rng
 
 
 class Changes:
-    """Each returns once a quorum of nodes has applied it; errors as of iam.directory and Replica.change."""
+    """Each method returns once a quorum has applied the change. See `DirectoryReplica.change` for errors."""
 
     def __init__(self, root_key: str, replica: Replica, clock: Clock, rng: Rng) -> None:
         self.root_key = root_key
@@ -47,7 +47,7 @@ class Changes:
     async def create_access_key(
         self, user: str, *, access_key: str = "", secret: str = "", deadline: float
     ) -> AccessKey:
-        """With random values where none are given. The secret is shown here and never again."""
+        """Creates an access key, generating any value that is not given. The secret is returned only this once."""
         key = self.new_key(access_key, secret)
         await self._change(
             lambda directory: directories.add_access_key(directory, user, key), deadline
@@ -55,7 +55,7 @@ class Changes:
         return key
 
     def new_key(self, access_key: str = "", secret: str = "") -> AccessKey:
-        """An access key that nobody has yet."""
+        """Builds an access key without storing it."""
         if access_key == self.root_key:
             raise AccessKeyExists(access_key)
         return AccessKey(
@@ -104,7 +104,7 @@ class Changes:
         )
 
     async def create_master_key(self, name: str, *, deadline: float) -> MasterKey:
-        """One that is there already stays as it is."""
+        """Creates a master key, or returns the existing key of that name."""
         key = self._rng.bytes(KEY_BYTES)
         changed = await self._change(lambda d: master_keys.create(d, name, key), deadline)
         return next(one for one in changed.master_keys if one.name == name)
@@ -119,7 +119,7 @@ class Changes:
 
     # ---- accounts -------------------------------------------------------------------------------------
     async def create_account(self, name: str, *, deadline: float) -> Account:
-        """An owner of its own, with one access key, whose secret is shown here and never again."""
+        """Creates an account with one access key, whose secret is returned only this once."""
         key, now_s = self.new_key(), self._clock.now()
         changed = await self._change(
             lambda directory: accounts.add_account(directory, name, key, now_s=now_s), deadline
@@ -148,7 +148,7 @@ class Changes:
     async def change_within(
         self, account: str, modify: Callable[[Directory], Directory], *, deadline: float
     ) -> Directory:
-        """Change the identities of one account by a function of `iam.directory`; what they are then."""
+        """Applies `modify` to one account's identities and returns the result."""
         changed = await self._change(
             lambda directory: accounts.within(directory, account, modify), deadline
         )
@@ -156,7 +156,7 @@ class Changes:
 
 
 def _key_of(directory: Directory, user: str, access_key: str) -> str:
-    """The key's id, when it belongs to this user."""
+    """Returns the key id. Raises NoSuchAccessKey unless the key belongs to this user."""
     found = directory.key_index.get(access_key)
     if found is None or found[0].name != user:
         raise NoSuchAccessKey(access_key)

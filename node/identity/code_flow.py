@@ -1,10 +1,11 @@
-"""Logging in with a browser by OpenID Connect: the authorization code flow, with PKCE, state and nonce.
+"""Browser login through OpenID Connect: the authorization code flow with PKCE, state and nonce.
 
-No node keeps anything between the two halves of a login. The browser keeps a ticket (which login, until when, sixteen
-random bytes), and state, nonce and code verifier are MACs over it with a key that only nodes have: any node ends what
-another one began, nobody makes a state for a ticket of his own, and the code is of use to this browser alone.
+Nodes keep no state during a login. The browser stores a ticket (login name, expiry and 16 random bytes). State,
+nonce and code verifier are MACs of the ticket under a key that only nodes have. Any node can therefore finish a
+login that another began, an attacker cannot forge a state for their own ticket, and only this browser can use the
+code.
 
-Sources: "OpenID Connect Core 1.0" (3.1), RFC 7636 (PKCE), RFC 9207 (the issuer in the answer), RFC 6749 (4.1, 2.3.1).
+Sources: "OpenID Connect Core 1.0" (3.1), RFC 7636 (PKCE), RFC 9207 (issuer identification), RFC 6749 (4.1, 2.3.1).
 """
 
 from __future__ import annotations
@@ -27,19 +28,19 @@ from node.errors import CodedError, HoldfastError, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
 from node.identity.openid import Issuers, address_in, email_is_unverified
-from node.runtime.http import Answer
+from node.runtime.http import HttpResponse
 from node.runtime.ports import Clock, Rng
 
-PURPOSE = "openid login"  # of the keys
+PURPOSE = "openid login"  # key derivation label
 _DEFAULT_SCOPES = ("openid", "profile", "email")
 
 
 class Send(Protocol):
-    """node.runtime.http.Requests.send"""
+    """Sends an HTTP request; implemented by `node.runtime.http.HttpClient.send`."""
 
     def __call__(
         self, method: str, url: str, headers: Mapping[str, str], body: bytes, *, max_bytes: int
-    ) -> Awaitable[Answer]: ...
+    ) -> Awaitable[HttpResponse]: ...
 
 
 class _Ticket(msgspec.Struct, frozen=True, array_like=True):
@@ -51,7 +52,7 @@ class _Ticket(msgspec.Struct, frozen=True, array_like=True):
 
 @dataclass(frozen=True, slots=True)
 class Begun:
-    """`address`: where the browser goes; `ticket`: what it keeps meanwhile."""
+    """The issuer's URL to redirect the browser to, and the ticket that the browser stores until it returns."""
 
     address: str
     ticket: str
@@ -59,9 +60,9 @@ class Begun:
 
 @dataclass(frozen=True, slots=True)
 class Proof:
-    """A token that the issuer gave for this very login. Its signature is for STS to check.
+    """The ID token that the issuer returned for this login. STS verifies its signature.
 
-    `name`: as the issuer calls the person, for a session's name. `then`: as given to `begin`.
+    `name` is the issuer's name for the user and becomes the session name. `then` is the value passed to `begin`.
     """
 
     token: str
@@ -86,7 +87,8 @@ class CodeFlow:
         self._guard = guard
         self._clock = clock
         self._rng = rng
-        self._known: dict[str, tuple[float, dict[str, Any]]] = {}  # configurations, and since when
+        # By issuer: fetch time, configuration.
+        self._known: dict[str, tuple[float, dict[str, Any]]] = {}
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -95,7 +97,7 @@ class CodeFlow:
     async def begin(
         self, name: str, back: str, then: str, keys: Sequence[bytes], *, deadline: float
     ) -> Begun:
-        """`back`: the address to which the issuer sends the browser with its answer."""
+        """Starts a login. `back` is the redirect URI, and `then` the page to open afterwards."""
         login = self._login(name)
         there = await self._configuration(login.issuer, deadline)
         expires_s = int(self._clock.now() + limits.OPENID_LOGIN_S)
@@ -125,30 +127,30 @@ class CodeFlow:
         *,
         deadline: float,
     ) -> Proof:
-        """`given`: the parameters with which the browser came back. CodedError says what was wrong."""
+        """Finishes a login from the callback's query parameters (`given`). Raises CodedError if it is invalid."""
         login, claimed = self._login(name), _read(ticket)
         state = given.get("state", "").encode()
         key = next((k for k in keys if _is(state, _mac(k, b"state", claimed[0]))), None)
         if key is None or claimed[1].login != name:
-            raise _refused("this browser did not begin it")
+            raise _refused("it was not started in this browser")
         if self._clock.now() >= claimed[1].expires_s:
-            raise _refused("it took too long")
+            raise _refused("it timed out")
         if given.get("iss", login.issuer).rstrip("/") != login.issuer:
-            raise _refused("another issuer answered")
+            raise _refused("the response came from another issuer")
         if "code" not in given:
             said = given.get("error_description") or given.get("error") or "nothing"
-            raise _refused(f"{name} says: {said[:300]}")
+            raise _refused(f"{name} returned an error: {said[:300]}")
         token = await self._redeem(login, given["code"], back, key, claimed[0], deadline)
         claims = _claims(token)
         if not _is(str(claims.get("nonce", "")).encode(), _mac(key, b"nonce", claimed[0])):
-            raise _refused("the token is of another login")
+            raise _refused("the token belongs to another login")
         audience = claims.get("aud")
         if login.client not in (audience if isinstance(audience, list) else [audience]):
-            raise _refused("the token is meant for another client")
+            raise _refused("the token's audience is another client")
         if claims.get("azp", login.client) != login.client:
-            raise _refused("the token was given to another client")
+            raise _refused("the token was issued to another client")
         if str(claims.get("iss")).rstrip("/") != login.issuer:
-            raise _refused("the token is of another issuer")
+            raise _refused("the token comes from another issuer")
         email = None if email_is_unverified(claims) else claims.get("email")
         who = email or claims.get("preferred_username") or claims.get("sub")
         return Proof(token, str(who), login.roles, claimed[1].then)
@@ -157,7 +159,7 @@ class CodeFlow:
     def _login(self, name: str) -> OpenIdLogin:
         login = self._logins.get(name)
         if login is None:
-            raise CodedError("NoSuchPage", f"there is no login {name}")
+            raise CodedError("NoSuchPage", f"login provider {name} does not exist")
         return login
 
     async def _configuration(self, issuer: str, deadline: float) -> dict[str, Any]:
@@ -170,7 +172,7 @@ class CodeFlow:
     async def _redeem(
         self, login: OpenIdLogin, code: str, back: str, key: bytes, ticket: bytes, deadline: float
     ) -> str:
-        """The code for a token, once."""
+        """Exchanges the single-use authorization code for an ID token."""
         there = await self._configuration(login.issuer, deadline)
         form = {
             "grant_type": "authorization_code",
@@ -192,7 +194,7 @@ class CodeFlow:
                 form["client_secret"] = login.secret.value
         address = address_in(there, login.issuer, "token_endpoint")
 
-        async def ask() -> Answer:
+        async def ask() -> HttpResponse:
             return await self._send(
                 "POST",
                 address,
@@ -210,7 +212,7 @@ class CodeFlow:
         token = told.get("id_token")
         if answer.status != 200 or not isinstance(token, str):
             said = told.get("error_description") or told.get("error") or f"status {answer.status}"
-            raise _refused(f"the issuer gave no token: {str(said)[:300]}")
+            raise _refused(f"the issuer returned no token: {str(said)[:300]}")
         return token
 
     async def _ask(self, question: Any, deadline: float) -> Any:
@@ -220,7 +222,7 @@ class CodeFlow:
                 lambda until: question(), deadline=deadline,
             )  # fmt: skip
         except HoldfastError as error:
-            raise Unavailable(f"the identity provider does not answer: {error}") from error
+            raise Unavailable(f"the identity provider is not responding: {error}") from error
 
 
 def _scopes(login: OpenIdLogin, configuration: Mapping[str, Any]) -> tuple[str, ...]:
@@ -251,15 +253,15 @@ def _read(ticket: str) -> tuple[bytes, _Ticket]:
         data = base64.b64decode(ticket + "=" * (-len(ticket) % 4), altchars=b"-_", validate=True)
         return data, msgspec.msgpack.decode(data, type=_Ticket)
     except (ValueError, msgspec.MsgspecError):
-        raise _refused("this browser did not begin it") from None
+        raise _refused("it was not started in this browser") from None
 
 
 def _claims(token: str) -> dict[str, Any]:
-    """Unproved: who gives a role for the token proves it."""
+    """Returns the token's claims without checking its signature, which STS does before it grants a role."""
     try:
         found: dict[str, Any] = jwt.decode(token, options={"verify_signature": False})
     except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
-        raise _refused("the issuer's token is none") from None
+        raise _refused("the issuer's token is malformed") from None
     return found
 
 

@@ -1,8 +1,7 @@
-"""This node's own copies of the sealed directory, one on each of its drives.
+"""Stores a copy of the encrypted IAM directory on each local drive.
 
-The directory lies in the cluster, where only a quorum can read it. A node that starts while too few
-others are there judges its users by these copies. They hold nothing that the cluster's secret does not
-open, and every drive has the whole: any one that answers will do.
+Reading the directory from the cluster needs a quorum, so a node that starts without one authenticates users from
+these copies. They are encrypted with the cluster secret, and each is complete, so one responding drive is enough.
 """
 
 from __future__ import annotations
@@ -14,16 +13,16 @@ from node.errors import HoldfastError
 from node.protocol import drive_ops
 from node.runtime.ports import Clock
 
-IDENTITY_COPY_S = 3.0  # reading or writing a drive's own copy of them
+IDENTITY_COPY_S = 3.0  # timeout for reading or writing one drive's copy
 
 
 class DriveCopies:
-    """node.identity.ports.Copies over the drives of this node."""
+    """Implements `LocalCopies` on this node's drives."""
 
     def __init__(self, gate: DriveGate, clock: Clock) -> None:
         self._gate = gate
         self._clock = clock
-        self._has: dict[bytes, bytes] = {}  # drive id -> what it is known to hold
+        self._has: dict[bytes, bytes] = {}  # the copy that each drive is known to hold, by drive id
 
     async def read(self) -> tuple[bytes, ...]:
         drives = [drive for drive in self._gate.local_drives() if drive.drive_id]

@@ -1,7 +1,8 @@
-"""The archive of identities that MinIO writes (`mc admin cluster iam export`), and RustFS alike: in and out.
+"""Reads and writes the IAM archive format of MinIO (`mc admin cluster iam export`) and RustFS.
 
-Seven JSON files. A user is also an access key of his name; service accounts are the access keys beside it. Secrets are
-in clear: that is what lets applications go on. An archive of Holdfast's own has one file more, which says so.
+The archive has seven JSON files. A user is also an access key of the same name, and service accounts are additional
+keys. Secrets are in plain text, so applications keep working after an import. Holdfast marks its archives with an
+eighth file.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ _OF_USERS, _OF_GROUPS, _OF_OTHERS = (
 )
 _FILES = (_POLICIES, _USERS, _GROUPS, _KEYS, _OF_USERS, _OF_GROUPS, _OF_OTHERS)
 _OURS = "holdfast.json"
-_BUCKETS = ("versioning.xml", "object-lock.xml", "quota.json")  # in the archive of buckets
+_BUCKETS = ("versioning.xml", "object-lock.xml", "quota.json")  # files of a bucket metadata archive
 
 T = TypeVar("T")
 _IS_ON = {"": True, "enabled": True, "on": True, "disabled": False, "off": False}
@@ -45,10 +46,10 @@ class _Group(msgspec.Struct):
 
 
 class _Mapping(msgspec.Struct):
-    """Names with commas between them."""
+    """Comma-separated policy names."""
 
     policy: str = ""
-    policies: str = ""  # the same in early versions of RustFS
+    policies: str = ""  # the field's name in early versions of RustFS
 
 
 class _Key(msgspec.Struct, rename="camel"):
@@ -61,27 +62,27 @@ class _Key(msgspec.Struct, rename="camel"):
     description: str = ""
 
 
-# ---- in -----------------------------------------------------------------------------------------------
+# ---- reading ------------------------------------------------------------------------------------------
 def read(raw: bytes) -> tuple[Export, tuple[str, ...]]:
-    """The identities, and what is in the archive and cannot be one. InvalidArchive."""
+    """Returns the archive's identities and a list of unknown or missing files. Raises InvalidArchive."""
     files: dict[str, str] = {}
     strange = []
     for path, text in unpack(raw).items():
         folder, _, name = path.rpartition("/")
         if name in files:
-            raise InvalidArchive(f"the archive has {name} in two folders")
+            raise InvalidArchive(f"the archive contains {name} in two folders")
         if name in (*_FILES, _OURS):
             files[name] = text
         elif folder.endswith(FOLDER) or not folder:
-            strange.append(f"{path}, which is of a version that Holdfast does not know")
+            strange.append(f"{path} (unknown file, possibly from a newer version)")
         elif name in _BUCKETS:
-            raise InvalidArchive("this archive has settings of buckets, and no identities")
+            raise InvalidArchive("the archive contains bucket settings, not identities")
     if _USERS not in files and _POLICIES not in files:
         raise InvalidArchive(
-            f"this is no export of identities: it has no {FOLDER}/{_USERS}; "
-            "`mc admin cluster iam export` writes one"
+            f"the archive is not an IAM export: {FOLDER}/{_USERS} is missing; create one with "
+            "`mc admin cluster iam export`"
         )
-    strange += [f"{name}, which the archive lacks" for name in _FILES[:-1] if name not in files]
+    strange += [f"{name} (missing from the archive)" for name in _FILES[:-1] if name not in files]
     users = _read(files, _USERS, _User)
     of_users, of_groups = _read(files, _OF_USERS, _Mapping), _read(files, _OF_GROUPS, _Mapping)
     groups = _read(files, _GROUPS, _Group)
@@ -114,7 +115,7 @@ def _read(files: Mapping[str, str], name: str, kind: type[T]) -> dict[str, T]:
         return msgspec.json.decode(text, type=dict[str, kind] | None) or {}  # type: ignore[valid-type]
     except (msgspec.DecodeError, RecursionError) as error:
         raise InvalidArchive(
-            f"{FOLDER}/{name} in the archive is not as MinIO writes it: {error}"
+            f"{FOLDER}/{name} in the archive is not in MinIO's format: {error}"
         ) from None
 
 
@@ -151,13 +152,13 @@ def _key(name: str, key: _Key) -> ForeignKey:
 
 
 def _seconds(name: str, when: str | list[int] | None) -> float:
-    """Both the year 1 and 1970 mean never."""
+    """Returns an expiry in Unix time. The years 1 and 1970 both mean that the key never expires."""
     if not when:
         return 0.0
     try:
-        if isinstance(when, str):  # RustFS may have a blank before the offset
+        if isinstance(when, str):  # RustFS may put a space before the offset
             found = datetime.fromisoformat(re.sub(r"\s+(?=[+-][\d:]+$)", "", when.strip()))
-        else:  # or write year, day of the year, hours, minutes, seconds, nanoseconds, and the offset
+        else:  # or a list: year, day of the year, hours, minutes, seconds, nanoseconds, offset
             year, days, hours, minutes, seconds, _ns, *offset = when
             found = datetime(year, 1, 1, tzinfo=UTC) + timedelta(
                 days=days - 1, hours=hours, minutes=minutes, seconds=seconds
@@ -165,15 +166,17 @@ def _seconds(name: str, when: str | list[int] | None) -> float:
             found -= timedelta(**dict(zip(("hours", "minutes", "seconds"), offset, strict=False)))
     except (ValueError, OverflowError):
         raise InvalidArchive(
-            f"the access key {name!r} in the archive expires at {when!r}, which is no date"
+            f"the access key {name!r} in the archive has an invalid expiration date: {when!r}"
         ) from None
     return (found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp()
 
 
-# ---- out ----------------------------------------------------------------------------------------------
+# ---- writing ------------------------------------------------------------------------------------------
 def written(directory: Directory) -> bytes:
-    """All users, groups, their access keys and their policies. DirectoryError where the layout has no room for what
-    keeps somebody from something."""
+    """Returns an archive of all users, groups, access keys and policies.
+
+    Raises DirectoryError if the format cannot express a restriction, such as a permissions boundary.
+    """
     policies = {each.name: json.loads(each.document) for each in directory.policies}
     of_users: dict[str, Any] = {}
     of_groups: dict[str, Any] = {}
@@ -224,7 +227,7 @@ def _user_out(user: User) -> dict[str, str]:
         raise DirectoryError(
             "user",
             user.name,
-            f"{user.name!r} has a permissions boundary, which this kind of archive cannot hold",
+            f"{user.name!r} has a permissions boundary, which this archive format cannot store",
         )
     secret = next((key.secret for key in user.access_keys if key.id == user.name), "")
     return {"secretKey": secret, "status": "enabled" if user.enabled else "disabled"}

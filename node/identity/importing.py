@@ -1,4 +1,4 @@
-"""Taking in the identities of an archive, whichever way it comes: each part judged as the deed that it is."""
+"""Imports an IAM archive, authorizing each step as the IAM action that it corresponds to."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from iam.model import Directory
 from node.errors import CodedError
 from node.identity import exports
 
-_TOLD = 20  # of what stands against an import, in one message
+_TOLD = 20  # problems listed in one error message
 
 
 class Allowed(Protocol):
-    """The identities of the caller's account, and what he may do to them (node.iam_api.inside)."""
+    """The identities of the caller's account, with a check of the caller's permissions on them."""
 
     now_s: float
     root_key: str
@@ -30,7 +30,7 @@ class Allowed(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Import:
-    """What was done, or would be; what has no counterpart here; and what exists here and means something else."""
+    """The steps performed (or planned, in a dry run), the items that cannot be imported, and the conflicts."""
 
     deeds: tuple[Deed, ...]
     lost: tuple[str, ...]
@@ -41,9 +41,9 @@ class Import:
 async def take_in(
     allowed: Allowed, archive: bytes, *, root: str, partial: bool, dry_run: bool
 ) -> Import:
-    """All of it in one change, or nothing: InvalidArchive, AuthError, or a CodedError that names what is in the way.
+    """Imports the archive atomically. Raises InvalidArchive, AuthError, or a CodedError that lists the problems.
 
-    `root`: the name of the root there. `partial`: also where something has no counterpart.
+    `root` is the source server's root user. `partial` skips items that cannot be imported instead of failing.
     """
     export, strange = exports.read(archive)
 
@@ -54,9 +54,9 @@ async def take_in(
     lost = (*strange, *found.lost)
     conflicts = (*found.conflicts, *map(_outdated, found.outdated))
     if not dry_run:
-        _refuse("this exists here and means something else", conflicts)
+        _refuse("these items conflict with existing identities", conflicts)
         if not partial:
-            _refuse("this has no counterpart here, and would be left out", lost)
+            _refuse("these items cannot be imported and would be left out", lost)
         await _apply(allowed, found, planned)
     differences = (*found.surplus, *found.differences)
     return Import(deeds=found.deeds, lost=lost, conflicts=conflicts, differences=differences)
@@ -80,7 +80,9 @@ async def correct(allowed: Allowed, archive: bytes, *, root: str, dry_run: bool)
 def _permitted(allowed: Allowed, found: Plan) -> Plan:
     for deed in found.deeds:
         if not allowed.may(deed.action, **deed.given):
-            raise AuthError("AccessDenied", f"you may not make the {deed.said} ({deed.action})")
+            raise AuthError(
+                "AccessDenied", f"not authorized to create the {deed.said} ({deed.action})"
+            )
     return found
 
 
@@ -89,7 +91,7 @@ async def _apply(allowed: Allowed, found: Plan, planned: Callable[[Directory], P
         again = planned(directory)
         if (again.deeds, again.conflicts) != (found.deeds, found.conflicts):
             raise CodedError(
-                "OperationAborted", "others changed identities meanwhile: import again"
+                "OperationAborted", "identities were changed during the import; run it again"
             )
         return again.directory
 
@@ -100,8 +102,8 @@ async def _apply(allowed: Allowed, found: Plan, planned: Callable[[Directory], P
 def _outdated(found: Outdated) -> str:
     what = "the policy of the access key" if found.owner else "the policy"
     return (
-        f"{what} {found.name!r} was imported by an earlier version and grants other rights than at MinIO: "
-        "`holdfast iam correct` replaces it"
+        f"{what} {found.name!r} was imported by an earlier version and grants different "
+        "permissions than in MinIO: run `holdfast iam correct` to replace it"
     )
 
 

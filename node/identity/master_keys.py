@@ -1,7 +1,7 @@
-"""The cluster's master keys: they wrap the keys of encrypted objects (node.buckets.encryption.KeyRing).
+"""Wraps the keys of encrypted objects with the cluster's own master keys.
 
-They are part of the directory of identities, so they are sealed with the cluster's secrets, held by every node in
-memory, and copied to its drives. A rotated key keeps its older versions: what they wrapped opens as before.
+Master keys are part of the IAM directory, so they are encrypted with the cluster secret, held in every node's
+memory and copied to its drives. A rotated key keeps its older versions, which still unwrap existing objects' keys.
 """
 
 from __future__ import annotations
@@ -18,17 +18,17 @@ from node.guard.policy import ADMIN
 from node.model.encryption import VAULT_PREFIX
 from node.runtime.ports import Clock, Rng
 
-OWN = "holdfast"  # the key that is made when the first object asks for encryption and names none
+OWN = "holdfast"  # created when the first object requests encryption without naming a key
 
 
 class Making(Protocol):
-    """Of node.identity.changes.Changes."""
+    """The part of `DirectoryChanges` that creates master keys."""
 
     def create_master_key(self, name: str, *, deadline: float) -> Awaitable[MasterKey]: ...
 
 
 class Directories(Protocol):
-    """Of node.identity.service.Identity."""
+    """The part of `Identity` that reads and changes the directory."""
 
     @property
     def changes(self) -> Making: ...
@@ -37,7 +37,7 @@ class Directories(Protocol):
 
 
 class MasterKeys:
-    """node.buckets.encryption.KeyRing."""
+    """Implements `KeyRing` with the master keys in the IAM directory."""
 
     def __init__(self, identity: Callable[[], Directories], clock: Clock, rng: Rng) -> None:
         self._identity = identity

@@ -1,8 +1,8 @@
-"""OpenID Connect: tokens of issuers that an account trusts, proved by the keys that the issuer publishes.
+"""Verifies OpenID Connect tokens from trusted issuers against the keys that the issuers publish.
 
-Keys are read when a token needs them and kept for OPENID_KEYS_S. An unknown key id makes them be read again, at
-most every OPENID_KEYS_SPACING_S, so that rotation is noticed and wrong tokens cause no storm. An issuer that cannot
-be reached costs nobody the keys that are known.
+Keys are fetched on demand and cached for OPENID_KEYS_TTL_S. An unknown key id triggers another fetch, at most every
+OPENID_KEYS_MIN_INTERVAL_S, so key rotation is noticed and invalid tokens cannot flood the issuer. Cached keys stay
+in use while an issuer is unreachable.
 
 Source: "OpenID Connect Discovery 1.0", "OpenID Connect Core 1.0" (ID token validation), RFC 7517, RFC 8725.
 """
@@ -29,12 +29,12 @@ from node.guard.guard import Guard
 from node.guard.policy import ADMIN
 from node.runtime.ports import Clock
 
-OPENID_ISSUERS = 1000  # whose keys are kept
-OPENID_SKEW_S = 60.0  # by how much an issuer's clock may be ahead
+OPENID_ISSUERS = 1000  # issuers whose keys are cached
+OPENID_SKEW_S = 60.0  # how far an issuer's clock may be ahead
 
-# Signatures alone: a shared secret would make every client an issuer.
+# Asymmetric algorithms only: with a shared secret, every client could issue tokens.
 _ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")  # fmt: skip
-_UNCHECKED: Options = {  # by the library, which would ask the system's clock
+_UNCHECKED: Options = {  # checked here instead, because the library would use the system clock
     "verify_exp": False,
     "verify_nbf": False,
     "verify_iat": False,
@@ -47,7 +47,7 @@ _UNPROVED: Options = {**_UNCHECKED, "verify_signature": False}
 
 Claims: TypeAlias = dict[str, str | tuple[str, ...]]
 
-_TAGS = "https://aws.amazon.com/tags"  # the claim that has the tags of a session
+_TAGS = "https://aws.amazon.com/tags"  # the claim that holds session tags
 _EMAIL_VERIFIED = ("email_verified", "xms_edov")  # the second is Entra ID's
 _NOT_PUBLIC = (
     "it must be readable without credentials; in Kubernetes, bind the cluster role "
@@ -57,21 +57,21 @@ _SURROGATE = re.compile("[\ud800-\udfff]")  # JSON can carry one, UTF-8 cannot
 
 
 class Fetch(Protocol):
-    """node.runtime.http.fetch"""
+    """Downloads a URL; implemented by `node.runtime.http.fetch`."""
 
     def __call__(self, url: str, *, max_bytes: int) -> Awaitable[bytes]: ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WebIdentity:
-    """Whom a token proves. `conditions` are the claims as condition keys name them, `tags` are for the session."""
+    """The identity in a verified token. `conditions` holds its claims as condition keys, `tags` its session tags."""
 
     provider: Provider
     subject: str
     audience: str
     conditions: Claims
     tags: Claims
-    transitive: tuple[str, ...]  # names of tags that go on to further roles
+    transitive: tuple[str, ...]  # names of tags that persist through role chaining
 
 
 @dataclass(slots=True)
@@ -92,25 +92,25 @@ class Issuers:
     async def prove(
         self, token: str, providers: Mapping[str, Provider], *, deadline: float
     ) -> WebIdentity:
-        """Raises AuthError InvalidIdentityToken, ExpiredTokenException or IDPCommunicationError."""
+        """Verifies a token. Raises AuthError: InvalidIdentityToken, ExpiredTokenException or IDPCommunicationError."""
         try:
             header = jwt.get_unverified_header(token)
             claimed = jwt.decode(token, options=_UNPROVED)
         except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
-            raise _invalid("it is no JSON Web Token") from None
+            raise _invalid("it is not a JSON Web Token") from None
         issuer = claimed.get("iss")
         name = issuer.rstrip("/").partition("://")[2] if isinstance(issuer, str) else ""
         provider = providers.get(name)
         if provider is None or provider.url != str(issuer).rstrip("/"):
-            raise _invalid("no identity provider of this account issued it")
+            raise _invalid("its issuer is not an identity provider of this account")
         algorithm, key_id = header.get("alg"), header.get("kid", "")
         if algorithm not in _ALGORITHMS or not isinstance(key_id, str):
-            raise _invalid("it is not signed in a way that is accepted")
+            raise _invalid("its signature algorithm is not supported")
         key = await self._key(provider.url, key_id, deadline)
         try:
             claims = jwt.decode(token, key, algorithms=[algorithm], options=_UNCHECKED)
         except (jwt.PyJWTError, ValueError, TypeError):
-            raise _invalid("its signature is wrong") from None
+            raise _invalid("its signature is invalid") from None
         self._check_time(claims)
         return _identity(provider, claims)
 
@@ -118,9 +118,9 @@ class Issuers:
         now_s = self._clock.now()
         for name in ("exp", "nbf", "iat"):
             if not isinstance(claims.get(name, 0), int | float):
-                raise _invalid(f"its claim {name} is no number")
+                raise _invalid(f"its claim {name} is not a number")
         if "exp" not in claims:
-            raise _invalid("it never expires")
+            raise _invalid("it has no expiration time")
         if now_s >= claims["exp"]:
             raise AuthError("ExpiredTokenException", "The web identity token has expired.")
         if max(claims.get("nbf", 0), claims.get("iat", 0)) > now_s + OPENID_SKEW_S:
@@ -138,7 +138,7 @@ class Issuers:
                     await self._read(issuer, keys, deadline)
         found = _find(keys, key_id)
         if found is None:
-            raise _invalid("its issuer has no such key")
+            raise _invalid("its signing key is not published by its issuer")
         return found
 
     async def _read(self, issuer: str, keys: _Keys, deadline: float) -> None:
@@ -151,9 +151,10 @@ class Issuers:
         except HoldfastError as error:
             if keys.by_id:
                 return
-            keys.tried_at = float("-inf")  # nothing is known: whoever comes next may ask at once
+            # No keys are cached, so the next request may retry immediately.
+            keys.tried_at = float("-inf")
             raise AuthError(
-                "IDPCommunicationError", f"The identity provider could not be asked: {error}"
+                "IDPCommunicationError", f"The identity provider could not be reached: {error}"
             ) from None
         keys.by_id, keys.read_at = published, self._clock.monotonic()
 
@@ -162,11 +163,11 @@ class Issuers:
         try:
             found = jwt.PyJWKSet.from_dict(await self._json(place)).keys
         except (jwt.PyJWTError, ValueError, TypeError, KeyError, AttributeError) as error:
-            raise HoldfastError(f"{place} has no keys that can be used: {error}") from None
+            raise HoldfastError(f"{place} has no usable keys: {error}") from None
         return {str(key.key_id or ""): key for key in found}
 
     async def configuration(self, issuer: str) -> dict[str, Any]:
-        """What the issuer publishes of itself. HoldfastError where it does not, or is another one."""
+        """Returns the issuer's discovery document. Raises HoldfastError if it is missing or names another issuer."""
         found = await self._json(f"{issuer}/.well-known/openid-configuration")
         if str(found.get("issuer")).rstrip("/") != issuer:
             raise HoldfastError(f"{issuer} publishes the configuration of another issuer")
@@ -184,12 +185,12 @@ class Issuers:
         except (ValueError, RecursionError):
             found = None
         if not isinstance(found, dict):
-            raise HoldfastError(f"{url} did not answer with a JSON object")
+            raise HoldfastError(f"{url} did not return a JSON object")
         return found
 
 
 def address_in(configuration: Mapping[str, Any], issuer: str, name: str) -> str:
-    """One of the addresses that an issuer publishes; as secure as its own."""
+    """Returns an endpoint from the discovery document. It must use HTTPS if the issuer does."""
     place = configuration.get(name)
     if not isinstance(place, str):
         raise HoldfastError(f"{issuer} publishes no {name}")
@@ -207,10 +208,10 @@ def _find(keys: _Keys, key_id: str) -> jwt.PyJWK | None:
 
 
 def email_is_unverified(claims: Mapping[str, Any]) -> bool:
-    """Whether the issuer says that it has not verified the address.
+    """Returns whether the issuer marks the email address as unverified.
 
-    An issuer that says nothing vouches for it, as in Kubernetes: many that manage the addresses
-    themselves send no such claim. Amazon Cognito sends the flag as a string.
+    A missing claim counts as verified, as in Kubernetes: many issuers that manage the addresses themselves do not
+    send it. Amazon Cognito sends the flag as a string.
     """
     return any(claims.get(name, True) not in (True, "true") for name in _EMAIL_VERIFIED)
 
@@ -223,7 +224,7 @@ def _identity(provider: Provider, claims: Mapping[str, Any]) -> WebIdentity:
     meant = [client for client in values["aud"] if client in provider.clients]
     subject = claims.get("sub")
     if not meant:
-        raise _invalid("it is meant for a client that the identity provider does not have here")
+        raise _invalid("its audience is not a client ID of the identity provider")
     if not isinstance(subject, str) or not subject:
         raise _invalid("it has no subject")
     conditions: Claims = {

@@ -1,4 +1,4 @@
-"""What the directory of identities needs of its surroundings; node.app.compose hands the real ones in."""
+"""Interfaces that the IAM directory replica depends on. `node.app.compose` supplies the implementations."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Protocol
 
 
 class Document(Protocol):
-    """node.buckets.documents.Document."""
+    """The contents and version of a system document."""
 
     @property
     def data(self) -> bytes: ...
@@ -15,43 +15,45 @@ class Document(Protocol):
 
 
 class Documents(Protocol):
-    """node.buckets.documents.Documents: small system objects, read and replaced by quorum."""
+    """Store of small system documents that are read and replaced by quorum."""
 
     async def read(self, name: str, *, deadline: float) -> Document | None:
-        """None: there is none. Unavailable when that cannot be known now."""
+        """Returns the document, or None if it does not exist. Raises Unavailable without a quorum."""
         ...
 
     async def write(
         self, name: str, data: bytes, *, expected: int | None, deadline: float
     ) -> Document:
-        """`expected`: the version replaced, 0 for none; DocumentConflict when another one is there."""
+        """Replaces version `expected` (0 to create). Raises DocumentConflict if the stored version differs."""
         ...
 
 
 class Spread(Protocol):
-    """Tells the other nodes of a change: sends `announcement(version)`, reads answers by `applied`."""
+    """Notifies the other nodes of a change: sends `announcement(version)` and checks responses with `applied`."""
 
     async def spread(self, version: int, *, needed: int, deadline: float) -> int:
-        """How many other nodes answered, before the deadline, that they have applied it. Never raises
-        for a node that does not answer, nor waits for one that keeps silent once `needed` have."""
+        """Returns how many peers confirmed the version before the deadline.
+        Never raises for an unresponsive peer, and does not wait for one once `needed` peers have confirmed.
+        """
         ...
 
 
 class Copies(Protocol):
-    """The sealed directory on this node's own drives, for a start at which no quorum answers."""
+    """Copies of the encrypted directory on this node's drives, used when the node starts without a quorum."""
 
     async def read(self) -> tuple[bytes, ...]:
-        """What the drives that answer have. Bounded, never raises."""
+        """Returns the copies on the drives that respond in time. Never raises."""
         ...
 
     async def keep(self, version: int, data: bytes) -> None:
-        """Durable on every drive in use that lacks it. Bounded, never raises: what could not be
-        written is written by a later call."""
+        """Writes the copy durably to every online drive that lacks it, with a timeout.
+        Never raises: a later call retries the writes that failed.
+        """
         ...
 
 
 class Metrics(Protocol):
-    """The part of node.observe.metrics.Metrics that identities use."""
+    """The part of `node.observe.metrics.Metrics` that this package uses."""
 
     def config_read(self, operation: str, seconds: float) -> None: ...
     def config_read_timeout(self, operation: str) -> None: ...

@@ -1,22 +1,19 @@
-"""This node's copy of the directory of users, keys and policies, and how it changes.
+"""Keeps this node's in-memory replica of the IAM directory (users, keys and policies) up to date, and changes it.
 
-Theory of operation. The directory is one system document, read and replaced by quorum; its version is
-the document's. Every node holds the whole of it in memory and answers from there.
+The directory is one system document, read and replaced by quorum, and has that document's version.
 
-  changes   read - modify - replace if the version is still the one read - tell the other nodes.
-            Acknowledged once a quorum of nodes has applied it.
-  behind    heartbeats carry versions. A node that has seen a higher one than its own reads before it
-            vouches for anybody; when it cannot, that is Unavailable (503), never "denied".
-  refresh   every IDENTITY_REFRESH_S the document is read although nobody told of a change. A due
-            read is counted as a timeout when none was answered for as long as one may take, whatever kept
-            them from being answered: so an alert sees a fault that refuses at once as well.
+- Change: read, modify, replace if the version is unchanged, then notify the other nodes. The change is acknowledged
+  once a quorum of nodes has applied it.
+- Stale replica: heartbeats carry versions. A node that has seen a higher version reads the document before it
+  authenticates a caller. If it cannot, it raises Unavailable (503) and never denies access.
+- Refresh: the document is read every IDENTITY_REFRESH_INTERVAL_S even without a notification. A timeout is counted
+  whenever no read has succeeded for the length of one attempt, so the alert also detects reads that fail
+  immediately.
+- Start-up: until a quorum responds, the node uses the unverified copy on its drives. The first quorum read replaces
+  that copy whatever its version. A higher version in a peer's heartbeat makes it stale like any other.
 
-  start     the quorum is asked. While it does not answer, the copy on this node's own drives counts,
-            unverified: the first answer of the quorum takes its place, whatever version it has. A peer
-            that is heard with a higher version makes it too old, as any copy.
-
-Reads are shared: one is under way at a time, and whoever needs a newer one waits for the next. A
-verified copy never goes back to an older version. When the quorum is lost, the copy goes on being used.
+Reads are shared: one runs at a time, and a caller that needs a newer one waits for the next. A verified replica
+never returns to an older version, and stays in use if the quorum is lost.
 """
 
 from __future__ import annotations
@@ -44,19 +41,19 @@ from node.guard.policy import ADMIN, JOBS
 from node.identity.ports import Copies, Document, Documents, Metrics, Spread
 from node.identity.sealed_directory import DOCUMENT, Opened, Vault
 from node.runtime.ports import Clock, Rng
-from node.runtime.turns import in_company
+from node.runtime.scheduling import aligned_delay
 
 VERSION_NAME = "identity"  # in heartbeats
 _READ = JOBS["identity_refresh"]
 
 
 class IdentityUnreadable(Unavailable):
-    """The stored identities are there and this node cannot open them: the message says what to do."""
+    """This node cannot decrypt or decode the stored directory. The message gives the remedy."""
 
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """One version of the directory. `version` is the document's, 0 before there is one."""
+    """One version of the directory. `version` is the document's version, or 0 if none is stored yet."""
 
     directory: Directory
     version: int
@@ -64,7 +61,7 @@ class Known:
 
 
 class Replica:
-    """The directory as this node knows it."""
+    """This node's in-memory replica of the IAM directory."""
 
     def __init__(
         self,
@@ -81,7 +78,7 @@ class Replica:
         highest_seen: Callable[[], int],
         below: Callable[[int], tuple[str, ...]] = lambda level: (),
     ) -> None:
-        """`below(level)` names the nodes that do not support a feature level."""
+        """`below(level)` returns the nodes that do not support a feature level."""
         self.nodes = nodes  # a majority of them, this one included, has to apply a change
         self._documents = documents
         self._copies = copies
@@ -96,13 +93,13 @@ class Replica:
         self._below = below
         self._log = structlog.get_logger("holdfast.identity")
         self._known: Known | None = None
-        self._verified = False  # `known` is what a quorum said
-        self._own: tuple[int, Opened] | None = None  # what this node's drives had at its start
-        self._to_keep: tuple[int, bytes] | None = None  # what they are to have
+        self._verified = False  # whether `known` came from a quorum read
+        self._own: tuple[int, Opened] | None = None  # the copy on the local drives at start-up
+        self._to_keep: tuple[int, bytes] | None = None  # the copy to write to the local drives
         self._rewrap = False
         self._problem = ""
         self._begun = float("-inf")  # when the last read began
-        self._fresh_at = float("-inf")  # when the last one that was answered began
+        self._fresh_at = float("-inf")  # when the last successful read began
         self._behind_since: float | None = None
         self._reading: asyncio.Task[Unavailable | None] | None = None
         self._ticking: asyncio.Task[None] | None = None
@@ -110,9 +107,9 @@ class Replica:
         self._keeping: asyncio.Task[None] | None = None
         self._changing = asyncio.Lock()
 
-    # ---- life -----------------------------------------------------------------------------------------
+    # ---- lifecycle ------------------------------------------------------------------------------------
     def start(self) -> None:
-        """Begin to refresh. Returns at once; what is not known yet is waited for where it is needed."""
+        """Starts refreshing in the background. Callers that need the directory wait for the first read."""
         if self._ticking is None:
             loop = asyncio.get_running_loop()
             self._ticking = loop.create_task(self._tick(), name="identity")
@@ -131,17 +128,17 @@ class Replica:
     # ---- reading --------------------------------------------------------------------------------------
     @property
     def known(self) -> Known | None:
-        """The copy as it is, however old; None before the first read was answered."""
+        """The current snapshot, however old, or None before the first one is loaded."""
         return self._known
 
     @property
     def problem(self) -> str:
-        """Why the stored directory cannot be opened, "" when it can."""
+        """Why the stored directory cannot be opened, or "" if it can."""
         return self._problem
 
     @property
     def lag_s(self) -> float:
-        """For how long this node has known that its copy is not the newest."""
+        """How long this node has known that its replica is stale."""
         known = self._known
         if known is not None and known.version >= self._highest_seen():
             self._behind_since = None
@@ -152,12 +149,12 @@ class Replica:
         return now - self._behind_since
 
     async def current(self, *, deadline: float) -> Known:
-        """A copy that is as new as any peer is known to have; Unavailable when there is none."""
+        """Returns a snapshot at least as new as any peer has announced. Raises Unavailable otherwise."""
         wanted = self._highest_seen()
         try:
             return await self.at_least(wanted, deadline=deadline)
         except Unavailable:
-            known = self._known  # this node's own copy may have taken its place meanwhile
+            known = self._known  # the local copy may have been loaded in the meantime
             if known is None or known.version < wanted:
                 raise
             return known
@@ -172,7 +169,7 @@ class Replica:
         return found
 
     async def newest(self, *, deadline: float) -> Known:
-        """A copy read after this call began."""
+        """Returns a snapshot from a read that began after this call."""
         since = self._clock.monotonic()
         while self._fresh_at < since:
             left_s = deadline - self._clock.monotonic()
@@ -193,7 +190,7 @@ class Replica:
 
     def _late(self) -> DeadlineExceeded:
         self._metrics.config_read_timeout("iam")
-        return DeadlineExceeded("the identities could not be read in time")
+        return DeadlineExceeded("reading the IAM directory timed out")
 
     def _read_soon(self) -> asyncio.Task[Unavailable | None]:
         # A read that has just ended must not be joined: awaiting it again would never yield.
@@ -206,10 +203,10 @@ class Replica:
         if self._reading is task:
             self._reading = None
         if not task.cancelled() and (error := task.exception()) is not None:
-            self._log.error("reading the identities failed", exc_info=error)
+            self._log.error("IAM directory read failed", exc_info=error)
 
     async def _read(self) -> Unavailable | None:
-        """One shared read; what made it fail, or None."""
+        """Performs one shared read. Returns its error, or None on success."""
         pause_s = self._begun + limits.IDENTITY_READ_SPACING_S - self._clock.monotonic()
         if pause_s > 0:
             await self._clock.sleep(pause_s)
@@ -243,7 +240,7 @@ class Replica:
         return not self._verified or document.version > self._version()
 
     def _take(self, document: Document | None) -> None:
-        """Make what was read the copy, unless it is older. IdentityUnreadable when it cannot be opened."""
+        """Installs the document unless it is older than the replica. Raises IdentityUnreadable."""
         if document is None:
             if not self._verified:
                 self._verified = True
@@ -257,7 +254,7 @@ class Replica:
         except IamError as error:
             if self._problem != str(error):
                 self._problem = str(error)
-                self._log.error("the stored identities cannot be opened", problem=self._problem)
+                self._log.error("IAM directory cannot be opened", problem=self._problem)
             raise IdentityUnreadable(self._problem) from error
         self._problem = ""
         self._rewrap = opened.rewrap
@@ -270,16 +267,16 @@ class Replica:
         self._publish(VERSION_NAME, known.version)
         self._metrics.identity_version(known.version)
 
-    # ---- this node's own copy --------------------------------------------------------------------------
+    # ---- the copy on the local drives ------------------------------------------------------------------
     async def _begin(self) -> None:
-        """Has this node's own copy at hand, and falls back on it when no quorum answers soon."""
+        """Loads the copy from the local drives, and falls back to it if no quorum responds soon."""
         first = self._read_soon()
         for data in await self._copies.read():
             await self._vault.prepare_copy(data)
             try:
                 version, opened = self._vault.open_copy(data)
             except IamError as error:
-                self._log.warning("a copy of the identities cannot be used", problem=str(error))
+                self._log.warning("local copy of IAM directory unusable", problem=str(error))
                 continue
             if self._own is None or version > self._own[0]:
                 self._own = version, opened
@@ -292,9 +289,7 @@ class Replica:
         version, opened = self._own
         self._rewrap = opened.rewrap
         self._apply(Known(opened.directory, version, opened.data_key))
-        self._log.warning(
-            "no quorum for the identities yet: using this node's copy", version=version
-        )
+        self._log.warning("no quorum for IAM directory; using local copy", version=version)
 
     def _keep(self, version: int, document: bytes, data_key: bytes) -> None:
         self._own = None
@@ -302,7 +297,7 @@ class Replica:
         self._keep_soon()
 
     def _keep_soon(self) -> None:
-        """Writes what is to be kept to the drives that lack it; called again with every refresh."""
+        """Writes the current copy to the drives that lack it. Every refresh calls this again."""
         if self._to_keep is None or (self._keeping is not None and not self._keeping.done()):
             return
         self._keeping = asyncio.get_running_loop().create_task(
@@ -315,7 +310,7 @@ class Replica:
         while True:
             self._read_soon()
             pause_s = limits.IDENTITY_REFRESH_S * self._rng.uniform(0.9, 1.1)
-            await self._clock.sleep(in_company(self._clock.monotonic(), pause_s))
+            await self._clock.sleep(aligned_delay(self._clock.monotonic(), pause_s))
             answered_at = max(answered_at, self._fresh_at)
             if self._clock.monotonic() - answered_at >= _READ.attempt_s:
                 self._metrics.config_read_timeout("iam")
@@ -326,19 +321,19 @@ class Replica:
                     await self._wrap_anew()
 
     async def _wrap_anew(self) -> None:
-        """The secret was changed: write the document once with the data key wrapped by the new one."""
+        """Rewrites the document after a change of the cluster secret, wrapping the data key with the new secret."""
         deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_S
         await self._replace(lambda directory: directory, deadline, rewrap=True)
-        self._log.info("the identities are wrapped with the current secret")
+        self._log.info("IAM directory rewrapped with current cluster secret")
 
     # ---- changing -------------------------------------------------------------------------------------
     async def change(
         self, modify: Callable[[Directory], Directory], *, deadline: float
     ) -> Directory:
-        """Apply `modify` to the newest directory (several times, when others change it meanwhile).
+        """Applies `modify` to the newest directory, and again after each concurrent change.
 
-        Returns once a quorum of nodes has applied it. Raises what `modify` raises; OutcomeUnknown when
-        the change is stored and too few nodes have applied it yet, or when nobody knows.
+        Returns once a quorum of nodes has applied the result. Raises what `modify` raises, or OutcomeUnknown if too
+        few nodes have applied the stored change or if it is unknown whether it was stored.
         """
 
         async def attempt(until: float) -> Directory:
@@ -361,9 +356,7 @@ class Replica:
                 directory = modify(base.directory)
                 if directory is base.directory and not (rewrap and self._rewrap):
                     return directory
-                if not self._below(
-                    IDENTITIES
-                ):  # older nodes know owners by the names of users alone
+                if not self._below(IDENTITIES):  # older nodes identify owners by user name only
                     directory = owners_apart(base.directory, directory)
                 self._check_level(base.directory, directory)
                 data_key = base.data_key or self._vault.new_data_key()
@@ -382,14 +375,14 @@ class Replica:
                     self._keep(written.version, data, data_key)
                 break
             else:
-                raise Unavailable("the identities were changed by others again and again")
+                raise Unavailable("the IAM directory kept changing concurrently; try again")
         for policy, doubts in new_doubts(base.directory, directory).items():
-            self._log.warning("a policy may not do what it says", policy=policy, doubts=doubts)
+            self._log.warning("policy names unknown actions", policy=policy, doubts=doubts)
         await self._spread_to_quorum(written.version, deadline)
         return directory
 
     def _check_level(self, old: Directory, new: Directory) -> None:
-        """A node that cannot read the directory would let nobody in but the root."""
+        """Rejects a format that some nodes cannot read, because they could then authenticate only root."""
         if (needed := format_of(new)) > format_of(old):
             self.require_level({2: IDENTITIES, 3: KEYS, 4: MINIO_POLICIES}[needed])
 
@@ -405,15 +398,15 @@ class Replica:
         if applied < others_needed:
             raise OutcomeUnknown(
                 f"the change is stored, but only {applied + 1} nodes have applied it so far; "
-                "the others do when they can be reached"
+                "the others will when they are reachable"
             )
 
     def _version(self) -> int:
         return -1 if self._known is None else self._known.version
 
-    # ---- what peers say -------------------------------------------------------------------------------
+    # ---- notifications from peers ---------------------------------------------------------------------
     async def handle_announcement(self, payload: bytes) -> bytes:
-        """A peer changed the directory: apply it, then answer with the version this node has."""
+        """Applies a change that a peer announced, and responds with this node's version."""
         version = announced(payload)
         deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_S
         found = await self.at_least(version, deadline=deadline)
@@ -421,19 +414,19 @@ class Replica:
 
 
 def announcement(version: int) -> bytes:
-    """What a node sends to tell of a change, and what it answers once it has applied one."""
+    """Encodes a version, both to announce a change and to confirm that it was applied."""
     return msgspec.msgpack.encode(version)
 
 
 def applied(answer: bytes, version: int) -> bool:
-    """Whether the node that gave this answer has applied the version."""
+    """Returns whether a peer's response confirms that it has applied the version."""
     return announced(answer) >= version
 
 
 def announced(payload: bytes) -> int:
-    """The version in an announcement."""
+    """Decodes the version in an announcement."""
     try:
         version: Any = msgspec.msgpack.decode(payload, type=int)
     except msgspec.DecodeError as error:
-        raise HoldfastError(f"this is no version of identities: {error}") from None
+        raise HoldfastError(f"invalid IAM directory version: {error}") from None
     return int(version)

@@ -1,15 +1,15 @@
-"""The stored directory: sealed with a data key, which the cluster's secrets wrap.
+"""Encrypts the stored IAM directory with a data key, which is wrapped by the cluster secret.
 
-The document holds the data key once for every secret its writer knows (the current one and, while
-it is rotated, the one before), each under the id of its key-encryption key (KEK). A node reads it
-with any of its secrets, or with the data key it remembers: so nodes that still have the former secret
-go on while others have the new one already, and the document need not be sealed anew.
+The document holds the data key once for each secret that its writer knows (the current one and, during a rotation,
+the previous one), under the id of that secret's key-encryption key (KEK). A node opens it with any of its secrets
+or with the data key that it remembers, so nodes with the old and the new secret work together without re-encrypting
+it.
 
-A node's own copy of the document has the version beside it, under a MAC of the data key: a copy whose
-version rotted would else pass for a newer one than there is.
+A node's local copy also stores the version, under a MAC of the data key. Otherwise a copy with a corrupt version
+could pass for the newest.
 
-Without a cluster secret the root password takes its place; a cluster that is given a secret later is
-still opened by the root password, and wrapped with the secret from then on.
+Without a cluster secret, the root password is used instead. If a secret is set later, the root password still opens
+the document, which is then wrapped with the secret.
 """
 
 from __future__ import annotations
@@ -56,8 +56,9 @@ class _Copy(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Keks:
-    """Key-encryption keys, 32 bytes each. `own` wrap what is written, the current one first; `first` derives
-    the one that opens what was written before the cluster had a secret."""
+    """Key-encryption keys, 32 bytes each. `own` are used for writing, the current one first. `first` derives the
+    key for a document that was written before the cluster had a secret.
+    """
 
     own: tuple[bytes, ...]
     first: Callable[[], Awaitable[bytes]] | None = None
@@ -65,7 +66,7 @@ class Keks:
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """`rewrap`: a secret of this node opened it, but the current one would not: write it again."""
+    """A decrypted directory. `rewrap` is true if it must be rewritten because only an older secret opens it."""
 
     directory: Directory
     data_key: bytes
@@ -83,10 +84,10 @@ async def derive_keks(
     cpu: Cpu,
     known: tuple[bytes, ...] = (),
 ) -> Keks:
-    """Stretches the secrets of a node; a fifth of a second for each, beside the loop. The root password of a
-    cluster that has a secret is left until a document needs it: hardly ever, and starts are to be short.
+    """Derives the KEKs from the node's secrets, which takes about 0.2 s each, off the event loop.
 
-    `known`: what another process of this node has found already.
+    If the cluster has a secret, the root password's KEK is rarely needed and is derived on demand to keep start-up
+    short. `known` holds the KEKs that another process of this node has already derived.
     """
 
     async def derive(secret: str) -> bytes:
@@ -99,12 +100,12 @@ async def derive_keks(
 
 
 def kek_id(kek: bytes) -> bytes:
-    """Names a KEK without telling anything about it (8 bytes)."""
+    """Returns an 8-byte id that reveals nothing about the KEK."""
     return hmac.digest(kek, b"holdfast kek id 1", "sha256")[:8]
 
 
 class Vault:
-    """Opens and seals the directory of one cluster."""
+    """Encrypts and decrypts the IAM directory of one cluster."""
 
     def __init__(self, keks: Keks, cluster_id: bytes, rng: Rng) -> None:
         self._own = {kek_id(kek): kek for kek in keks.own}
@@ -116,22 +117,22 @@ class Vault:
         self._place = DOCUMENT.encode() + b"\0" + cluster_id
 
     async def prepare(self, data: bytes) -> None:
-        """Before `open`: has the key that opens what was written before the cluster had a secret."""
+        """Derives the root password's KEK if the document needs it. Call this before `open`."""
         if self._first is None:
             return
-        with contextlib.suppress(CorruptDirectory):  # `open` says so
+        with contextlib.suppress(CorruptDirectory):  # `open` reports the error
             if not any(wrap.kek_id in self._all for wrap in _decode(data).wraps):
                 kek = await self._first()
                 self._all[kek_id(kek)] = kek
                 self._first = None
 
     async def prepare_copy(self, data: bytes) -> None:
-        """Before `open_copy`, as `prepare`."""
+        """Like `prepare`, for `open_copy`."""
         with contextlib.suppress(CorruptDirectory):
             await self.prepare(_decode_copy(data).document)
 
     def open(self, data: bytes, remembered: bytes | None) -> Opened:
-        """Raises iam.errors.WrongSecret, SealBroken or CorruptDirectory."""
+        """Decrypts a document. Raises WrongSecret, SealBroken or CorruptDirectory."""
         stored = _decode(data)
         data_key = self._unwrap(stored)
         mine = data_key is not None
@@ -164,14 +165,14 @@ class Vault:
         return msgspec.msgpack.encode(_Stored(format=FORMAT, wraps=wraps, sealed=sealed))
 
     def seal_copy(self, document: bytes, version: int, data_key: bytes) -> bytes:
-        """A sealed document with its version, as a node keeps it for itself."""
+        """Returns the local copy of an encrypted document, with its authenticated version."""
         mac = self._copy_mac(document, version, data_key)
         return msgspec.msgpack.encode(
             _Copy(format=FORMAT, version=version, document=document, mac=mac)
         )
 
     def open_copy(self, data: bytes) -> tuple[int, Opened]:
-        """(version, what is in it). Raises iam.errors.WrongSecret, SealBroken or CorruptDirectory."""
+        """Returns a local copy's version and contents. Raises WrongSecret, SealBroken or CorruptDirectory."""
         copy = _decode_copy(data)
         opened = self.open(copy.document, None)
         wanted = self._copy_mac(copy.document, copy.version, opened.data_key)

@@ -1,4 +1,4 @@
-"""Proving the codes of MFA devices: each is taken once in the whole cluster, and guessing is slow."""
+"""Verifies MFA codes. Each code is accepted once across the cluster, and guessing is rate-limited."""
 
 from __future__ import annotations
 
@@ -8,23 +8,25 @@ from node import limits
 from node.identity.replica import Replica
 from node.runtime.ports import Clock
 
-MFA_PAUSE_S = 300.0  # ... once in this time, by each node: six digits could be guessed else
-MFA_REMEMBERED = 10_000  # devices whose wrong codes a node counts
+MFA_PAUSE_S = 300.0  # after MAX_MFA_FAILURES, each node allows one attempt per this interval
+MFA_REMEMBERED = 10_000  # devices whose failures a node counts
 
 
 class SecondFactors:
-    """Remembers wrong codes by device; a right one makes it forget them."""
+    """Verifies MFA codes and counts consecutive failures per device."""
 
     def __init__(self, replica: Replica, clock: Clock) -> None:
         self._replica = replica
         self._clock = clock
-        self._wrong: dict[tuple[str, str], tuple[int, float]] = {}  # how many in a row, and when
+        # Consecutive failures, time of the last.
+        self._wrong: dict[tuple[str, str], tuple[int, float]] = {}
 
     async def prove(
         self, account: str, user: str, device: str, code: str, *, deadline: float
     ) -> float:
-        """When it was proved, in seconds since 1970. WrongCode, NoSuchMfaDevice; Unavailable when the use of the
-        code could not be written down."""
+        """Verifies and consumes a code, and returns the current Unix time.
+        Raises WrongCode, NoSuchMfaDevice, or Unavailable if the code's use cannot be stored.
+        """
         now_s = self._clock.now()
         place = account, device
         known = (await self._replica.current(deadline=deadline)).directory.identities[account]
@@ -33,7 +35,7 @@ class SecondFactors:
         if count >= limits.MFA_FAILURES and self._clock.monotonic() < last_s + MFA_PAUSE_S:
             raise WrongCode(device)
         try:
-            mfa.step_of(there, code, now_s)  # a wrong one costs no write
+            mfa.step_of(there, code, now_s)  # a wrong code causes no write
         except WrongCode:
             if len(self._wrong) >= MFA_REMEMBERED:
                 self._wrong.pop(next(iter(self._wrong)))

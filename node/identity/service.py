@@ -1,9 +1,8 @@
-"""Who asks, and may they: the use cases of identity.
+"""Authenticates requests and authorizes their actions.
 
-The root comes from the configuration and needs nobody: it works before the cluster is formed and
-without any quorum. Everybody else is in the directory (node.identity.replica). What this node cannot
-know now is Unavailable (503); "denied", "unknown key" and "wrong signature" are said only by a node
-that knows.
+Root's credentials come from the configuration, so they work before cluster bootstrap and without a quorum. All
+other callers are in the IAM directory (`node.identity.replica`). A node that cannot read the directory raises
+Unavailable (503) rather than reporting a denial, an unknown key or a wrong signature.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ from node.runtime.ports import Clock, Cpu, Rng
 
 
 class Identity:
-    """Authentication and authorization of one node; `changes` has those of the directory."""
+    """A node's authentication and authorization service. `changes` modifies the directory."""
 
     def __init__(
         self,
@@ -66,7 +65,7 @@ class Identity:
             self.session_keys("temporary credentials"), self.credential, replica, clock, rng
         )
 
-    # ---- life -----------------------------------------------------------------------------------------
+    # ---- lifecycle ------------------------------------------------------------------------------------
     def start(self) -> None:
         self.replica.start()
 
@@ -74,14 +73,14 @@ class Identity:
         await self.replica.close()
 
     def resize(self, nodes: int) -> None:
-        """The cluster has so many nodes now: a majority of them has to apply a change."""
+        """Sets the cluster's node count, a majority of which must apply each change."""
         self.replica.nodes = nodes
 
     async def handle_spread(self, payload: bytes) -> bytes:
-        """The inbound side of Method.IDENTITY."""
+        """Handles a peer's change notification (Method.IDENTITY)."""
         return await self.replica.handle_announcement(payload)
 
-    # ---- who ------------------------------------------------------------------------------------------
+    # ---- authentication -------------------------------------------------------------------------------
     async def authenticate(
         self,
         parts: RequestParts,
@@ -90,13 +89,13 @@ class Identity:
         scope: Scope = S3,
         payload_sha256: str = "",
     ) -> Authenticated:
-        """Raises iam.errors.AuthError; Unavailable when the identities cannot be known now.
+        """Verifies a request's signature. Raises AuthError, or Unavailable if the directory cannot be read.
 
         `payload_sha256` is for services whose requests do not state it (PayloadKind.UNSTATED).
         """
         auth = sigv4.parse(parts)
         if not auth.signed:
-            # A POST form is anonymous, too, until its handler has read the policy inside it.
+            # A POST form also counts as anonymous until its handler has read the policy in the body.
             return Authenticated(caller=NOBODY, verification=None, auth=auth)
         credential = await self._claimed(auth, deadline)
         region = auth.region if auth.region in scope.regions else self._region
@@ -116,7 +115,7 @@ class Identity:
     async def authenticate_form(
         self, fields: Mapping[str, str], *, deadline: float
     ) -> tuple[Authenticated, PostPolicy | None]:
-        """The sender of an upload by a form, and what its policy allows; None: a form without one."""
+        """Authenticates a POST form upload. Returns the caller and the form's policy, or None if it has none."""
         auth = sigv4.parse_post_form(fields)
         if not auth.access_key:
             return Authenticated(caller=NOBODY, verification=None, auth=auth), None
@@ -128,7 +127,7 @@ class Identity:
         return Authenticated(caller=credential.caller, verification=None, auth=auth), policy
 
     async def secret_of(self, auth: Authentication, *, deadline: float) -> str:
-        """What a signature was made with, for protocols that encrypt with it, too. Errors as of `authenticate`."""
+        """Returns the signer's secret key, for protocols that also encrypt with it. Raises like `authenticate`."""
         return (await self._claimed(auth, deadline)).secret
 
     async def _claimed(self, auth: Authentication, deadline: float) -> Credential:
@@ -139,14 +138,16 @@ class Identity:
         return await self.credential(auth.access_key, deadline=deadline)
 
     async def credential(self, access_key: str, *, deadline: float) -> Credential:
-        """The credential of an access key that may be used now. AuthError("InvalidAccessKeyId") for
-        one that is unknown or switched off, Unavailable when that cannot be known now."""
+        """Returns the credential of an active access key.
+        Raises AuthError (InvalidAccessKeyId) if it is unknown or disabled, or Unavailable if the directory is
+        unreadable.
+        """
         if access_key == self._root.caller.access_key:
             return self._root
         known = await self.replica.current(deadline=deadline)
         found = self._find(known, access_key)
         if found is None or self._is_over(found):
-            # It may have been made on another node a moment ago: only a read can deny it.
+            # Another node may have just created the key, so only a fresh read can reject it.
             found = self._find(await self.replica.newest(deadline=deadline), access_key)
         if found is None or self._is_over(found):
             raise AuthError(
@@ -160,7 +161,7 @@ class Identity:
         return 0 < credential.expires_s <= self._clock.now()
 
     async def log_in(self, access_key: str, secret: str, *, deadline: float) -> Caller:
-        """By the secret itself (the console). Errors as of `authenticate`."""
+        """Authenticates with the secret key itself, as the console does. Raises like `authenticate`."""
         credential = await self.credential(access_key, deadline=deadline)
         if not hmac.compare_digest(credential.secret.encode(), secret.encode()):
             raise AuthError("SignatureDoesNotMatch", "The secret key is wrong.")
@@ -168,13 +169,13 @@ class Identity:
         return credential.caller
 
     def _used(self, credential: Credential, service: str, region: str) -> None:
-        """The root's key is in no directory, and a session's is nobody's to keep."""
+        """Records the use of an access key, except root's and temporary ones, which are not in the directory."""
         caller = credential.caller
         if not caller.is_root and caller.principal.session is None:
             self.uses.note(caller.access_key, service, region)
 
     async def store_uses(self, *, deadline: float) -> None:
-        """Lets the cluster know which keys were used here; a job."""
+        """Stores the times at which keys were last used on this node. Runs as a background job."""
         directory = await self.directory(deadline=deadline)
         await self.uses.store(directory.taken_keys, deadline=deadline)
 
@@ -193,7 +194,7 @@ class Identity:
             )
         return found
 
-    # ---- may they -------------------------------------------------------------------------------------
+    # ---- authorization --------------------------------------------------------------------------------
     def decide(
         self,
         caller: Caller,
@@ -204,8 +205,9 @@ class Identity:
         resource_policy: PolicyDocument | CompiledPolicy | None = None,
         owner: str = "",
     ) -> Decision:
-        """What the policies say; `owner` owns the resource. ObjectTagsNeeded (iam.patterns) where the
-        context asks for that."""
+        """Evaluates the policies for an action on a resource that belongs to `owner`.
+        Raises ObjectTagsNeeded if a condition needs tags that the context does not have yet.
+        """
         if caller.is_root and caller.principal.session is None:
             return Decision.ALLOW
         if caller.access_key != caller.principal.name:
@@ -227,7 +229,7 @@ class Identity:
         self.replica.require_level(MINIO_POLICIES)
 
     def account_of(self, owner: str) -> str:
-        """The id of the account that an owner of buckets and objects belongs to."""
+        """Returns the id of the account that a bucket or object owner belongs to."""
         return self._directory.account_of(owner)
 
     @property
@@ -260,27 +262,27 @@ class Identity:
         resource_policy: PolicyDocument | CompiledPolicy | None = None,
         owner: str = "",
     ) -> None:
-        """Raises iam.errors.AuthError("AccessDenied")."""
+        """Raises AuthError (AccessDenied) unless the action is allowed."""
         if not self.allows(
             caller, action, resource_arn, context, resource_policy=resource_policy, owner=owner
         ):
             raise AuthError("AccessDenied", "Access Denied")
 
     async def principals_of(self, document: PolicyDocument, *, deadline: float) -> ids.Named:
-        """Whom a policy with principals names. Unavailable when that cannot be known now."""
+        """Resolves a policy's principals to ids. Raises Unavailable if the directory cannot be read."""
         known = await self.replica.current(deadline=deadline)
         found = ids.named_in(known.directory, document)
-        if found.missing:  # they may have been made on another node a moment ago
+        if found.missing:  # another node may have just created them
             known = await self.replica.newest(deadline=deadline)
             found = ids.named_in(known.directory, document)
         return found
 
     def policy_shown(self, text: str, principals: Ids) -> str:
-        """The policy with the names that its principals have now."""
+        """Returns the policy with the current names of its principals."""
         return ids.shown(self._directory, text, principals)
 
     async def name_of(self, canonical_id: str, *, deadline: float) -> str:
-        """Whose canonical id that is; "" where nobody has it. Unavailable when that cannot be known now."""
+        """Returns the name for a canonical id, or "". Raises Unavailable if the directory cannot be read."""
         known = await self.replica.current(deadline=deadline)
         if canonical_id not in known.directory.canonical_index:
             known = await self.replica.newest(deadline=deadline)
@@ -288,25 +290,25 @@ class Identity:
 
     # ---- sessions -------------------------------------------------------------------------------------
     def session_keys(self, purpose: str) -> tuple[bytes, ...]:
-        """Keys (32 bytes) that every node derives alike: the first signs, each may prove."""
+        """Returns 32-byte keys that are the same on every node. The first signs; any of them may verify."""
         label = b"holdfast session 1\0" + purpose.encode()
         return tuple(hmac.digest(kek, label, "sha256") for kek in self._keks.own)
 
     @property
     def keks(self) -> tuple[bytes, ...]:
-        """For the other processes of this node, which need not find them again."""
+        """The key-encryption keys, passed to this node's other processes so that they need not derive them."""
         return self._keks.own
 
     # ---- the directory --------------------------------------------------------------------------------
     @property
     def version(self) -> int:
-        """The document's version of this node's copy; 0 before there is one."""
+        """The version of this node's replica, or 0 if there is none yet."""
         known = self.replica.known
         return 0 if known is None else known.version
 
     @property
     def ready(self) -> bool:
-        """Whether this node has a copy to judge requests by, be it its own of an earlier life."""
+        """Whether this node has a directory to authenticate with, even if only its local copy from an earlier run."""
         return self.replica.known is not None
 
     @property
@@ -315,7 +317,7 @@ class Identity:
 
     @property
     def problem(self) -> str:
-        """Why the stored identities cannot be opened by this node; "" when they can."""
+        """Why this node cannot open the stored directory, or "" if it can."""
         return self.replica.problem
 
     async def directory(self, *, deadline: float) -> Directory:
@@ -343,9 +345,12 @@ async def create_identity(
     below: Callable[[int], tuple[str, ...]],
     known_keks: tuple[bytes, ...] = (),
 ) -> Identity:
-    """The identity of one node; call `start` on it. `publish(name, version)` puts a version into the
-    heartbeats, `highest_seen()` is the highest one in those of the peers; `below(level)` names the nodes that
-    do not support a feature level. `known_keks`: those of another process of this node."""
+    """Builds a node's identity service. The caller must `start` it.
+
+    `publish(name, version)` adds a version to the heartbeats, and `highest_seen()` returns the highest in the
+    peers'. `below(level)` returns the nodes that lack a feature level. `known_keks` come from another process of
+    this node.
+    """
 
     def value(secret: Secret | None) -> str | None:
         return None if secret is None else secret.value

@@ -1,4 +1,4 @@
-"""Roles that this software takes on itself, for work that somebody has asked it to do later."""
+"""IAM roles that the S3 service assumes for background work on a user's behalf, such as replication."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from node.identity.callers import Caller
 from node.identity.replica import Replica
 from node.identity.sessions import assumed_arn
 
-S3 = "s3.amazonaws.com"  # as trust policies and iam:PassedToService name it
+S3 = "s3.amazonaws.com"  # the service principal in trust policies and iam:PassedToService
 
 
 class ServiceRoles:
@@ -19,10 +19,10 @@ class ServiceRoles:
         self._replica = replica
 
     async def find(self, arn: str, *, deadline: float) -> str:
-        """The id of the role with this ARN, "" for none. AccessDenied where it does not let S3 take it on."""
+        """Returns the id of the role with this ARN, or "". Raises AccessDenied if the role does not trust S3."""
         known = await self._replica.current(deadline=deadline)
         identifier = ids.role_id(known.directory, arn)
-        if not identifier:  # it may have been made on another node a moment ago
+        if not identifier:  # another node may have just created it
             known = await self._replica.newest(deadline=deadline)
             identifier = ids.role_id(known.directory, arn)
         if identifier and _taken_on(known.directory, identifier) is None:
@@ -30,7 +30,7 @@ class ServiceRoles:
         return identifier
 
     async def take_on(self, identifier: str, *, deadline: float) -> Caller | None:
-        """S3 in the role with this id; None when it is gone, or does not let S3 take it on any more."""
+        """Returns a caller for S3 in the role, or None if the role was deleted or no longer trusts S3."""
         known = await self._replica.current(deadline=deadline)
         principal = _taken_on(known.directory, identifier)
         if principal is None:

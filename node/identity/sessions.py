@@ -1,7 +1,8 @@
-"""Temporary credentials: given out here, accepted wherever a signature is.
+"""Issues and verifies temporary credentials (STS session tokens).
 
-No node keeps a session (iam.session): the token has all of it, sealed, and each request looks up whom it stands
-for. So a session works on every node and over restarts, and ends at once with the key or the role behind it.
+Nodes store no sessions: the encrypted token holds the whole session (`iam.session`), and each request looks up its
+principal. A session therefore works on every node and across restarts, and ends as soon as its key or role is
+removed.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from node.identity.callers import Caller, Credential
 from node.identity.replica import Replica
 from node.runtime.ports import Clock, Rng
 
-SESSIONS_REMEMBERED = 1024  # opened tokens of temporary credentials; the others are opened again
+SESSIONS_REMEMBERED = 1024  # decrypted tokens that are cached
 
 
 class FindCredential(Protocol):
@@ -35,7 +36,7 @@ class FindCredential(Protocol):
 
 
 class Sessions:
-    """Seals with the first of `keys`, opens what any of them sealed."""
+    """Issues and verifies session tokens. Encrypts with the first of `keys` and decrypts with any of them."""
 
     def __init__(
         self,
@@ -52,11 +53,11 @@ class Sessions:
         self._rng = rng
         self._opened: dict[str, Session] = {}
 
-    # ---- giving ---------------------------------------------------------------------------------------
+    # ---- issuing --------------------------------------------------------------------------------------
     async def of_caller(
         self, caller: Caller, duration_s: int, *, mfa_s: float = 0.0, deadline: float
     ) -> tuple[Session, str]:
-        """The caller's own permissions for a while, with the token that says so."""
+        """Issues a session with the caller's own permissions, and returns it with its token."""
         parent = await self._find(caller.access_key, deadline=deadline)
         session = self._new(duration_s)
         return self._sealed(
@@ -81,7 +82,7 @@ class Sessions:
         mfa_s: float = 0.0,
         transitive: tuple[str, ...] = (),
     ) -> tuple[Session, str]:
-        """The permissions of a role, narrowed by a policy document and by policies of its account."""
+        """Issues a session for a role, optionally restricted by inline and managed session policies."""
         return self._sealed(
             msgspec.structs.replace(
                 self._new(duration_s),
@@ -109,10 +110,9 @@ class Sessions:
     def _sealed(self, session: Session) -> tuple[Session, str]:
         return session, seal_session(session, self._keys[0], self._rng.bytes(NONCE_BYTES))
 
-    # ---- taking ---------------------------------------------------------------------------------------
+    # ---- verifying ------------------------------------------------------------------------------------
     async def credential(self, access_key: str, token: str, *, deadline: float) -> Credential:
-        """What the token proves. AuthError ExpiredToken or InvalidToken; Unavailable when that cannot be
-        known now."""
+        """Returns the token's credential. Raises AuthError (ExpiredToken, InvalidToken) or Unavailable."""
         session = self._open(token)
         if session is None or not hmac.compare_digest(
             session.access_key_id.encode(), access_key.encode("utf-8", "replace")
@@ -124,7 +124,7 @@ class Sessions:
             return await self._of_parent(session, deadline)
         known = await self._replica.current(deadline=deadline)
         principal = _assumed(known.directory, session)
-        if principal is None:  # it may have been made on another node a moment ago
+        if principal is None:  # another node may have just created the role
             known = await self._replica.newest(deadline=deadline)
             principal = _assumed(known.directory, session)
         if principal is None:
@@ -161,7 +161,7 @@ def _invalid() -> AuthError:
 
 
 def _assumed(directory: Directory, session: Session) -> Principal | None:
-    """Who has taken on the role; None when there is no such role any more."""
+    """Returns the principal of a role session, or None if the role no longer exists."""
     identities = directory.identities.get(session.account)
     role = identities.role_index.get(session.role) if identities is not None else None
     if identities is None or role is None or role.created_s != session.role_created_s:

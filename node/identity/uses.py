@@ -1,8 +1,8 @@
-"""When each access key was last used: in memory first, and now and then in a document of the cluster.
+"""Tracks when each access key was last used, in memory and periodically in a system document.
 
-A request costs one look into a dict. A node adds to the document what is news: a key that has no use there, or one
-that is KEY_USE_GRAIN_S older. So a key in constant use costs a write in a quarter of an hour, whichever nodes it asks;
-and a power-off forgets a minute of one that is seldom used. Nothing secret is in it, and nobody is judged by it.
+A request costs one dict lookup. A node writes a use only if the document has none for the key, or one that is at
+least KEY_USE_RESOLUTION_S older. A busy key thus costs one write per 15 minutes across all nodes, and a power
+failure loses at most a minute of uses. The document holds no secrets and does not affect authorization.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _NAME = "config/iam/uses"
 
 
 class Use(msgspec.Struct, array_like=True, frozen=True):
-    """`at_s`: wall clock; the key may have been used for KEY_USE_GRAIN_S more."""
+    """The last use of an access key. `at_s` is Unix time and may be up to KEY_USE_RESOLUTION_S too early."""
 
     at_s: int
     service: str
@@ -32,52 +32,53 @@ _stored = msgspec.msgpack.Decoder(dict[str, Use])
 
 
 class KeyUses:
-    """Of the keys in the directory; `here` has those that this node saw, and no more of them than there are keys."""
+    """Records the last use of each access key in the directory, with at most one entry per key in memory."""
 
     def __init__(self, documents: Documents, clock: Clock) -> None:
         self._documents = documents
         self._clock = clock
         self._here: dict[str, Use] = {}
-        self._there: dict[str, Use] = {}  # the document, as this node saw it last
+        self._there: dict[str, Use] = {}  # the document as this node last read it
 
     def note(self, access_key: str, service: str, region: str) -> None:
-        """A request was signed with that key, rightly."""
+        """Records that a request was correctly signed with the key."""
         now_s = int(self._clock.now())
         last = self._here.get(access_key)
         if last is None or abs(now_s - last.at_s) >= KEY_USE_NOTED_S:
             self._here[access_key] = Use(now_s, service, region)
 
     async def known(self, *, deadline: float) -> Mapping[str, Use]:
-        """The last use of each key that was ever used. Unavailable when that cannot be known now."""
+        """Returns the last use of each key that was ever used. Raises Unavailable without a quorum."""
         await self._read(deadline)
         return self._there | self._news(1)
 
     def is_due(self) -> bool:
-        """Whether the document seems to lack something."""
+        """Returns whether this node has seen uses that are missing from its copy of the document."""
         return bool(self._news(KEY_USE_GRAIN_S))
 
     async def store(self, keys: Collection[str], *, deadline: float) -> None:
-        """Brings the news into the document. `keys`: all that exist; others are forgotten."""
+        """Writes new uses to the document, and drops the entries of keys that are not in `keys`."""
         self._here = {key: use for key, use in self._here.items() if key in keys}
         version = await self._read(deadline)
         if not self.is_due():
-            return  # another node has told the same
+            return  # another node has already stored them
         every = self._there | self._news(1)
         merged = {key: use for key, use in every.items() if key in keys}
-        with contextlib.suppress(DocumentConflict):  # another node was quicker: the next time
+        # Another node wrote first; retry on the next run.
+        with contextlib.suppress(DocumentConflict):
             await self._documents.write(
                 _NAME, msgspec.msgpack.encode(merged), expected=version, deadline=deadline
             )
             self._there = merged
 
     async def _read(self, deadline: float) -> int:
-        """-> the document's version, 0 for none."""
+        """Reads the document and returns its version, or 0 if it does not exist."""
         document = await self._documents.read(_NAME, deadline=deadline)
         self._there = {} if document is None else _stored.decode(document.data)
         return 0 if document is None else document.version
 
     def _news(self, older_s: int) -> dict[str, Use]:
-        """Uses of which the document has none, one that is so much older, or one of a clock that was ahead."""
+        """Returns the uses whose stored entry is missing, at least `older_s` older, or dated in the future."""
         ahead_s = self._clock.now() + KEY_USE_GRAIN_S
         return {
             key: use

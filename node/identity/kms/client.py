@@ -1,4 +1,4 @@
-"""Vault's HTTP API, as far as a node uses it, and the node's error for each of its refusals."""
+"""Client for the parts of Vault's HTTP API that a node uses. Maps Vault's errors to the node's."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from node.config import text_files
 from node.errors import CodedError, DataCorrupt, HoldfastError, Unavailable, VaultUnavailable
 from node.limits import KIB, TRANSIT_REDIRECTS, TRANSIT_REST_S
 from node.model.encryption import VAULT_PREFIX
-from node.runtime.http import Answer
+from node.runtime.http import HttpResponse
 from node.runtime.ports import Clock, Cpu
 
 TRANSIT_ANSWER_S = 3.0
@@ -35,11 +35,11 @@ class Observer(Protocol):
 
 
 class Denied(VaultUnavailable):
-    """Vault answered 403. It is retryable, because a new token may be written to the file at any moment."""
+    """Vault returned 403. This is retryable, because a new token may be written to the file at any time."""
 
 
 class TokenRejected(Denied):
-    """Vault says that the token itself is invalid. Older versions do not tell this apart from a policy's denial."""
+    """Vault reports that the token is invalid. Older Vault versions do not distinguish this from a policy denial."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +86,9 @@ class _Response:
         if self.status == 503 and "sealed" in self.reason:
             raise VaultUnavailable("Vault is sealed")
         if self.status != 200:
-            raise VaultUnavailable(f"Vault answered {self.status}: {self.reason or 'no reason'}")
+            raise VaultUnavailable(
+                f"Vault returned status {self.status}: {self.reason or 'no reason'}"
+            )
         try:
             return msgspec.convert(self.data, shape)
         except msgspec.ValidationError as error:
@@ -102,13 +104,13 @@ def version_of(ciphertext: str) -> int:
 
 
 class TransitClient:
-    """The engine at an address such as https://vault.example.com:8200/v1/transit."""
+    """Client for a transit engine at an address such as https://vault.example.com:8200/v1/transit."""
 
     def __init__(
         self,
         address: str,
         token_file: str,
-        request: Callable[..., Awaitable[Answer]],
+        request: Callable[..., Awaitable[HttpResponse]],
         cpu: Cpu,
         clock: Clock,
         observer: Observer,
@@ -210,8 +212,10 @@ class TransitClient:
 
     # ---- HTTP ------------------------------------------------------------------------------------------
     async def _send(self, method: str, url: str, body: dict[str, str] | None = None) -> _Response:
-        """After a timeout, requests fail at once for TRANSIT_REST_S, so that they do not pile up."""
-        silent = VaultUnavailable(f"Vault did not answer within {TRANSIT_ANSWER_S:g} s")
+        """Sends a request. After a timeout, requests fail immediately for TRANSIT_BACKOFF_S so that they do not
+        pile up.
+        """
+        silent = VaultUnavailable(f"Vault did not respond within {TRANSIT_ANSWER_S:g} s")
         async with self._slots:
             if self._clock.monotonic() < self._silent_until:
                 raise silent
@@ -224,10 +228,12 @@ class TransitClient:
         try:
             document = msgspec.json.decode(answer.body or b"{}", type=_Document)
         except msgspec.MsgspecError:
-            raise VaultUnavailable(f"Vault answered {answer.status} without JSON") from None
+            raise VaultUnavailable(
+                f"Vault returned status {answer.status} without a JSON body"
+            ) from None
         return _Response(answer.status, document.data, " ".join("; ".join(document.errors).split()))
 
-    async def _follow(self, method: str, url: str, body: dict[str, str] | None) -> Answer:
+    async def _follow(self, method: str, url: str, body: dict[str, str] | None) -> HttpResponse:
         """Follows the redirects with which a standby points to the active server."""
         headers = {"x-vault-token": await self.token(), "x-vault-request": "true"}
         data = b"" if body is None else msgspec.json.encode(body)

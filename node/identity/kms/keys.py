@@ -48,7 +48,7 @@ class _Confirmations:
 
 
 class VaultKeys:
-    """A node.buckets.encryption.KeyRing. Key ids that do not begin with VAULT_PREFIX are passed on to `others`."""
+    """Implements `KeyRing` with Vault. Key ids that do not begin with VAULT_PREFIX are passed to `others`."""
 
     def __init__(
         self,

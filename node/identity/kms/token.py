@@ -26,7 +26,7 @@ class Observer(Protocol):
 
 
 class TokenKeeper:
-    """`notice` is the warning for `holdfast status` and the console, or empty."""
+    """Checks and renews the Vault token. `notice` is the warning for `holdfast status` and the console, or empty."""
 
     def __init__(self, client: TransitClient, clock: Clock, observer: Observer, log: Log) -> None:
         self.notice = ""
