@@ -19,7 +19,7 @@ MAX_KEY_BYTES = 1024
 MAX_METADATA_BYTES = 2 * KIB  # user metadata, names and values, as S3 counts it
 MAX_LIST_KEYS = 1000
 MAX_DELETE_KEYS = 1000
-PARTS_MENDED_AT_ONCE = 4  # of an upload that is completed, brought to drives that lack them
+PART_REPAIR_CONCURRENCY = 4  # of an upload that is completed, brought to drives that lack them
 UPLOAD_SWEEP_S = 300.0  # what ended uploads left is looked for this often
 MAX_LIFECYCLE_RULES = 1000
 LIFECYCLE_INTERVAL_S = 300.0  # how often a node looks whether there is
@@ -52,9 +52,11 @@ MIGRATION_BEGIN_S = 300.0  # a start that made no bucket by then was cut short, 
 MAX_MIGRATION_REPORT_LINES = 1000  # versions that a report names
 MAX_XML_BYTES = 4 * MIB  # the longest names MAX_PARTS parts with an SHA512 each
 
-BUCKET_MEMORY_S = 10.0
-BUCKET_MEMORY_ENTRIES = 10_000
-BUCKET_NEWS_S = 4.0  # for every living node to hear of a change: a silent one is dead before
+BUCKET_CACHE_S = 10.0
+BUCKET_CACHE_ENTRIES = 10_000
+BUCKET_NOTIFY_TIMEOUT_S = (
+    4.0  # for every living node to hear of a change: a silent one is dead before
+)
 
 # ---- stripes -------------------------------------------------------------------------------------
 STRIPE_DATA_BYTES = 1 * MIB  # data bytes a stripe, objects below LARGE_OBJECT_BYTES
@@ -67,7 +69,7 @@ BUFFER_WAIT_S = 10.0  # for stripe buffers when the node's memory is in use
 CPU_WORK_S = 10.0  # one piece of work that a thread was given: a stripe to encode, a key to derive
 SMALL_BODY_BYTES = 64 * KIB  # digested and encoded on the loop, a thread would cost more
 STRIPES_IN_FLIGHT = 3  # stripe buffers an upload or download holds at the most
-STRIPES_TOGETHER = 4  # that a drive reads or writes with one verb, where memory is to spare,
+STRIPE_BATCH = 4  # that a drive reads or writes with one verb, where memory is to spare,
 
 # ---- memory --------------------------------------------------------------------------------------
 WORKER_BYTES = 48 * MIB  # of a further process that serves clients, before they ask for anything
@@ -99,8 +101,8 @@ FORMS_AT_ONCE, FORMS_WAITING = 16, 64  # each holds a piece of its file in memor
 MAX_TAGS = 10
 MAX_BUCKET_TAGS = 50
 MAX_BUCKETS_LISTED = 10_000
-DELETED_TOGETHER = 250  # keys whose deletes travel in the same messages
-SINGLES_AT_ONCE = 16  # keys of such a group that have to be written one by one
+GROUP_DELETE_KEYS = 250  # keys whose deletes travel in the same messages
+SINGLE_WRITE_CONCURRENCY = 16  # keys of such a group that have to be written one by one
 GROUP_LOCK_S = 2.0  # how long a group waits for its locks before it is halved
 
 # ---- peers ---------------------------------------------------------------------------------------
@@ -151,21 +153,23 @@ DRIVE_SUPERSEDED_KEPT = 32_768  # such versions
 DRIVE_STAGED_KEEP_S = 24 * 3600.0  # a finished one that no record came for
 # a shard file outlives its last record by so much, for readers under way
 DRIVE_UNLINK_AFTER_S = 60.0
-READINGS_TOLD_S = 20.0  # so often drives hear what long readings need, thrice in that time
+SHARD_KEEP_INTERVAL_S = 20.0  # so often drives hear what long readings need, thrice in that time
 DRIVE_HOUSEKEEPING_S = 60.0
-WATERMARK_TURN_S = 0.5  # how often nodes tell each other how far their drives have come
-WATERMARK_LOOK_S = 0.1  # likewise, while drives wait for that after a start
-WATERMARK_PATIENCE_S = 10.0  # a living node that has nothing to say is not waited for any longer
+WATERMARK_INTERVAL_S = 0.5  # how often nodes tell each other how far their drives have come
+WATERMARK_STARTUP_INTERVAL_S = 0.1  # likewise, while drives wait for that after a start
+WATERMARK_PEER_TIMEOUT_S = (
+    10.0  # a living node that has nothing to say is not waited for any longer
+)
 DRIVE_START_S = 10.0  # a process may take so long to answer for the first time
 DRIVE_RESPAWN_MIN_S = 0.2
 DRIVE_RESPAWN_MAX_S = 10.0
 
 # ---- the adaptive bound ----------------------------------------------------------------------------
 # Ceilings, where node.quorum.latencies finds shorter ones from what the others take.
-STRAGGLER_BOUND_S = 0.25  # how long an acknowledgement waits for margin beyond the quorum
+STRAGGLER_TIMEOUT_S = 0.25  # how long an acknowledgement waits for margin beyond the quorum
 SHARD_WRITER_LAG_S = 1.0  # a shard writer that stays so far behind the others is dropped
 SHARD_READER_LAG_S = 0.5  # a shard stream that stays so long without a frame is replaced
-SHARD_READER_PATIENCE_S = 4.0  # what it may take where no other is left
+MAX_SHARD_READER_LAG_S = 4.0  # what it may take where no other is left
 HEDGE_FLOOR_S = 0.02
 HEDGE_CEILING_S = 0.25
 SLOW_FACTOR = 3.0  # a node is slow that takes so many times what the others take
@@ -173,30 +177,32 @@ SLOW_KEEP_S = 10.0  # others are preferred to it for so long, then it is tried a
 
 # ---- repair --------------------------------------------------------------------------------------
 REPAIR_INTERVAL_S = 2.0
-REPAIR_AT_ONCE = 8
-HEAL_TOGETHER = 16  # keys that are repaired with one message to each node and step
+REPAIR_CONCURRENCY = 8
+REPAIR_GROUP_KEYS = 16  # keys that are repaired with one message to each node and step
 REPAIR_BATCH = 8192  # entries of one round: those with the smallest margin
-REPAIR_TURN_S = 45.0
+REPAIR_RUN_S = 45.0
 REPAIR_DEADLINE_S = 60.0
 RESOLVE_AFTER_S = 5.0  # an in-doubt write is its coordinator's business for so long
 RESOLVE_INTERVAL_S = 4.0
 COLLECT_AFTER_S = 300.0  # a tombstone is younger than this: nobody looks at it
 # one so old is anybody's, whosever turn it was: some drives have let it go, say
 COLLECT_STRAY_S = 3600.0
-COLLECT_SETTLE_S = 60.0  # from when all drives were seen to have it until it goes
+COLLECT_GRACE_S = 60.0  # from when all drives were seen to have it until it goes
 COLLECT_INTERVAL_S = 30.0
-CENSUS_PAGE = 500
-FILL_LACKING = 10_000  # keys that a replaced drive still lacks after a walk, tried again one by one
+REDUNDANCY_SCAN_PAGE = 500
+MAX_REBUILD_RETRY_KEYS = (
+    10_000  # keys that a replaced drive still lacks after a walk, tried again one by one
+)
 # a drive that has forgotten waits so long for the others before its operator is told
-RENEWAL_PATIENCE_S = 30.0
+ROLLBACK_WARN_AFTER_S = 30.0
 
 # ---- moving to new homes ---------------------------------------------------------------------------
 MOVE_GRACE_S = 60.0  # a former copy outlives its move by so much: longer than any listing takes
 MAX_PENDING_MOVE_DELETES = 50_000  # former copies that wait for that
 
 # while clients are served, background work rests so much longer than it worked, at least
-PACE_REST_FACTOR = 3.0
-PACE_REST_MAX_S = 1.0
+THROTTLE_DELAY_FACTOR = 3.0
+MAX_THROTTLE_DELAY_S = 1.0
 
 # ---- scrub -----------------------------------------------------------------------------------------
 SCRUB_EVERY_S = 14 * 86400.0  # from the end of a pass over a drive to the next one
@@ -223,9 +229,9 @@ AUDIT_BATCH_BYTES = 1 * MIB  # that are sent together
 
 # ---- commits -------------------------------------------------------------------------------------
 COMMIT_ATTEMPTS = 5  # new epochs for one request, each only after the one before was proved dead
-EPOCHS_KEPT = 8192  # keys that were written last, whose highest epochs a node remembers
-FINISH_PATIENCE_S = 2.0  # how long late votes are waited for before "decided" names who missed it
-UNLOCK_PATIENCE_S = 0.05  # how long the unlock waits for late votes to travel with "decided"
+EPOCH_CACHE_KEYS = 8192  # keys that were written last, whose highest epochs a node remembers
+FINISH_TIMEOUT_S = 2.0  # how long late votes are waited for before "decided" names who missed it
+UNLOCK_DELAY_S = 0.05  # how long the unlock waits for late votes to travel with "decided"
 LOCK_ATTEMPT_S = 1.0
 LOCK_LATE_S = 0.25  # once one lock server refused: what the others get to say more
 
@@ -275,7 +281,7 @@ MAX_ADMIN_ANSWER_BYTES = 64 * MIB  # what a command reads of one answer
 MAX_CONFIG_BYTES = 1 * MIB  # the configuration file, and each file that a _FILE name points to
 MIN_MEMORY_BYTES = 256 * MIB
 MIN_PASSWORD_CHARACTERS = 8
-FORMING_ASK_S = 3.0  # one question to one drive of one node
+BOOTSTRAP_TIMEOUT_S = 3.0  # one question to one drive of one node
 POOLS_STEP_S = 0.5  # how often a node looks whether a change of pools can go on
 CERTIFICATE_LOOK_S = 30.0  # how often a node looks whether its certificate was renewed
 FILE_READ_TIMEOUT_S = 5.0  # for small files that are read while the node serves
@@ -288,7 +294,7 @@ STOP_S = 9.5  # after SIGTERM the process ends, whatever hangs: what is left is 
 NODE_LOOK_S = 0.5  # how often `holdfast node restart` asks how far a node is,
 NODE_RETURN_S = 600.0  # and how long it waits for each of its steps
 REPAIR_SEEN_S = 5.0  # after so long a node has heard what all drives have to repair
-FORMING_REPORT_S = 5.0  # how often a waiting node says what it waits for
+BOOTSTRAP_REPORT_S = 5.0  # how often a waiting node says what it waits for
 
 # ---- observation -----------------------------------------------------------------------------------
 METRIC_CHILDREN = 2048  # time series of one family; labels beyond it are gathered as "other"

@@ -25,8 +25,8 @@ from node.app.machine import Machine, WebServer, of_this_system
 from node.app.workers.overheard import Overheard
 from node.app.workers.supervisor import NOBODY, Crew
 from node.app.workers.workplace import Workplace
+from node.cluster.bootstrap import Bootstrap
 from node.cluster.drive_access import ClusterDriveAccess, Handshake
-from node.cluster.forming import Bootstrap
 from node.cluster.membership import Membership, Status
 from node.cluster.pools import CAPACITY, FREE, LEVEL, LISTED, REVISION
 from node.cluster.topology import build_topology
@@ -59,7 +59,7 @@ from node.observe.log import get_logger, request_id
 from node.observe.metrics import Metrics
 from node.observe.recent import Ring, TracedRequest
 from node.peer_api.inbound import Inbound, PeerContext
-from node.quorum.epochs import EpochCache
+from node.quorum.epoch_cache import EpochCache
 from node.rpc.auth import ClusterKeys, IncarnationTable
 from node.rpc.client import LinkFailure, Peers
 from node.rpc.link import Identity as LinkIdentity
@@ -540,7 +540,7 @@ class Node:
                 raise result
 
     def _is_ahead(self, peer: str) -> bool:
-        heard = self.forming.heard_revision
+        heard = self.forming.known_revision
         return self.membership.said(peer, REVISION) > heard
 
     def on_member(self, peer: str, old: Status, new: Status) -> None:

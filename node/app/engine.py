@@ -24,18 +24,18 @@ from node.buckets.documents import Documents
 from node.buckets.encryption import Encrypter, KeyRing
 from node.buckets.listing import Lister
 from node.buckets.outbox import Outbox
-from node.buckets.pace import ClientLoad, Throttle
-from node.buckets.pause import PauseSwitch
 from node.buckets.quota import Quotas
 from node.buckets.registry import BucketRegistry
+from node.buckets.repair_pause import PauseSwitch
+from node.buckets.replication_scans import ReplicationScans
+from node.buckets.throttle import ClientLoad, Throttle
 from node.buckets.usage import Recounter, UsageReader
 from node.buckets.version_listing import VersionLister
-from node.buckets.walks import ReplicationScans
 from node.cluster.drive_access import ClusterDriveAccess
 from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
 from node.cluster.pools import PoolManager
+from node.cluster.rollback_check import RollbackCheck
 from node.cluster.topology import Topology
-from node.cluster.vouching import RollbackCheck
 from node.drives.boot import DriveProbe
 from node.errors import ClientError, TargetFailed
 from node.identity.copies import DriveCopies
@@ -53,7 +53,7 @@ from node.limits import (
     LOCK_LATE_S,
     LOCK_LEASE_S,
     LOCK_REFRESH_S,
-    WATERMARK_LOOK_S,
+    WATERMARK_STARTUP_INTERVAL_S,
 )
 from node.migration.service import MigrationService
 from node.object_jobs.cold_storage import ColdStorage
@@ -84,12 +84,12 @@ from node.peer_api.inbound import PeerContext
 from node.peer_api.storage import StorageHandlers
 from node.protocol.epoch import Attempts
 from node.quorum.coordinator import Coordinator
-from node.quorum.epochs import EpochCache
+from node.quorum.epoch_cache import EpochCache
 from node.quorum.fan_out import FanOut
 from node.quorum.group_commit import GroupCommitter
 from node.quorum.key_locks import KeyLocks
+from node.quorum.local_member import LocalMember
 from node.quorum.lookup import Lookup
-from node.quorum.member import LocalMember
 from node.quorum.sets import (
     CLIENTS,
     DRIVES_AVOIDED,
@@ -102,25 +102,25 @@ from node.quorum.sets import (
 )
 from node.remote_s3.client import Endpoints
 from node.remote_s3.target_file import TargetFile
-from node.repair.census import RedundancyScanner
-from node.repair.collect import TombstoneCollector
-from node.repair.heal import KeyRepairer
+from node.repair.completion_check import CompletionCheck
+from node.repair.key_repair import KeyRepairer
 from node.repair.parts import PartRepairer
-from node.repair.proof import CompletionCheck
 from node.repair.queue import RepairQueue
 from node.repair.rebuild import DriveRebuilder
+from node.repair.redundancy_scan import RedundancyScanner
 from node.repair.relocate import Relocator
 from node.repair.renewal import RollbackRecovery
 from node.repair.resolve import Resolver
 from node.repair.scrub import Scrubber
+from node.repair.tombstone_collector import TombstoneCollector
 from node.rpc.methods import Method
 from node.runtime.arena import Arena
 from node.runtime.ports import Rng
 from node.s3.authorization.acl import canned_of
 from node.s3.authorization.principals import Conversion
 from node.s3.authorization.replication_role import ReplicationRole
+from node.shards.body_writer import BodyWriter
 from node.shards.streams import ShardSources
-from node.shards.writer import BodyWriter
 from node.status import parts
 from node.status.facts import Facts
 
@@ -172,7 +172,7 @@ class Engine:
         self.cluster = Cluster(topology, member, node.peers, node.membership, clock)
         self.cluster.workers_go_by = node.workers_go_by
         self.cluster.own_drives = gate.online
-        self.cluster.own_filling = gate.filling
+        self.cluster.own_rebuilding = gate.filling
         self.cluster.own_avoided = self._avoided
         self.cluster.avoided_for_reads = partial(node.metrics.peers_from, Step.AVOIDED_FOR_READS)
         self.cluster.avoided_for_writes = partial(node.metrics.peers_from, Step.AVOIDED_FOR_WRITES)
@@ -210,27 +210,27 @@ class Engine:
         )
         sources = ShardSources(self.cluster, gate, arena)
         self.under_way = sources.under_way
-        self.healer = KeyRepairer(self.cluster, self.lookup, sources, gate, arena)
-        self.lookup.rebuilder = self.healer
+        self.repairer = KeyRepairer(self.cluster, self.lookup, sources, gate, arena)
+        self.lookup.rebuilder = self.repairer
         self.lookup.hedged = node.metrics.hedge
-        self.intake = intake = BodyWriter(self.cluster, gate, arena, node.cpu, node.rng)
+        self.body_writer = body_writer = BodyWriter(self.cluster, gate, arena, node.cpu, node.rng)
         lister = Lister(self.cluster, self.lookup)
         self.documents = Documents(self.cluster, self.lookup, self.writer, node.rng)
         self.buckets = buckets = BucketRegistry(
             self.cluster, self.documents, node.settings.region, node.guard, node.metrics
         )
-        buckets.tell_here = node.tell_of_bucket
-        mender = PartRepairer(self.cluster, self.lookup, self.healer)
+        buckets.notify_workers = node.tell_of_bucket
+        mender = PartRepairer(self.cluster, self.lookup, self.repairer)
         encrypter = Encrypter(self._key_ring(node), node.rng)
         same_data = SameData(self.lookup, mender)
-        relocator = Relocator(self.cluster, self.lookup, self.writer, intake, sources, buckets)
+        relocator = Relocator(self.cluster, self.lookup, self.writer, body_writer, sources, buckets)
         together = GroupCommitter(self.cluster, self.lookup, self.writer)
         uploads = UploadRecords(self.cluster, self.lookup, self.writer, lister, together)
         multipart = Multipart(
             self.cluster,
             self.lookup,
             self.writer,
-            intake,
+            body_writer,
             uploads,
             node.rng,
             mender,
@@ -253,7 +253,7 @@ class Engine:
             cluster=self.cluster,
             lookup=self.lookup,
             writer=self.writer,
-            intake=intake,
+            body_writer=body_writer,
             lister=lister,
             buckets=buckets,
             multipart=multipart,
@@ -294,7 +294,7 @@ class Engine:
         self.upload_sweep = UploadSweep(self.cluster, self.lookup, lister, buckets, uploads)
         self.clients = ClientLoad(node.activity, self._clients_elsewhere)
         self.pace = Throttle(clock, self.clients.count)
-        node.guard.requests.took = self.pace.felt.request_took
+        node.guard.requests.took = self.pace.client_impact.request_took
         self.cold = ColdStorage(
             self.cluster,
             self.objects,
@@ -381,7 +381,7 @@ class Engine:
         self.repairs = RepairQueue(
             self.cluster,
             gate,
-            self.healer,
+            self.repairer,
             self.writer,
             buckets,
             node.metrics,
@@ -390,7 +390,7 @@ class Engine:
             self.pace,
         )
         self.rebuilder = DriveRebuilder(
-            self.cluster, gate, self.healer, get_logger("holdfast.fill"), self.pause, self.pace
+            self.cluster, gate, self.repairer, get_logger("holdfast.fill"), self.pause, self.pace
         )
         self.renewer = RollbackRecovery(
             self.cluster,
@@ -422,9 +422,9 @@ class Engine:
             lambda revision: node.forming.end_of_move(revision),
             lambda: node.forming.is_stored,
         )
-        self.resolver = Resolver(self.cluster, gate, self.healer, node.metrics)
+        self.resolver = Resolver(self.cluster, gate, self.repairer, node.metrics)
         self.collector = TombstoneCollector(
-            self.cluster, gate, self.healer, node.metrics, lambda: self.repairs.status.queue > 0
+            self.cluster, gate, self.repairer, node.metrics, lambda: self.repairs.status.queue > 0
         )
         self.scrubber = Scrubber(
             self.cluster, gate, self.pace, node.metrics, get_logger("holdfast.scrub")
@@ -511,7 +511,9 @@ class Engine:
             await self.vouching.run_once()
 
         due = self.vouching.is_due
-        self.runner.start(Job(name="vouch", pause_s=WATERMARK_LOOK_S, work=vouch, is_due=due))
+        self.runner.start(
+            Job(name="vouch", pause_s=WATERMARK_STARTUP_INTERVAL_S, work=vouch, is_due=due)
+        )
         self.locks.start()
 
     def _known_keks(self) -> tuple[bytes, ...]:
@@ -564,7 +566,7 @@ class Engine:
         fan_out: FanOut[str, Any] = FanOut()
         for peer in membership.alive():
             nothing = SetMember(peer, (), ())
-            fan_out.add(peer, self.cluster.verbs_at(nothing, (), deadline=deadline))
+            fan_out.add(peer, self.cluster.run_ops(nothing, (), deadline=deadline))
         await fan_out.all_but(membership.is_quiet)
 
     def adopt(self, topology: Topology, drives: tuple[DriveProbe, ...]) -> None:
@@ -650,7 +652,7 @@ class Engine:
     def gauge(self) -> None:
         metrics = self._node.metrics
         self._node.membership.publish(DRIVES_REBUILDING, self._node.gate.filling())
-        self._node.membership.publish(VIEW, self.cluster.view_told)
+        self._node.membership.publish(VIEW, self.cluster.node_view_number)
         self._node.membership.publish(CLIENTS, self.clients.tick())
         for name, revision in self.mover.publish().items():
             self._node.membership.publish(name, revision)

@@ -8,16 +8,16 @@ from node.app.engine import Engine, Host
 from node.app.runner import Job
 from node.drives.gate import DriveState
 from node.limits import (
+    BOOTSTRAP_REPORT_S,
     COLLECT_INTERVAL_S,
     EVENTS_INTERVAL_S,
-    FORMING_REPORT_S,
     GAUGES_PAUSE_S,
     KEY_USE_PAUSE_S,
     PEER_FACTS_S,
     POOLS_STEP_S,
-    READINGS_TOLD_S,
     REPAIR_INTERVAL_S,
     RESOLVE_INTERVAL_S,
+    SHARD_KEEP_INTERVAL_S,
     UPLOAD_SWEEP_S,
 )
 from node.s3.authorization.principals import Conversion
@@ -94,7 +94,7 @@ def jobs(node: Host, engine: Engine, conversion: Conversion) -> tuple[Job, ...]:
         # the cluster itself
         job("gauges", GAUGES_PAUSE_S, gauges),
         Job("peer_facts", PEER_FACTS_S, node.facts.poll, node.facts.is_due),
-        job("drive_review", FORMING_REPORT_S, node.forming.review),
+        job("drive_review", BOOTSTRAP_REPORT_S, node.forming.review),
         job("pools", POOLS_STEP_S, engine.pools.run_once, engine.pools.is_due),
         job("smart", SMART_INTERVAL_S, smart),
         *([job("vault_token", VAULT_TOKEN_READ_S, token.run_once)] if token else []),
@@ -139,7 +139,7 @@ def jobs(node: Host, engine: Engine, conversion: Conversion) -> tuple[Job, ...]:
 def jobs_of_clients(engine: Engine) -> tuple[Job, ...]:
     """What follows from the requests that this very process has served."""
     return (
-        Job("readings", READINGS_TOLD_S, engine.under_way.tell, engine.under_way.is_due),
+        Job("readings", SHARD_KEEP_INTERVAL_S, engine.under_way.tell, engine.under_way.is_due),
         job("access_log", ACCESS_LOG_LOOK_S, engine.objects.access_log.deliver),
         Job(
             "key_uses",

@@ -18,7 +18,7 @@ import msgspec
 
 from node.buckets.usage import UsageReader
 from node.errors import CodedError, QuorumLost
-from node.limits import BUCKET_MEMORY_ENTRIES
+from node.limits import BUCKET_CACHE_ENTRIES
 from node.model.buckets import NO_QUOTA, BucketInfo, BucketUsage, Quota
 from node.runtime.ports import Clock
 
@@ -57,7 +57,7 @@ class Quotas:
         self._usages = usages
         self._clock = clock
         self._known: dict[str, _CachedUsage] = {}
-        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def admit(
         self, info: BucketInfo, size_bytes: int, *, objects: int = 1, deadline: float
@@ -76,7 +76,7 @@ class Quotas:
 
     async def _usage_since(self, bucket: str, began: float, deadline: float) -> _CachedUsage:
         """As the drives told it after `began`; many that ask at once share an answer."""
-        async with self._turns.setdefault(bucket, asyncio.Lock()):
+        async with self._locks.setdefault(bucket, asyncio.Lock()):
             known = self._known.get(bucket)
             if known is None or known.asked_at <= began:
                 await self._clock.sleep(QUOTA_SETTLE_S)
@@ -98,7 +98,7 @@ class Quotas:
             usage = (await self._usages.of([bucket], deadline=deadline))[bucket]
         except QuorumLost:
             usage = None
-        if len(self._known) >= BUCKET_MEMORY_ENTRIES:
+        if len(self._known) >= BUCKET_CACHE_ENTRIES:
             self._known.pop(next(iter(self._known)))
         until = self._clock.monotonic() + QUOTA_CACHE_S
         known = self._known[bucket] = _CachedUsage(until, asked_at, usage)

@@ -3,7 +3,7 @@
 A bucket that is deleted fences its generation at the drives first, so no write is acknowledged into a
 bucket that is gone; a bucket made anew has a higher one. What this node remembers of buckets may be
 old: a write under an old generation is refused by the drives, and the reader of a deleted bucket finds
-no keys; so a memory of BUCKET_MEMORY_S is harmless, and absence is never remembered.
+no keys; so a memory of BUCKET_CACHE_S is harmless, and absence is never remembered.
 Who changes or deletes a bucket is answered when every living node has heard of it, so none goes by what it
 remembers after that. One that keeps silent is waited for until it is dead, and who hears again from a dead one reads
 its buckets anew. Only where two nodes cannot hear each other, and clients reach both, may the other one go by its
@@ -34,7 +34,7 @@ from node.errors import (
 )
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
-from node.limits import BUCKET_MEMORY_ENTRIES, BUCKET_MEMORY_S, BUCKET_NEWS_S
+from node.limits import BUCKET_CACHE_ENTRIES, BUCKET_CACHE_S, BUCKET_NOTIFY_TIMEOUT_S
 from node.model.buckets import BucketInfo
 from node.model.conditions import Condition
 from node.model.names import check_labels
@@ -93,9 +93,9 @@ class BucketRegistry:
         self._known: dict[str, tuple[float, BucketInfo]] = {}
         self._reading: dict[str, asyncio.Future[BucketInfo]] = {}
         self._outdated: dict[str, int] = {}  # buckets that were changed while they were being read
-        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         # Tells the other processes of this node, by a deadline; None: there are none.
-        self.tell_here: Callable[[bytes, float], Awaitable[object]] | None = None
+        self.notify_workers: Callable[[bytes, float], Awaitable[object]] | None = None
         cluster.membership.on_change(self._on_member)
 
     async def get(
@@ -151,24 +151,24 @@ class BucketRegistry:
         known = self._known.get(info.name)
         if known is not None and known[1].generation > info.generation:
             return known[1]  # a read that began before a change may end after it
-        if len(self._known) >= BUCKET_MEMORY_ENTRIES:
+        if len(self._known) >= BUCKET_CACHE_ENTRIES:
             self._known.pop(next(iter(self._known)))
         is_old = info.generation < self._outdated.pop(info.name, 0)
         self._known[info.name] = (
-            _OLD if is_old else self._clock.monotonic() + BUCKET_MEMORY_S,
+            _OLD if is_old else self._clock.monotonic() + BUCKET_CACHE_S,
             info,
         )
         return info
 
-    async def _tell(self, name: str, generation: int, deadline: float) -> None:
+    async def _notify_peers(self, name: str, generation: int, deadline: float) -> None:
         """Returns when no living node goes by what it remembers of an older generation.
 
         Who keeps silent is not waited for: it is dark, or hears of it before what it is asked next.
         """
         notice = msgspec.msgpack.encode((name, generation))
-        until = min(deadline, self._clock.monotonic() + BUCKET_NEWS_S)
-        if self.tell_here is not None:
-            await self.tell_here(notice, until)
+        until = min(deadline, self._clock.monotonic() + BUCKET_NOTIFY_TIMEOUT_S)
+        if self.notify_workers is not None:
+            await self.notify_workers(notice, until)
         alive = self._cluster.membership.alive
         left = set(alive())
         while left and self._clock.monotonic() < until:
@@ -176,8 +176,8 @@ class BucketRegistry:
             for peer in left:
                 call = self._cluster.peers.call(peer, Method.BUCKET, notice, deadline=until)
                 told.add(peer, call)
-            await told.all_but(self._cluster.is_silent)
-            left = {peer for peer in told.errors if not self._cluster.is_silent(peer)}
+            await told.all_but(self._cluster.is_unresponsive)
+            left = {peer for peer in told.errors if not self._cluster.is_unresponsive(peer)}
             left &= set(alive())
             if left:
                 await self._clock.sleep(BUCKET_NOTIFY_RETRY_S)
@@ -241,7 +241,7 @@ class BucketRegistry:
         `no_delay`: the older generation is closed at the drives, so that no node goes on by what it remembers.
         Changes of one bucket through this node take turns, so that only other nodes can come between.
         """
-        turn = self._turns.setdefault(name, asyncio.Lock())
+        turn = self._locks.setdefault(name, asyncio.Lock())
         try:
             async with asyncio.timeout(deadline - self._clock.monotonic()):
                 await turn.acquire()
@@ -280,7 +280,7 @@ class BucketRegistry:
             except DocumentConflict:
                 continue
             info = self._remember(_info(written))
-            await self._tell(name, info.generation, deadline)
+            await self._notify_peers(name, info.generation, deadline)
             if at_once:
                 await self._fence(name, document.version, deadline)
             return info
@@ -320,7 +320,7 @@ class BucketRegistry:
                 "A conflicting operation is in progress against this bucket. Try again.",
             ) from error
         self.forget(name)
-        await self._tell(name, document.version + 1, deadline)
+        await self._notify_peers(name, document.version + 1, deadline)
         return document.version
 
     async def reopen(self, name: str, generation: int, *, deadline: float) -> BucketInfo:
@@ -362,7 +362,7 @@ class BucketRegistry:
             done = fenced[view.index] = set()
             for member in self._cluster.reachable(view):
                 items = tuple((drive, op) for drive in member.drives)
-                fan_out.add(member.node, self._cluster.verbs_at(member, items, deadline=deadline))
+                fan_out.add(member.node, self._cluster.run_ops(member, items, deadline=deadline))
             await fan_out.until(lambda: False, deadline - self._clock.monotonic())
             for node, answer in fan_out.results.items():
                 for slot, data in zip(view.by_node[node].slots, replies(answer), strict=False):

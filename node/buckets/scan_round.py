@@ -128,7 +128,7 @@ class ScanRound:
     ) -> asyncio.Future[tuple[bytes, ...] | bytes]:
         op = drive_ops.encode(self._scan)
         items = tuple((self._view.drive_of[slot], op) for slot in slots)
-        return self._cluster.verbs_at(member, items, deadline=self._deadline)
+        return self._cluster.run_ops(member, items, deadline=self._deadline)
 
     def _late_s(self, nodes: Iterable[str]) -> float:
         """To ask others costs them a page each, which is far more than the record of a key."""

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
-from node.buckets.pace import Throttle
+from node.buckets.throttle import Throttle
 from node.drives.gate import DriveGate, DriveState, LocalDrive
 from node.errors import HoldfastError, QuorumLost
 from node.limits import RECOUNT_EVERY_S

@@ -57,7 +57,7 @@ class FailureDetector:
         "_mean_s",
         "_rules",
         "_talking_since",
-        "_unheard_s",
+        "_unseen_s",
         "lag_s",
         "life_at",
         "status",
@@ -71,7 +71,7 @@ class FailureDetector:
         self._last_beat_at: float | None = None
         self._mean_s = rules.interval_s
         self._deviation_s = 0.0
-        self._unheard_s = 0.0  # for how long the peer has not heard us, as it says
+        self._unseen_s = 0.0  # for how long the peer has not heard us, as it says
         self._talking_since = now
 
     def beat(self, now: float, lag_s: float, unheard_s: float | None) -> Status:
@@ -83,8 +83,8 @@ class FailureDetector:
         self._last_beat_at = now
         self.life_at = now
         self.lag_s = lag_s
-        self._unheard_s = 0.0 if unheard_s is None else unheard_s
-        self.status = self._judge(now)
+        self._unseen_s = 0.0 if unheard_s is None else unheard_s
+        self.status = self._evaluate(now)
         return self.status
 
     def forgive(self, seconds: float, now: float) -> None:
@@ -98,7 +98,7 @@ class FailureDetector:
     def verdict(self, now: float) -> Status:
         """The status now; call it often (every 100 ms)."""
         if self.status in (Status.UP, Status.SUSPECT):
-            self.status = self._judge(now)
+            self.status = self._evaluate(now)
         return self.status
 
     def suspicion(self, now: float) -> float:
@@ -110,13 +110,13 @@ class FailureDetector:
         silence = (now - self.life_at) / self._dead_after_s()
         return min(1.0, max(silence, self.lag_s / self._rules.max_lag_s))
 
-    def _judge(self, now: float) -> Status:
+    def _evaluate(self, now: float) -> Status:
         rules = self._rules
         silence_s = now - self.life_at
-        if max(silence_s, self.lag_s, self._unheard_s) < rules.suspect_s:
+        if max(silence_s, self.lag_s, self._unseen_s) < rules.suspect_s:
             return Status.UP  # as nearly always: no bound below is shorter
         dead_s = self._dead_after_s()
-        deaf_s = self._unheard_s if now - self._talking_since > rules.dead_cap_s else 0.0
+        deaf_s = self._unseen_s if now - self._talking_since > rules.dead_cap_s else 0.0
         if silence_s >= dead_s or self.lag_s >= rules.max_lag_s or deaf_s > dead_s:
             return Status.DEAD
         suspect_s = self._suspect_after_s()
@@ -124,11 +124,11 @@ class FailureDetector:
             return Status.SUSPECT
         return Status.UP
 
-    def _patience_s(self) -> float:
+    def _expected_gap_s(self) -> float:
         return self._mean_s + _DEVIATIONS * self._deviation_s
 
     def _suspect_after_s(self) -> float:
-        return min(self._rules.suspect_cap_s, max(self._rules.suspect_s, self._patience_s()))
+        return min(self._rules.suspect_cap_s, max(self._rules.suspect_s, self._expected_gap_s()))
 
     def _dead_after_s(self) -> float:
-        return min(self._rules.dead_cap_s, max(self._rules.dead_s, 1.0 + self._patience_s()))
+        return min(self._rules.dead_cap_s, max(self._rules.dead_s, 1.0 + self._expected_gap_s()))

@@ -12,9 +12,9 @@ from typing import Protocol
 
 import msgspec
 
-from node.cluster.forming import Bootstrap
+from node.cluster.bootstrap import Bootstrap
+from node.cluster.rollback_check import RollbackCheck, WatermarkExchange
 from node.cluster.topology import Fingerprint, compare, fingerprint
-from node.cluster.vouching import RollbackCheck, WatermarkExchange
 from node.drives.format import Format, FormatError, decode_format, encode_format
 from node.errors import ClientError, DriveFailed, TargetFailed
 from node.protocol import drive_ops
@@ -66,7 +66,7 @@ _hello = msgspec.msgpack.Decoder(Hello)
 
 
 class ClusterDriveAccess:
-    """node.cluster.formats.DriveAccess over the gate and the peers."""
+    """node.cluster.format_files.DriveAccess over the gate and the peers."""
 
     def __init__(self, me: str, gate: FormatGate, peers: PeerCaller) -> None:
         self._me = me

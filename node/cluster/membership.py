@@ -82,8 +82,8 @@ class _Peer:
         "answered_at",
         "changed_at",
         "detector",
-        "heard_at",
         "incarnation",
+        "last_seen_at",
         "name",
         "rtt_s",
         "sequence",
@@ -95,7 +95,7 @@ class _Peer:
         self.name = name
         self.detector = detector
         self.changed_at = now
-        self.heard_at: float | None = None  # read by the pulse's thread
+        self.last_seen_at: float | None = None  # read by the pulse's thread
         self.answered_at = -math.inf  # its heartbeat, by one of ours; read by the pulse's thread
         self.incarnation = 0
         self.sequence = 0
@@ -153,7 +153,9 @@ class Membership:
     # ---- life ---------------------------------------------------------------------------------------
     def start(self) -> None:
         self._tick_at = self._clock.monotonic()
-        self._pulse.start(tuple(self._peers), self._rules.interval_s, self.due_beat, self.answered)
+        self._pulse.start(
+            tuple(self._peers), self._rules.interval_s, self.due_heartbeat, self.answered
+        )
         self._plan()
 
     def stop(self) -> None:
@@ -237,7 +239,7 @@ class Membership:
         known = self._peers.get(peer)
         return known is None or known.detector.status in (Status.SUSPECT, Status.DEAD)
 
-    def is_stranger(self, node: str) -> bool:
+    def is_unlisted_online(self, node: str) -> bool:
         """Whether a node that is not listed here lives, and takes itself for one of the cluster."""
         at = self._strangers.get(node)
         return at is not None and self._clock.monotonic() - at < STRANGER_S
@@ -287,25 +289,25 @@ class Membership:
         return others_open + 1 <= spare
 
     # ---- heartbeats ------------------------------------------------------------------------------------------
-    def due_beat(self, peer: str) -> bytes:
+    def due_heartbeat(self, peer: str) -> bytes:
         """What the pulse's thread has to say to this peer now; b"" when it was said in an answer."""
         silent_s = self._clock.monotonic() - self._peers[peer].answered_at
         if peer < self._me.node and silent_s < ANSWERED_INTERVALS * self._rules.interval_s:
             return b""
-        return self.make_beat(peer)
+        return self.make_heartbeat(peer)
 
-    def make_beat(self, peer: str) -> bytes:
+    def make_heartbeat(self, peer: str) -> bytes:
         """A sealed heartbeat for this peer. Called from the pulse's thread as well."""
         known = self._peers[peer]
         now = self._clock.monotonic()
-        heard_at = known.heard_at
+        last_seen_at = known.last_seen_at
         beat = pb.Beat(
             node=self._me.node,
             target=peer,
             incarnation=self._me.incarnation,
             sequence=next(known.sequences),
             lag_ms=int(1000 * max(0.0, now - self._tick_at - TICK_S)),
-            heard_ms=-1 if heard_at is None else int(1000 * max(0.0, now - heard_at)),
+            heard_ms=-1 if last_seen_at is None else int(1000 * max(0.0, now - last_seen_at)),
             versions=self._versions,
         )
         body = beat.SerializeToString()
@@ -318,7 +320,7 @@ class Membership:
         beat = self._open(data, None)
         self._note(beat)
         self._peers[beat.node].answered_at = self._clock.monotonic()
-        return self.make_beat(beat.node)
+        return self.make_heartbeat(beat.node)
 
     def answered(self, peer: str, data: bytes, rtt_s: float) -> None:
         """A peer answered our heartbeat."""
@@ -335,7 +337,7 @@ class Membership:
         """A batch or a piece of a transfer came from the peer."""
         known = self._peers.get(peer)
         if known is not None:
-            known.heard_at = known.detector.life_at = self._clock.monotonic()
+            known.last_seen_at = known.detector.life_at = self._clock.monotonic()
 
     def _open(self, data: bytes, sender: str | None) -> pb.Beat:
         sealed = pb.Sealed()
@@ -369,11 +371,11 @@ class Membership:
         peer = self._peers[beat.node]
         now = self._clock.monotonic()
         if beat.incarnation != peer.incarnation:
-            self._reborn(peer, beat.incarnation, now)
+            self._restarted(peer, beat.incarnation, now)
         elif beat.sequence <= peer.sequence:
             return  # overtaken by a later one, or replayed
         peer.sequence = beat.sequence
-        peer.heard_at = now
+        peer.last_seen_at = now
         peer.versions = dict(beat.versions)
         before = peer.detector.status
         unheard_s = None if beat.heard_ms < 0 else beat.heard_ms / 1000
@@ -383,7 +385,7 @@ class Membership:
         elif after is not Status.DEAD:
             self._links.kick(peer.name)
 
-    def _reborn(self, peer: _Peer, incarnation: int, now: float) -> None:
+    def _restarted(self, peer: _Peer, incarnation: int, now: float) -> None:
         """Another process answers under this name: the one before it is dead, whatever the clock says."""
         before = peer.detector.status
         if before in (Status.UP, Status.SUSPECT):

@@ -23,8 +23,8 @@ from msgspec.structs import replace
 
 from erasure.errors import ErasureError
 from erasure.geometry import Geometry
-from node.cluster.formats import DriveAccess
-from node.cluster.forming import Bootstrap
+from node.cluster.bootstrap import Bootstrap
+from node.cluster.format_files import DriveAccess
 from node.cluster.lock_server import LOCKS_RECOVERING
 from node.cluster.membership import PeerState, Status
 from node.cluster.topology import parity_for
@@ -42,7 +42,7 @@ from node.drives.format import (
     new_pool,
 )
 from node.errors import ClientError, HoldfastError, Unavailable
-from node.limits import FORMING_ASK_S, POOLS_STEP_S
+from node.limits import BOOTSTRAP_TIMEOUT_S, POOLS_STEP_S
 from node.observe.log import Log
 from node.runtime.ports import Clock, Rng
 
@@ -61,7 +61,7 @@ class PeerStates(Protocol):
 
     def states(self) -> tuple[PeerState, ...]: ...
 
-    def is_stranger(self, node: str) -> bool: ...
+    def is_unlisted_online(self, node: str) -> bool: ...
 
 
 class PoolManager:
@@ -100,7 +100,7 @@ class PoolManager:
     async def add(self, parity: int | None, *, deadline: float) -> int:
         """Takes the first listed pool in that is no part of the cluster yet; -> its number, from 0."""
         async with self._alone(deadline) as check_alone:
-            cluster = await self._settled(deadline)
+            cluster = await self._stable_cluster(deadline)
             listed = self._joining(cluster)
             await self._meet(listed.nodes, deadline)
             self._require_lists((*cluster.nodes, *listed.nodes))
@@ -114,7 +114,7 @@ class PoolManager:
     async def drain(self, number: int, *, force: bool, deadline: float) -> None:
         """Its objects move to the other pools, and no new ones come. `force`: even where room may be short."""
         async with self._alone(deadline) as check_alone:
-            cluster = await self._settled(deadline)
+            cluster = await self._stable_cluster(deadline)
             _existing(cluster, number)
             if not cluster.weights[number]:
                 raise ClientError(f"pool {number + 1} is drained already")
@@ -134,7 +134,7 @@ class PoolManager:
         async with self._alone(deadline) as check_alone:
             known = self._known()
             pool = _existing(known, number)
-            cluster = await self._settled(deadline, leaving=pool.nodes)
+            cluster = await self._stable_cluster(deadline, leaving=pool.nodes)
             pool = _existing(cluster, number)
             if cluster.weights[number]:
                 raise ClientError(
@@ -156,7 +156,7 @@ class PoolManager:
                     f"this node does not list {new} in the place of {old}: write {new} there in the "
                     "HOLDFAST_VOLUMES of every node, start it, and restart the others one by one"
                 )
-            if self._members.is_stranger(old):
+            if self._members.is_unlisted_online(old):
                 raise ClientError(
                     f"{old} is alive: stop it for good before another node replaces it"
                 )
@@ -188,9 +188,9 @@ class PoolManager:
 
     def _not_ready(self, cluster: Format) -> Iterable[str]:
         for node in cluster.nodes:
-            if self._said(node, REVISION) < cluster.revision:
+            if self._published(node, REVISION) < cluster.revision:
                 yield f"{node} has not heard of it yet"
-            elif self._said(node, LOCKS_RECOVERING, 1):
+            elif self._published(node, LOCKS_RECOVERING, 1):
                 yield f"{node} is starting"
 
     # ---- what is asked first -----------------------------------------------------------------------
@@ -200,7 +200,7 @@ class PoolManager:
             raise Unavailable("the node is waiting for its cluster")
         return cluster
 
-    async def _settled(self, deadline: float, *, leaving: Collection[str] = ()) -> Format:
+    async def _stable_cluster(self, deadline: float, *, leaving: Collection[str] = ()) -> Format:
         """The cluster as all of its nodes agree on it now, with no change under way."""
         cluster = await self._agreed(deadline, leaving=leaving)
         if cluster.is_changing:
@@ -238,7 +238,9 @@ class PoolManager:
         asked = [node for node in nodes if node != self._settings.node]
         answers = await asyncio.gather(
             *(
-                self._shake_hands(node, min(deadline, self._clock.monotonic() + FORMING_ASK_S))
+                self._shake_hands(
+                    node, min(deadline, self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S)
+                )
                 for node in asked
             ),
             return_exceptions=True,
@@ -257,14 +259,14 @@ class PoolManager:
             )
 
     def _require_lists(self, nodes: Iterable[str]) -> None:
-        other = [node for node in nodes if self._said(node, LISTED) != self._own(LISTED)]
+        other = [node for node in nodes if self._published(node, LISTED) != self._own(LISTED)]
         if other:
             raise ClientError(
                 f"{', '.join(other)} have another HOLDFAST_VOLUMES than this node: give every node the same "
                 "list and restart them one by one"
             )
 
-    def _said(self, node: str, name: str, default: int = 0) -> int:
+    def _published(self, node: str, name: str, default: int = 0) -> int:
         if node == self._settings.node:
             return self._own(name)
         state = self._members.state(node)
@@ -319,8 +321,8 @@ class PoolManager:
 
     async def _measured(self, nodes: Collection[str]) -> None:
         """A node that has just started knows its drives after their first checks."""
-        until = self._clock.monotonic() + FORMING_ASK_S
-        while unknown := [node for node in nodes if not self._said(node, CAPACITY)]:
+        until = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
+        while unknown := [node for node in nodes if not self._published(node, CAPACITY)]:
             if self._clock.monotonic() >= until:
                 raise Unavailable(
                     f"the capacity of {', '.join(unknown)} is not known yet: try again in some seconds"
@@ -330,7 +332,7 @@ class PoolManager:
     def _usable(self, pool: Pool, what: str) -> int:
         """GiB of objects, of what the nodes say of their drives."""
         n = len(pool.sets[0])
-        return sum(self._said(node, what) for node in pool.nodes) * (n - pool.parity) // n
+        return sum(self._published(node, what) for node in pool.nodes) * (n - pool.parity) // n
 
     def _weight(self, pool: Pool) -> int:
         """GiB that objects may fill."""
@@ -339,7 +341,7 @@ class PoolManager:
     async def _drive_ids(self, cluster: Format, listed: ConfiguredPool) -> tuple[bytes, ...]:
         """New ones, or those that an earlier attempt has written."""
         slots = [(node, drive) for node in listed.nodes for drive in range(listed.drives_per_node)]
-        deadline = self._clock.monotonic() + FORMING_ASK_S
+        deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
         answers = await asyncio.gather(
             *(self._access.read(*slot, deadline=deadline) for slot in slots), return_exceptions=True
         )
@@ -374,7 +376,7 @@ class PoolManager:
 
     async def _write_new(self, plan: Format, listed: ConfiguredPool) -> None:
         slots = [(node, drive) for node in listed.nodes for drive in range(listed.drives_per_node)]
-        deadline = self._clock.monotonic() + FORMING_ASK_S
+        deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
         answers = await asyncio.gather(
             *(
                 self._access.write(

@@ -9,7 +9,7 @@ DRIVE_UNRESPONSIVE_CHECK_S. A drive is
 
     ONLINE       the last check was good
     STARTING     its process was (re)started; verbs queue until it answers; one good check -> ONLINE, where the
-                 other nodes have vouched for it (node.cluster.vouching)
+                 other nodes have vouched for it (node.cluster.rollback_check)
     HUNG         a check found no answer in time, or the breaker is open: verbs are refused at once, so
                  that no client's request is the probe; three good checks in a row -> ONLINE
     CONDEMNED    a sync or write failed: verbs are refused, the process is started anew, reads the drive

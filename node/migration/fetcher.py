@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from node.buckets.registry import BucketRegistry
 from node.errors import DeadlineExceeded, NoSuchBucket, PreconditionFailed, Shed, Unavailable
-from node.limits import BUCKET_MEMORY_S
+from node.limits import BUCKET_CACHE_S
 from node.migration.copier import Copier
 from node.migration.job import MIGRATION, Job
 from node.migration.job_store import JobStore
@@ -58,14 +58,14 @@ class Fetcher:
         self._under_way: dict[tuple[str, str, str], asyncio.Future[None]] = {}
 
     async def job(self, bucket: str, *, deadline: float) -> Job | None:
-        """As it was BUCKET_MEMORY_S ago at the most. None: the bucket does not migrate any more."""
+        """As it was BUCKET_CACHE_S ago at the most. None: the bucket does not migrate any more."""
         now = self._clock.monotonic()
         self._known = {name: one for name, one in self._known.items() if one[0] > now}
         if bucket in self._known:
             return self._known[bucket][1]
         job = await self._job_store.read(bucket, deadline=deadline)
         if job is not None:
-            self._known[bucket] = now + BUCKET_MEMORY_S, job
+            self._known[bucket] = now + BUCKET_CACHE_S, job
             return job
         try:
             info = await self._buckets.get(bucket, fresh=True, deadline=deadline)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node.buckets.documents import Documents
-from node.buckets.pace import Throttle
+from node.buckets.throttle import Throttle
 from node.migration.cleanup import Cleanup
 from node.migration.copier import Copier, CreateKey
 from node.migration.copy_back import CopyBack, WriteBack

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from node.buckets.pace import Throttle
+from node.buckets.throttle import Throttle
 from node.errors import CodedError, HoldfastError, NoSuchBucket, TargetFailed
 from node.limits import (
     MIGRATION_BATCH,

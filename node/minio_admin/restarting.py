@@ -78,7 +78,7 @@ class Restarts:
             await self._wait(back + limits.NODE_RETURN_S)
             since_s, repair = self._clock.monotonic() - back, self._view.repair()
             if since_s >= limits.REPAIR_SEEN_S and (
-                not repair.queue or repair.oldest_s + limits.REPAIR_TURN_S < since_s
+                not repair.queue or repair.oldest_s + limits.REPAIR_RUN_S < since_s
             ):
                 return
 

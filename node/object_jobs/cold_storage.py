@@ -21,7 +21,7 @@ import msgspec
 
 from node.buckets.documents import Documents
 from node.buckets.listing import Lister
-from node.buckets.pace import Throttle
+from node.buckets.throttle import Throttle
 from node.config.feature_levels import COLD
 from node.errors import (
     CodedError,

@@ -27,7 +27,7 @@ import msgspec
 
 from node.buckets.documents import DocumentConflict, Documents
 from node.buckets.listing import Lister, decoded
-from node.buckets.pace import Throttle
+from node.buckets.throttle import Throttle
 from node.buckets.version_listing import listed
 from node.errors import ClientError, HoldfastError
 from node.limits import (

@@ -21,7 +21,7 @@ from typing import Protocol
 import msgspec
 
 from node.buckets.documents import Documents
-from node.buckets.pace import Throttle
+from node.buckets.throttle import Throttle
 from node.errors import ClientError, DataCorrupt, HoldfastError
 from node.limits import (
     EXPIRATION_BATCH,

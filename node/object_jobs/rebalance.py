@@ -22,16 +22,16 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from node.buckets.listing import Lister
-from node.buckets.pace import Throttle
-from node.buckets.pause import PauseSwitch
 from node.buckets.registry import BucketRegistry
+from node.buckets.repair_pause import PauseSwitch
+from node.buckets.throttle import Throttle
 from node.errors import HoldfastError, NoSuchBucket, QuorumLost
 from node.limits import (
-    CENSUS_PAGE,
-    HEAL_TOGETHER,
     MAX_PENDING_MOVE_DELETES,
     MOVE_GRACE_S,
+    REDUNDANCY_SCAN_PAGE,
     REPAIR_DEADLINE_S,
+    REPAIR_GROUP_KEYS,
 )
 from node.model.versions import NULL_SORT_KEY, VERSION_PREFIX, is_version, sort_key_of
 from node.objects.upload_records import PART_PREFIX, UPLOAD_PREFIX, split_upload
@@ -242,7 +242,7 @@ class Rebalancer:
         answers = await call_slots(
             self._cluster,
             view,
-            dict.fromkeys(range(view.n), (drive_ops.Entries(walk.after, CENSUS_PAGE),)),
+            dict.fromkeys(range(view.n), (drive_ops.Entries(walk.after, REDUNDANCY_SCAN_PAGE),)),
             deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
         )
         pages = [a[0] for a in answers.values() if a and isinstance(a[0], drive_ops.RawPage)]
@@ -324,7 +324,7 @@ class Rebalancer:
                 with suppress(HoldfastError):
                     await self._clear(view, name)
 
-        groups = [due[at : at + HEAL_TOGETHER] for at in range(0, len(due), HEAL_TOGETHER)]
+        groups = [due[at : at + REPAIR_GROUP_KEYS] for at in range(0, len(due), REPAIR_GROUP_KEYS)]
         await self._pace.each(groups, clear, at_once=1, until=until)
         return bool(due)
 

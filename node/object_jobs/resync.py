@@ -17,8 +17,8 @@ from itertools import groupby
 import msgspec
 
 from node.buckets.listing import Lister
-from node.buckets.pace import Throttle
-from node.buckets.walks import PREFIX, ReplicationScans
+from node.buckets.replication_scans import PREFIX, ReplicationScans
+from node.buckets.throttle import Throttle
 from node.errors import HoldfastError, NoSuchBucket, QuorumLost, Undecided
 from node.limits import REPLICATION_OPEN_S, RESYNC_POLL_INTERVAL_S
 from node.model.buckets import BucketInfo

@@ -98,7 +98,7 @@ class ObjectStore(Protocol):
         ...
 
     async def known_bucket(self, bucket: str, *, deadline: float) -> BucketInfo:
-        """As this node remembers it: at most BUCKET_MEMORY_S old."""
+        """As this node remembers it: at most BUCKET_CACHE_S old."""
         ...
 
     async def configure_bucket(

@@ -28,7 +28,7 @@ from node.errors import (
 from node.limits import (
     MAX_OBJECT_BYTES,
     MIN_PART_BYTES,
-    PARTS_MENDED_AT_ONCE,
+    PART_REPAIR_CONCURRENCY,
 )
 from node.model.buckets import BucketInfo
 from node.model.checksums import (
@@ -53,7 +53,7 @@ from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 from node.repair.parts import PartRepairer
 from node.repair.relocate import Relocator
 from node.runtime.ports import Rng
-from node.shards.writer import BodyWriter
+from node.shards.body_writer import BodyWriter
 
 Write = Callable[[SetView, Callable[[bytes, bytes], Record], float], Awaitable[Record]]
 _OF_UPLOADS = frozenset(
@@ -79,7 +79,7 @@ class Multipart:
         cluster: Cluster,
         lookup: Lookup,
         writer: Coordinator,
-        intake: BodyWriter,
+        body_writer: BodyWriter,
         uploads: UploadRecords,
         rng: Rng,
         mender: PartRepairer,
@@ -90,7 +90,7 @@ class Multipart:
         self._clock = cluster.clock
         self._lookup = lookup
         self._writer = writer
-        self._intake = intake
+        self._body_writer = body_writer
         self._uploads = uploads
         self._rng = rng
         self._mender = mender
@@ -108,7 +108,7 @@ class Multipart:
                 f"{algorithm} needs feature level {ALGORITHMS[algorithm].level} on every node",
             )
         view = self._cluster.view(info.name, key)
-        self._intake.check_writable(view, view.system_geometry)
+        self._body_writer.check_writable(view, view.system_geometry)
         now_ns = int(self._clock.now() * 1e9)
         # So the uploads of a key are listed as they began.
         upload_id = (now_ns.to_bytes(8, "big") + self._rng.bytes(ID_BYTES - 8)).hex()
@@ -174,7 +174,7 @@ class Multipart:
         sealing = None if object_key is None else self._encrypter.sealing(body, object_key)
         view = self._cluster.view(bucket, key)
         geometry = view.geometry_for(bucket)
-        stored = await self._intake.store(
+        stored = await self._body_writer.store(
             view,
             geometry,
             self._cluster.rotation(view, bucket, key),
@@ -340,7 +340,7 @@ class Multipart:
         former = view.previous_placement(bucket, key)
         if former is None:
             return
-        limit = asyncio.Semaphore(PARTS_MENDED_AT_ONCE)
+        limit = asyncio.Semaphore(PART_REPAIR_CONCURRENCY)
 
         async def migrate(number: int) -> None:
             async with limit:

@@ -163,7 +163,7 @@ class Reader:
         if slot in found.answers and slot not in found.holders:
             return  # it never had the version; the writer queued that already
         entry = drive_ops.Enqueue(found.key, record.epoch, (slot,))
-        self._cluster.tell_slots(
+        self._cluster.notify_slots(
             found.view,
             found.holders,
             entry,

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 
 from locks.driver import HeldLock
 from node.errors import HoldfastError, LockContended, QuorumLost
-from node.limits import DELETED_TOGETHER, GROUP_LOCK_S, SINGLES_AT_ONCE
+from node.limits import GROUP_DELETE_KEYS, GROUP_LOCK_S, SINGLE_WRITE_CONCURRENCY
 from node.model.buckets import BucketInfo
 from node.model.objects import DeleteResult
 from node.model.versions import NULL, VERSIONING
@@ -60,7 +60,7 @@ class Removals:
                 done.update(await self._remove(view, info, group, deadline))
 
         await asyncio.gather(*(worker() for _ in range(GROUPS_AT_ONCE)))
-        limit = asyncio.Semaphore(SINGLES_AT_ONCE)
+        limit = asyncio.Semaphore(SINGLE_WRITE_CONCURRENCY)
 
         async def alone(number: int) -> None:
             async with limit:
@@ -86,8 +86,8 @@ class Removals:
                 seen.add(name)
                 by_set.setdefault(view.index, (view, []))[1].append(number)
         for view, numbers in by_set.values():
-            for at in range(0, len(numbers), DELETED_TOGETHER):
-                yield view, {n: removals[n] for n in numbers[at : at + DELETED_TOGETHER]}
+            for at in range(0, len(numbers), GROUP_DELETE_KEYS):
+                yield view, {n: removals[n] for n in numbers[at : at + GROUP_DELETE_KEYS]}
 
     async def _remove(
         self, view: SetView, info: BucketInfo, group: Group, deadline: float

@@ -328,7 +328,7 @@ def _again(version: Record, **changes: Any) -> RecordFactory:
 def _copy(bucket: str, key: str, found: LookupResult, version: Record) -> PlannedWrite:
     """A record of its own for the current version."""
     floor = max(state.floor for state in found.answers.values())
-    # Nothing was ever written there, or the drives refuse it (as in node.quorum.epochs).
+    # Nothing was ever written there, or the drives refuse it (as in node.quorum.epoch_cache).
     base = ep.make(ep.number(floor) + 1, bytes(ep.ATTEMPT_BYTES)) if floor != ep.ZERO else floor
     name = SYSTEM_BUCKET, kept_name(bucket, key, sort_key_of(version))
     return PlannedWrite(

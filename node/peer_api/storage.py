@@ -10,7 +10,7 @@ from node.cluster.lock_server import LockServer, decode_request
 from node.drives.gate import DriveGate
 from node.peer_api.inbound import PeerContext
 from node.quorum import messages
-from node.quorum.member import LocalMember
+from node.quorum.local_member import LocalMember
 from node.runtime.arena import Arena
 from node.runtime.ports import Clock
 from node.shards import streams as shards

@@ -37,7 +37,7 @@ async def call_slots(
                 if slot in wanted
                 for data in _encoded(wanted[slot], encoded)
             )
-            fan_out.add(member.node, cluster.verbs_at(member, items, deadline=deadline))
+            fan_out.add(member.node, cluster.run_ops(member, items, deadline=deadline))
     if without is None:
         await fan_out.until(lambda: False, deadline - cluster.clock.monotonic())
     else:

@@ -7,7 +7,7 @@ again and try anew. Anything else when the answers are in, or the deadline is up
 unknown, 503, and no new attempt for this request. The lock only orders writers; safety comes from
 the base check at the drives, so a lock that was lost in the middle harms nothing.
 
-Where the base can be guessed (node.quorum.epochs) a write takes one round: COMMIT carries the lock request,
+Where the base can be guessed (node.quorum.epoch_cache) a write takes one round: COMMIT carries the lock request,
 and a node asks its drives only when its lock server has granted. A wrong guess is refused by the
 drives, and their answers name the highest epochs that the next attempt needs. Where others hold the lock, the
 write waits in the queue for it, then asks the drives that were left out: they have by then accepted the holder's
@@ -36,18 +36,18 @@ from node.errors import (
 from node.limits import (
     ATTEMPT_LIFE_S,
     COMMIT_ATTEMPTS,
-    FINISH_PATIENCE_S,
+    FINISH_TIMEOUT_S,
     LOCK_LATE_S,
-    STRAGGLER_BOUND_S,
-    UNLOCK_PATIENCE_S,
+    STRAGGLER_TIMEOUT_S,
+    UNLOCK_DELAY_S,
 )
 from node.model.conditions import Condition, DestinationOccupied, vacant
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
 from node.quorum import messages
-from node.quorum.commit import CommitAttempt
-from node.quorum.epochs import BaseGuess, EpochCache
+from node.quorum.commit_attempt import CommitAttempt
+from node.quorum.epoch_cache import BaseGuess, EpochCache
 from node.quorum.key_locks import KeyLocks, LockedKey, lock_class, resource_of, round_of
 from node.quorum.lookup import Lookup, LookupResult
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
@@ -125,10 +125,10 @@ class Coordinator:
         attempt: CommitAttempt | None = None
         locked: LockedKey | None = None
         if guess is not None and guess.likely:
-            if self._cluster.all_talk(view):
+            if self._cluster.all_responsive(view):
                 # 1. The base can be guessed: lock and commit in one round.
                 attempt = self.attempt(view, key, make, guess.base, shards, staged)
-                locked = await self._at_once(attempt, name, deadline)
+                locked = await self._lock_and_commit(attempt, name, deadline)
                 attempt = None if locked is None else attempt
             elif not skip_absent:
                 # 2. The same, but somebody keeps silent: lock first. Two that write at the same time could else share
@@ -140,7 +140,7 @@ class Coordinator:
             epochs = former is None and (condition is None or skip_absent)
             locked = await self.locks.take(view, key, name, epochs, deadline)
             if guess is not None:
-                self.epochs.judged(guess, locked.highest <= guess.base)
+                self.epochs.record_outcome(guess, locked.highest <= guess.base)
                 guess = None
         finished = False
         try:
@@ -155,7 +155,7 @@ class Coordinator:
                     self._send(attempt, deadline)
                 finished = await self.conclude(attempt, locked, deadline)
                 if guess is not None:
-                    self.epochs.judged(guess, finished)
+                    self.epochs.record_outcome(guess, finished)
                     guess = None
                 if finished:
                     record = attempt.record
@@ -185,11 +185,11 @@ class Coordinator:
     ) -> bytes | None:
         """What the next attempt builds on; None: there is nothing to delete."""
         if former is not None:
-            return await self._arrive(view, former, key, condition, skip_absent, deadline)
+            return await self._base_after_move(view, former, key, condition, skip_absent, deadline)
         if skip_absent and not any(s.entries for s in locked.states.values()):
             return None
         if condition is not None:
-            return await self._judge_condition(view, key, condition, deadline)
+            return await self._check_condition(view, key, condition, deadline)
         return locked.highest
 
     def _guess(
@@ -223,7 +223,7 @@ class Coordinator:
         return CommitAttempt(self._cluster, view, key, make(epoch, base), shards, staged)
 
     # ---- lock and commit in one round ------------------------------------------------------------
-    async def _at_once(
+    async def _lock_and_commit(
         self, attempt: CommitAttempt, name: tuple[str, str], deadline: float
     ) -> LockedKey | None:
         """Sends the attempt with the lock request. None: it reached no drive, the write begins anew.
@@ -243,7 +243,7 @@ class Coordinator:
         attempt.send_locking(reach.lock_servers, acquire, deadline=deadline)
         if able == view.n:
             try:
-                await attempt.while_smooth(deadline - self._clock.monotonic())
+                await attempt.until_accepted_or_disturbed(deadline - self._clock.monotonic())
             except asyncio.CancelledError:
                 self.locks.unlock(LockedKey(resource, release))
                 raise
@@ -271,11 +271,13 @@ class Coordinator:
             if attempt.refused:  # the next attempt needs the lock
                 return round_.state is not RoundState.PENDING
             if round_.state is RoundState.WON:
-                return attempt.lacks_votes  # `_hear` asks for them again
+                return attempt.lacks_votes  # `_await_votes` asks for them again
             return round_.state is RoundState.LOST
 
         try:
-            await self._hear(attempt, lambda: enough() or round_.contended, acquire, deadline)
+            await self._await_votes(
+                attempt, lambda: enough() or round_.contended, acquire, deadline
+            )
             if not enough() and round_.contended and attempt.pending:
                 left = deadline - self._clock.monotonic()
                 await attempt.until(enough, min(left, LOCK_LATE_S))  # as in KeyLocks.take
@@ -306,7 +308,7 @@ class Coordinator:
         attempt.send_skipped(deadline=deadline)
         return LockedKey(resource, b"", held)
 
-    async def _judge_condition(
+    async def _check_condition(
         self, view: SetView, key: bytes, condition: Condition, deadline: float
     ) -> bytes:
         """Judges on a resolved version; -> the base. Fences first where the base is above that version."""
@@ -323,7 +325,7 @@ class Coordinator:
             fence = base
         raise LockContended("the key is written by others too fast")
 
-    async def _arrive(
+    async def _base_after_move(
         self,
         view: SetView,
         former: SetView,
@@ -348,7 +350,7 @@ class Coordinator:
                     raise DestinationOccupied()
                 if condition is None:
                     return found.highest
-                return await self._judge_condition(view, key, condition, deadline)
+                return await self._check_condition(view, key, condition, deadline)
             left = await self._lookup.freeze(former, key, deadline=deadline)
             base = max(found.highest, ep.beginning(view.revision))
             if condition is None:
@@ -364,8 +366,8 @@ class Coordinator:
         reachable = self._cluster.reachable(attempt.view)
         able = sum(len(attempt.slots_of(member)) for member in reachable)
         view, k, quorum = attempt.view, attempt.record.k, attempt.quorum
-        # Those that lack the data get it while the write is open (`_came_true`).
-        if able < quorum and not self._cluster.can_be_brought(view, able, k, quorum):
+        # Those that lack the data get it while the write is open (`_completed_by_lookup`).
+        if able < quorum and not self._cluster.can_reconstruct(view, able, k, quorum):
             raise QuorumLost(f"{able} drives can take the write, {quorum} are needed")
         attempt.send(reachable, deadline=deadline)
 
@@ -373,19 +375,21 @@ class Coordinator:
         """True: acknowledged. False: dead for ever, try anew. Raises when the outcome is unknown."""
         view = attempt.view
         if not attempt.accepted:
-            await self._hear(attempt, lambda: attempt.is_decided, b"", deadline)
-        if attempt.accepted or (not attempt.refused and await self._came_true(attempt, deadline)):
+            await self._await_votes(attempt, lambda: attempt.is_decided, b"", deadline)
+        if attempt.accepted or (
+            not attempt.refused and await self._completed_by_lookup(attempt, deadline)
+        ):
             wanted = min(attempt.record.k + view.drives_per_node, attempt.asked)
             full = self._cluster.reach(view).slots == view.n
 
             def comfortable() -> bool:
-                return full and len(attempt.yes) >= wanted and attempt.outlives_a_site()
+                return full and len(attempt.yes) >= wanted and attempt.survives_site_loss()
 
             attempt.take()
             if attempt.pending and not comfortable():
                 await attempt.until(
                     lambda: comfortable() or not attempt.waits_for_any(self._cluster.is_quiet),
-                    STRAGGLER_BOUND_S,
+                    STRAGGLER_TIMEOUT_S,
                 )
                 if attempt.pending and not comfortable():
                     # Somebody keeps silent: the client's next write of this key must not wait for that.
@@ -403,7 +407,7 @@ class Coordinator:
             return False
         raise attempt.unknown()
 
-    async def _hear(
+    async def _await_votes(
         self, attempt: CommitAttempt, enough: Callable[[], bool], lock: bytes, deadline: float
     ) -> None:
         """Waits for the votes; those that were lost are asked for again, with `lock` where it is to be won yet."""
@@ -427,14 +431,14 @@ class Coordinator:
         self, attempt: CommitAttempt, enough: Callable[[], bool], deadline: float
     ) -> None:
         """Until `enough()`; for the quiet only where no living drive that the upload left out can be brought in."""
-        if attempt.left_some_out:
+        if attempt.has_unstaged_members:
             await attempt.all_but(self._cluster.is_quiet, enough)
         else:
             await attempt.until(enough, deadline - self._clock.monotonic())
 
-    async def _came_true(self, attempt: CommitAttempt, deadline: float) -> bool:
+    async def _completed_by_lookup(self, attempt: CommitAttempt, deadline: float) -> bool:
         """Whether a reader finds a write that lacks votes: it brings the data to drives that the upload left out."""
-        if not attempt.left_some_out:
+        if not attempt.has_unstaged_members:
             return False
         with contextlib.suppress(Unavailable, TimeoutError):
             async with asyncio.timeout(deadline - self._clock.monotonic()):
@@ -448,13 +452,13 @@ class Coordinator:
         """A node that keeps silent holds up the commit notification, which names who missed the write, not the lock."""
         if locked.is_held:
             self.locks.linger(locked)
-            await attempt.until(lambda: not attempt.pending, UNLOCK_PATIENCE_S)
+            await attempt.until(lambda: not attempt.pending, UNLOCK_DELAY_S)
             if attempt.pending:
                 self.locks.unlock(locked)
         if attempt.pending:
-            await attempt.until(lambda: not attempt.pending, FINISH_PATIENCE_S)
+            await attempt.until(lambda: not attempt.pending, FINISH_TIMEOUT_S)
         attempt.take()
-        deadline = self._clock.monotonic() + FINISH_PATIENCE_S
+        deadline = self._clock.monotonic() + FINISH_TIMEOUT_S
         self._finish(attempt.view, locked, deadline, attempt)
 
     def _finish(
@@ -465,7 +469,7 @@ class Coordinator:
         decided: CommitAttempt | None = None,
     ) -> None:
         """The lock goes, and the word that an attempt is decided."""
-        deadline = max(deadline, self._clock.monotonic() + FINISH_PATIENCE_S)
+        deadline = max(deadline, self._clock.monotonic() + FINISH_TIMEOUT_S)
         word = messages.Finish(release=locked.release)
         if decided is not None:
             record = decided.record

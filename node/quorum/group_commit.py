@@ -21,13 +21,18 @@ from dataclasses import dataclass
 from itertools import product
 
 from node.errors import HoldfastError, QuorumLost
-from node.limits import DELETED_TOGETHER, FINISH_PATIENCE_S, SINGLES_AT_ONCE, STRAGGLER_BOUND_S
+from node.limits import (
+    FINISH_TIMEOUT_S,
+    GROUP_DELETE_KEYS,
+    SINGLE_WRITE_CONCURRENCY,
+    STRAGGLER_TIMEOUT_S,
+)
 from node.model.buckets import NO_SETTINGS
 from node.model.conditions import ConcurrentWrite
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
-from node.quorum.commit import CommitAttempt, ShardsMissing
+from node.quorum.commit_attempt import CommitAttempt, ShardsMissing
 from node.quorum.coordinator import Coordinator, RecordFactory
 from node.quorum.fan_out import FanOut
 from node.quorum.key_locks import LockedKey
@@ -110,8 +115,8 @@ class GroupCommitter:
         """Tombstones for what nobody else writes, so without locks; -> what is left for single writes."""
         left: list[Name] = []
         make = tombstone(int(self._clock.now() * 1e9), generation)
-        for at in range(0, len(names), DELETED_TOGETHER):
-            keys = {name: records.catalog_key(*name) for name in names[at : at + DELETED_TOGETHER]}
+        for at in range(0, len(names), GROUP_DELETE_KEYS):
+            keys = {name: records.catalog_key(*name) for name in names[at : at + GROUP_DELETE_KEYS]}
             there = await self._lookup.find_many(view, list(keys.values()), deadline=deadline)
             left += [name for name, key in keys.items() if key not in there]
             drafts = [
@@ -129,7 +134,7 @@ class GroupCommitter:
 
     async def _concluded(self, attempts: Sequence[CommitAttempt], deadline: float) -> list[Outcome]:
         """Of those whose fate the votes left open."""
-        limit = asyncio.Semaphore(SINGLES_AT_ONCE)
+        limit = asyncio.Semaphore(SINGLE_WRITE_CONCURRENCY)
 
         async def conclude(attempt: CommitAttempt) -> Outcome:
             async with limit:
@@ -149,7 +154,7 @@ class GroupCommitter:
         self, view: SetView, accepted: Sequence[CommitAttempt], votes: _Votes
     ) -> None:
         """Late votes are waited for, since the word names who missed a write."""
-        await votes.until(lambda: False, self._clock.monotonic() + FINISH_PATIENCE_S)
+        await votes.until(lambda: False, self._clock.monotonic() + FINISH_TIMEOUT_S)
         self._decide(view, accepted)
 
     def _decide(self, view: SetView, accepted: Sequence[CommitAttempt]) -> None:
@@ -163,8 +168,8 @@ class GroupCommitter:
             self._writer.epochs.wrote(
                 view.index, attempt.key, record.epoch, is_object=record.kind == Kind.OBJECT
             )
-        deadline = self._clock.monotonic() + FINISH_PATIENCE_S
-        self._cluster.tell_slots(
+        deadline = self._clock.monotonic() + FINISH_TIMEOUT_S
+        self._cluster.notify_slots(
             view, range(view.n), drive_ops.Decided.of(marks), deadline=deadline
         )
 
@@ -195,12 +200,12 @@ class _Votes:
         self._view = view
         self._attempts = attempts
         self._fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
-        commits = [attempt.as_verb() for attempt in attempts]
+        commits = [attempt.encoded_op() for attempt in attempts]
         for member in cluster.reachable(view):
             items = product(member.drives, commits)
             for attempt in attempts:
                 attempt.sent_to(member)
-            answer = cluster.verbs_at(member, tuple(items), deadline=deadline)
+            answer = cluster.run_ops(member, tuple(items), deadline=deadline)
             self._fan_out.add(member.node, answer)
 
     @property
@@ -210,21 +215,21 @@ class _Votes:
     async def until(self, enough: Callable[[], bool], deadline: float) -> None:
         """Waits until `enough()`, asked after each answer, or nothing is to come, or the time is up."""
 
-        def judged() -> bool:
+        def evaluated() -> bool:
             self._take()
             return enough()
 
-        if not await self._fan_out.until(judged, deadline - self._cluster.clock.monotonic()):
+        if not await self._fan_out.until(evaluated, deadline - self._cluster.clock.monotonic()):
             for node, error in self._fan_out.errors.items():
                 for attempt in self._attempts:
-                    attempt.not_told(node, error)
+                    attempt.response_lost(node, error)
 
     async def stragglers(self) -> None:
         """An acknowledgement waits a moment for those who are well: so fewer drives miss something."""
         quiet, fan_out = self._cluster.is_quiet, self._fan_out
         await self.until(
             lambda: all(map(quiet, fan_out.pending)),
-            self._cluster.clock.monotonic() + STRAGGLER_BOUND_S,
+            self._cluster.clock.monotonic() + STRAGGLER_TIMEOUT_S,
         )
 
     def _take(self) -> None:

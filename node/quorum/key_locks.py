@@ -19,11 +19,11 @@ from locks.messages import decode as decode_lock
 from locks.messages import encode as encode_lock
 from locks.round import LossCause, Round, RoundState
 from node.errors import LockContended, QuorumLost
-from node.limits import FINISH_PATIENCE_S, LOCK_ATTEMPT_S, LOCK_LATE_S
+from node.limits import FINISH_TIMEOUT_S, LOCK_ATTEMPT_S, LOCK_LATE_S
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.quorum import messages
-from node.quorum.epochs import EpochCache
+from node.quorum.epoch_cache import EpochCache
 from node.quorum.fan_out import FanOut
 from node.quorum.lookup import Lookup
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, Reachability, SetMember, SetView
@@ -232,7 +232,7 @@ class KeyLocks:
     def unlock(self, locked: LockedKey) -> None:
         """The lock alone goes; `_finish` has more to say later."""
         if locked.release:
-            deadline = self._clock.monotonic() + FINISH_PATIENCE_S
+            deadline = self._clock.monotonic() + FINISH_TIMEOUT_S
             self.release(self._cluster.not_dead(), locked.release, deadline)
         self.let_go(locked)
 

@@ -32,7 +32,7 @@ from node.limits import (
     SHARD_READER_LAG_S,
     SLOW_FACTOR,
     SLOW_KEEP_S,
-    STRAGGLER_BOUND_S,
+    STRAGGLER_TIMEOUT_S,
 )
 from node.runtime.ports import Clock
 
@@ -54,9 +54,9 @@ class RequestKind(enum.StrEnum):
 
 CEILINGS_S = {
     RequestKind.READ: HEDGE_CEILING_S,
-    RequestKind.COMMIT: STRAGGLER_BOUND_S,
+    RequestKind.COMMIT: STRAGGLER_TIMEOUT_S,
     RequestKind.FETCH: SHARD_READER_LAG_S,
-    RequestKind.STORE: STRAGGLER_BOUND_S,
+    RequestKind.STORE: STRAGGLER_TIMEOUT_S,
 }
 # To ask others costs them work, so it is not done lightly. The others bound only what is waited for from nodes
 # that are quiet or slow.
@@ -74,12 +74,12 @@ class LatencyObserver(Protocol):
 class _Samples:
     """The newest answers of one node and class."""
 
-    __slots__ = ("count", "judged", "seconds", "streak")
+    __slots__ = ("count", "evaluated", "seconds", "streak")
 
     def __init__(self) -> None:
         self.seconds: deque[float] = deque(maxlen=SPEED_SAMPLES)
         self.count = 0
-        self.judged = 0  # of `count`, when they were last judged
+        self.evaluated = 0  # of `count`, when they were last judged
         self.streak = 0
 
 
@@ -125,7 +125,7 @@ class LatencyTracker:
             others_s = statistics.median_low(usual.values())
             for site in dict.fromkeys(map(self._site_of, usual)):
                 there = {node: s for node, s in usual.items() if self._site_of(node) == site}
-                self._judge(work, site, there, others_s, now)
+                self._evaluate_site(work, site, there, others_s, now)
             observer.late_after(work, self.bound_s(work))
             for node, usual_s in usual.items():
                 observer.answer_time(node, work, usual_s)
@@ -133,7 +133,7 @@ class LatencyTracker:
         for node in set().union(*self._answers.values()):
             observer.peer_slow(node, node in self.slow)
 
-    def _judge(
+    def _evaluate_site(
         self, work: RequestKind, site: str, usual: Mapping[str, float], others_s: float, now: float
     ) -> None:
         """`usual`: what each node of the site usually takes; `others_s`: what is typical of all nodes."""
@@ -144,9 +144,9 @@ class LatencyTracker:
         self._bounds_s[work][site] = bound_s
         for node, usual_s in usual.items():
             answers = by_node[node]
-            if answers.count - answers.judged < _FEWEST:
+            if answers.count - answers.evaluated < _FEWEST:
                 continue
-            answers.judged = answers.count
+            answers.evaluated = answers.count
             # The typical node may be this one, whose answers need no round trip.
             if usual_s <= max(typical_s + SLOW_FLOOR_S, SLOW_FACTOR * typical_s, others_s):
                 answers.streak = 0

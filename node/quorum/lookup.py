@@ -71,7 +71,7 @@ class LookupResult:
 
 
 class CommitForwarder(Protocol):
-    """Brings a version's shards to drives that lack them (node.repair.heal)."""
+    """Brings a version's shards to drives that lack them (node.repair.key_repair)."""
 
     async def forward(self, found: LookupResult, slots: frozenset[int], *, deadline: float) -> None:
         """Stage or rebuild the shards of an in-doubt version at `slots` and send its own commit."""
@@ -172,10 +172,14 @@ class Lookup:
         resolving_rounds = late_rounds = asked_again = 0
         forwarded: set[bytes] = set()
         while True:
-            patient = late_rounds >= _ROUNDS_BEFORE_WAITING
-            await self._ask(asked, fan_out, queue, op, wanted, deadline, patient=patient)
+            wait_for_slow = late_rounds >= _ROUNDS_BEFORE_WAITING
+            await self._query(
+                asked, fan_out, queue, op, wanted, deadline, wait_for_slow=wait_for_slow
+            )
             if len(asked.states) < view.read_quorum:
-                if asked_again < _TIMES_AGAIN and await self._ask_silent(asked, question, deadline):
+                if asked_again < _TIMES_AGAIN and await self._retry_missing(
+                    asked, question, deadline
+                ):
                     asked_again += 1
                     continue
                 self._check_quorum(asked)
@@ -190,10 +194,10 @@ class Lookup:
                         continue
                     if not found.shards():
                         # They answered a fence, which brings no shards along.
-                        await self._ask_slots(
+                        await self._query_slots(
                             asked, sorted(found.holders), drive_ops.Read(key, True), deadline
                         )
-                    elif asked_again < _TIMES_AGAIN and await self._ask_silent(
+                    elif asked_again < _TIMES_AGAIN and await self._retry_missing(
                         asked, question, deadline
                     ):
                         asked_again += 1
@@ -206,7 +210,7 @@ class Lookup:
                 return found
             if verdict.outcome is Outcome.STALE:
                 again = asked.clear(verdict.epoch)
-                await self._ask_slots(asked, again, drive_ops.Read(key, True), deadline)
+                await self._query_slots(asked, again, drive_ops.Read(key, True), deadline)
                 continue
             if self._clock.monotonic() >= deadline:
                 raise DeadlineExceeded("the newest write of this key could not be resolved in time")
@@ -216,7 +220,7 @@ class Lookup:
             if fan_out.pending:
                 # The late ones may be dark, and then nothing comes from them until their death is known.
                 late_rounds += 1
-                await self._try_without_the_late(
+                await self._try_without_stragglers(
                     asked, verdict, forwarded, resolve and late_rounds > 1, deadline
                 )
                 wanted = view.read_quorum if late_rounds <= _ROUNDS_BEFORE_WAITING else view.n
@@ -234,7 +238,7 @@ class Lookup:
         Those whose answers leave anything open (too few, undecided, moving) are left out, and are for `find`.
         """
         asked = {key: _Responses(view, key) for key in keys}
-        await self._ask_many(view, asked, self._cluster.living(view), deadline)
+        await self._query_many(view, asked, self._cluster.living(view), deadline)
         return self._resolved(asked.values())
 
     async def find_many(
@@ -253,13 +257,13 @@ class Lookup:
         for some in (members[:first], members[first:]):
             left = {key: one for key, one in asked.items() if key not in found}
             if left and some:
-                await self._ask_many(view, left, some, deadline, without=self._cluster.is_quiet)
+                await self._query_many(view, left, some, deadline, without=self._cluster.is_quiet)
                 for key, one in self._resolved(left.values()).items():
                     if not whole or one.record is None or len(one.holders) >= one.record.k:
                         found[key] = one
         return found
 
-    async def _ask_many(
+    async def _query_many(
         self,
         view: SetView,
         asked: Mapping[bytes, _Responses],
@@ -303,11 +307,13 @@ class Lookup:
         fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
         question, wanted = drive_ops.Read(key), view.read_quorum
         queue = self._cluster.reachable(view)
-        await self._ask(
-            asked, fan_out, queue, drive_ops.encode(question), wanted, deadline, patient=False
+        await self._query(
+            asked, fan_out, queue, drive_ops.encode(question), wanted, deadline, wait_for_slow=False
         )
         for _ in range(_TIMES_AGAIN):
-            if len(asked.states) >= wanted or not await self._ask_silent(asked, question, deadline):
+            if len(asked.states) >= wanted or not await self._retry_missing(
+                asked, question, deadline
+            ):
                 break
         self._check_quorum(asked)
         return asked.states
@@ -353,7 +359,7 @@ class Lookup:
     def _more(queue: list[SetMember], fan_out: FanOut[str, tuple[bytes, ...] | bytes]) -> bool:
         return bool(queue or fan_out.pending)
 
-    async def _ask(
+    async def _query(
         self,
         asked: _Responses,
         fan_out: FanOut[str, tuple[bytes, ...] | bytes],
@@ -362,11 +368,11 @@ class Lookup:
         wanted: int,
         deadline: float,
         *,
-        patient: bool,
+        wait_for_slow: bool,
     ) -> None:
         """Until `wanted` drives answered or nobody is left; a late answer makes it ask the others.
 
-        `patient`: beyond the quorum, wait for nodes that are quiet or slow as for all others.
+        `wait_for_slow`: beyond the quorum, wait for nodes that are quiet or slow as for all others.
         """
         view = asked.view
 
@@ -386,7 +392,7 @@ class Lookup:
             can_judge = len(asked.states) >= view.read_quorum
             return can_judge and all(map(self._cluster.is_quiet, fan_out.pending))
 
-        done = enough if patient or wanted <= view.read_quorum else or_only_quiet_left
+        done = enough if wait_for_slow or wanted <= view.read_quorum else or_only_quiet_left
         while not enough():
             promised = len(asked.states)
             for node in fan_out.pending:
@@ -420,10 +426,12 @@ class Lookup:
                 f"{view.read_quorum} are needed to read"
             )
 
-    async def _ask_silent(self, asked: _Responses, op: drive_ops.DriveOp, deadline: float) -> bool:
+    async def _retry_missing(
+        self, asked: _Responses, op: drive_ops.DriveOp, deadline: float
+    ) -> bool:
         """Once more those that did not answer. -> whether there were any.
 
-        A busy drive that stays behind its neighbours counts as silent there (node.quorum.member). Asked by
+        A busy drive that stays behind its neighbours counts as silent there (node.quorum.local_member). Asked by
         itself it has nobody to stay behind.
         """
         silent = [
@@ -434,7 +442,7 @@ class Lookup:
         ]
         if silent:
             again_by = min(deadline, self._clock.monotonic() + _AGAIN_S)
-            await self._ask_slots(asked, silent, op, again_by, patient=True)
+            await self._query_slots(asked, silent, op, again_by, wait_for_slow=True)
         return bool(silent)
 
     def _send(
@@ -445,7 +453,7 @@ class Lookup:
         deadline: float,
     ) -> None:
         items = tuple(zip(member.drives, repeat(op)))
-        fan_out.add(member.node, self._cluster.verbs_at(member, items, deadline=deadline))
+        fan_out.add(member.node, self._cluster.run_ops(member, items, deadline=deadline))
 
     def _found(self, asked: _Responses, verdict: Verdict) -> LookupResult:
         return LookupResult(
@@ -466,24 +474,24 @@ class Lookup:
             return True
         return len(found.shards()) >= record.k
 
-    async def _ask_slots(
+    async def _query_slots(
         self,
         asked: _Responses,
         slots: list[int],
         op: drive_ops.DriveOp,
         deadline: float,
         *,
-        patient: bool = False,
+        wait_for_slow: bool = False,
     ) -> None:
-        """Nobody can answer in their place, so the slow are waited for. `patient`: the silent as well."""
+        """Nobody can answer in their place, so the slow are waited for. `wait_for_slow`: the silent as well."""
         wanted = dict.fromkeys(slots, (op,))
-        without = None if patient else self._cluster.is_silent
+        without = None if wait_for_slow else self._cluster.is_unresponsive
         told = await call_slots(
             self._cluster, asked.view, wanted, deadline=deadline, without=without
         )
         asked.take((slot, reply) for slot, (reply,) in told.items())
 
-    async def _try_without_the_late(
+    async def _try_without_stragglers(
         self,
         asked: _Responses,
         verdict: Verdict,
@@ -496,7 +504,7 @@ class Lookup:
             with contextlib.suppress(Undecided):  # the late ones may still make the difference
                 await self.resolve(asked, verdict, forwarded, deadline)
                 return
-        await self._ask_slots(
+        await self._query_slots(
             asked, sorted(asked.states), drive_ops.Read(asked.key, True), deadline
         )
 
@@ -521,7 +529,7 @@ class Lookup:
             forwarded.add(verdict.epoch)
             if record.inline and record.size and not self._readable(self._found(asked, verdict)):
                 holders = sorted(verdict.holders)
-                await self._ask_slots(asked, holders, drive_ops.Read(asked.key, True), deadline)
+                await self._query_slots(asked, holders, drive_ops.Read(asked.key, True), deadline)
             acceptors = frozenset(
                 slot
                 for slot, state in asked.states.items()
@@ -530,13 +538,15 @@ class Lookup:
             found = self._found(asked, verdict)
             with contextlib.suppress(QuorumLost):  # too few of its shards are whole: fence it next
                 await self.rebuilder.forward(found, acceptors, deadline=deadline)
-            await self._ask_slots(
+            await self._query_slots(
                 asked, sorted(asked.states), drive_ops.Read(asked.key, True), deadline
             )
             return
         if held + verdict.unanswered < quorum and len(asked.states) >= asked.view.read_quorum:
             slots = sorted(asked.states)
             asked.states.clear()
-            await self._ask_slots(asked, slots, drive_ops.Fence(asked.key, verdict.epoch), deadline)
+            await self._query_slots(
+                asked, slots, drive_ops.Fence(asked.key, verdict.epoch), deadline
+            )
             return
         raise Undecided("the newest write of this key is not decided")

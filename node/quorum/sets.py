@@ -27,7 +27,7 @@ from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.quorum import messages
 from node.quorum.latencies import LatencyTracker
-from node.quorum.member import LocalMember
+from node.quorum.local_member import LocalMember
 from node.rpc.client import Peers
 from node.rpc.methods import Method
 from node.runtime.ports import Clock
@@ -147,7 +147,7 @@ class Cluster:
         self.clock = clock
         self.speeds = LatencyTracker(clock, lambda node: self.topology.sites.get(node, ""))
         self.own_drives: Callable[[], int] = lambda: 0  # mask of this node's drives that serve
-        self.own_filling: Callable[[], int] = lambda: 0  # of those that are being filled
+        self.own_rebuilding: Callable[[], int] = lambda: 0  # of those that are being filled
         self.own_avoided: Callable[[], int] = lambda: 0  # of those that reads prefer others to
         # Doing badly, though alive: others are preferred to it for reads, and not waited for in writes.
         self.avoided_for_reads: Callable[[], Collection[str]] = tuple
@@ -248,11 +248,11 @@ class Cluster:
     def reachable(self, view: SetView) -> list[SetMember]:
         """The living ones in the order to ask them: this node, its site, the others; quiet and slow ones last."""
         found = list(self.reach(view).nearest)
-        if last := self._asked_last():
+        if last := self._deprioritized_nodes():
             found.sort(key=lambda member: member.node in last)
         return found
 
-    def all_talk(self, view: SetView) -> bool:
+    def all_responsive(self, view: SetView) -> bool:
         """Whether no member is dead, or silent so that it may be."""
         all_live = self.reach(view).slots == view.n
         return all_live and view.by_node.keys().isdisjoint(self.membership.quiet())
@@ -265,23 +265,23 @@ class Cluster:
         """Whether nobody waits for a node: it has kept silent for a while, or is known to be slow."""
         if self.speeds.is_slow(node):
             return True
-        return self.is_silent(node) or (node != self.me and node in self.avoided_for_writes())
+        return self.is_unresponsive(node) or (node != self.me and node in self.avoided_for_writes())
 
-    def is_silent(self, node: str) -> bool:
+    def is_unresponsive(self, node: str) -> bool:
         """Whether nothing was heard of a node for a while: it may be dark."""
         return node != self.me and self.membership.is_quiet(node)
 
-    def _asked_last(self) -> frozenset[str]:
+    def _deprioritized_nodes(self) -> frozenset[str]:
         """Nodes that reads prefer others to."""
         return self.speeds.slow.union(self.membership.quiet(), self.avoided_for_reads())
 
-    def asked_last(self, view: SetView) -> frozenset[int]:
+    def deprioritized_slots(self, view: SetView) -> frozenset[int]:
         """Slots that reads leave alone while others suffice, by how the drive does or how its node does."""
         found = self._masked(view, DRIVES_AVOIDED, self.own_avoided)
-        last = self._asked_last()
+        last = self._deprioritized_nodes()
         return found.union(*(m.slots for m in view.members if m.node in last))
 
-    def can_be_brought(self, view: SetView, held: int, k: int, needed: int) -> bool:
+    def can_reconstruct(self, view: SetView, held: int, k: int, needed: int) -> bool:
         """Whether data that `held` drives have can get to as many as are needed, out of k shards of it."""
         return held >= k and len(self.online(view)) >= needed
 
@@ -291,7 +291,7 @@ class Cluster:
 
     def filling(self, view: SetView) -> frozenset[int]:
         """Slots whose drive was replaced and is being filled, as its node's heartbeats say."""
-        return self._masked(view, DRIVES_REBUILDING, self.own_filling)
+        return self._masked(view, DRIVES_REBUILDING, self.own_rebuilding)
 
     def current(self, view: SetView) -> SetView:
         """The same set as it is now; the one given where its pool was removed meanwhile."""
@@ -303,13 +303,13 @@ class Cluster:
         return sum(view.number for view in self.views)
 
     @property
-    def view_told(self) -> int:
+    def node_view_number(self) -> int:
         """The same as every process of this node knows it."""
         return min(self.view_number, self.workers_go_by()[0])
 
     def views_agree(self) -> bool:
         """Whether every living node has heard of every replacement that this one knows."""
-        if self.view_told < self.view_number:
+        if self.node_view_number < self.view_number:
             return False
         alive = set(self.membership.alive())
         states = [self.membership.state(node) for node in self.nodes if node in alive]
@@ -357,7 +357,7 @@ class Cluster:
             return self.member.commit(ask, deadline=deadline)
         return self.peers.call(member.node, Method.COMMIT, messages.encode(ask), deadline=deadline)
 
-    def verbs_at(
+    def run_ops(
         self, member: SetMember, items: tuple[tuple[bytes, bytes], ...], *, deadline: float
     ) -> asyncio.Future[tuple[bytes, ...] | bytes]:
         if member.node == self.me:
@@ -380,7 +380,7 @@ class Cluster:
             else:
                 self.peers.tell(member.node, Method.FINISH, messages.encode(ask))
 
-    def tell_slots(
+    def notify_slots(
         self, view: SetView, slots: Collection[int], *told: drive_ops.DriveOp, deadline: float
     ) -> None:
         """Verbs whose answers nobody needs: what they would have changed is found again by the jobs."""
@@ -389,7 +389,7 @@ class Cluster:
             drives = [view.drive_of[slot] for slot in member.slots if slot in slots]
             items = tuple((drive, op) for drive in drives for op in encoded)
             if items:
-                self.verbs_at(member, items, deadline=deadline).add_done_callback(_consume)
+                self.run_ops(member, items, deadline=deadline).add_done_callback(_consume)
 
 
 @cache

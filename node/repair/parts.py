@@ -14,13 +14,13 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from erasure.stripe import StripeLayout
 from node.errors import HoldfastError, OutcomeUnknown
-from node.limits import PARTS_MENDED_AT_ONCE, SYNC_BUDGET_S
+from node.limits import PART_REPAIR_CONCURRENCY, SYNC_BUDGET_S
 from node.protocol import drive_ops
 from node.protocol.record import Part, Record
-from node.quorum.commit import ShardsMissing
+from node.quorum.commit_attempt import ShardsMissing
 from node.quorum.lookup import Lookup
 from node.quorum.sets import Cluster, SetView
-from node.repair.heal import KeyRepairer
+from node.repair.key_repair import KeyRepairer
 
 StoredPart = tuple[bytes, Part]  # the catalog key of its record
 
@@ -28,10 +28,10 @@ StoredPart = tuple[bytes, Part]  # the catalog key of its record
 class PartRepairer:
     """Commits what refers to parts that were stored apart."""
 
-    def __init__(self, cluster: Cluster, lookup: Lookup, healer: KeyRepairer) -> None:
+    def __init__(self, cluster: Cluster, lookup: Lookup, repairer: KeyRepairer) -> None:
         self._clock = cluster.clock
         self._lookup = lookup
-        self._healer = healer
+        self._repairer = repairer
 
     async def commit(
         self,
@@ -47,7 +47,7 @@ class PartRepairer:
         try:
             return await write()
         except ShardsMissing as failed:
-            await self._bring(view, k, parts, failed, deadline)
+            await self._repair_parts(view, k, parts, failed, deadline)
             # Told apart from a write of somebody else by its epoch, which is never given out again.
             found = await self._lookup.find(view, key, everywhere=True, deadline=deadline)
             if found.record is not None and found.record.epoch == failed.epoch:
@@ -56,7 +56,7 @@ class PartRepairer:
                 return await write()
             raise
 
-    async def _bring(
+    async def _repair_parts(
         self,
         view: SetView,
         k: int,
@@ -65,7 +65,7 @@ class PartRepairer:
         deadline: float,
     ) -> None:
         """Every part to every drive that lacks it; as many as there is time for."""
-        limit = asyncio.Semaphore(PARTS_MENDED_AT_ONCE)
+        limit = asyncio.Semaphore(PART_REPAIR_CONCURRENCY)
 
         async def one(stored: StoredPart) -> None:
             key, part = stored
@@ -73,14 +73,14 @@ class PartRepairer:
                 layout = StripeLayout(part.size, k, part.stripe_bytes)
                 check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes)
                 until = min(deadline, self._clock.monotonic() + SYNC_BUDGET_S)
-                there = await self._healer.ask(view, dict.fromkeys(failed.slots, check), until)
+                there = await self._repairer.ask(view, dict.fromkeys(failed.slots, check), until)
                 lacking = [
                     slot
                     for slot in failed.slots
                     if not isinstance(there.get(slot), drive_ops.Count)
                 ]
                 if lacking:
-                    await self._healer.repair(view, key, lacking, deadline=deadline)
+                    await self._repairer.repair(view, key, lacking, deadline=deadline)
 
         outcomes = await asyncio.gather(
             *(one(stored) for stored in parts if stored[1].size), return_exceptions=True

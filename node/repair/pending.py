@@ -46,13 +46,13 @@ class WorkAssignment:
         self._filling = cluster.filling(view)
         self._outlooks: dict[tuple[int, ...], _Candidates] = {}
 
-    def outlook(self, missed: tuple[int, ...]) -> _Candidates:
+    def candidates(self, missed: tuple[int, ...]) -> _Candidates:
         known = self._outlooks.get(missed)
         if known is None:
-            known = self._outlooks[missed] = self._look(missed)
+            known = self._outlooks[missed] = self._find_candidates(missed)
         return known
 
-    def _look(self, missed: tuple[int, ...]) -> _Candidates:
+    def _find_candidates(self, missed: tuple[int, ...]) -> _Candidates:
         view, me, membership = self._view, self._cluster.me, self._cluster.membership
         # A drive that is being filled gets all it lacks by that; what it misses meanwhile waits for the end.
         lacking = set(missed) - self._filling
@@ -91,7 +91,7 @@ class PendingQueue:
     async def first(self) -> list[QueuePage]:
         """The first page of each drive that serves, asked for at the same moment."""
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        op = self._verb(b"")
+        op = self._page_op(b"")
         asked = [
             (drive.drive_id, view, self._gate.call(drive.drive_id, op, deadline=deadline))
             for drive in self._gate.local_drives()
@@ -117,7 +117,9 @@ class PendingQueue:
             return None
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         try:
-            reply = await self._gate.ask(page.drive_id, self._verb(page.cursor), deadline=deadline)
+            reply = await self._gate.ask(
+                page.drive_id, self._page_op(page.cursor), deadline=deadline
+            )
         except HoldfastError as error:
             self.last_error = str(error)
             return None
@@ -125,7 +127,7 @@ class PendingQueue:
             return None
         return self._page(page.drive_id, page.view, reply)
 
-    def _verb(self, after: bytes) -> drive_ops.Pending:
+    def _page_op(self, after: bytes) -> drive_ops.Pending:
         return drive_ops.Pending(after, REPAIR_PAGE, writes=self._writes, repairs=not self._writes)
 
     def _page(self, drive_id: bytes, view: SetView, page: drive_ops.PendingPage) -> QueuePage:
@@ -146,7 +148,7 @@ class PendingQueue:
         Those before it in the queue have their time first. It counts from when something could be done: entries grow
         old while a node is away, and all the others would start on them at once when it returns.
         """
-        outlook = page.line.outlook(entry.missed)
+        outlook = page.line.candidates(entry.missed)
         if entry.decided and outlook.there_s is None:
             return False  # nobody is there to be repaired
         age_s = self.age_s(entry)

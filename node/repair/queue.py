@@ -5,7 +5,7 @@ word "decided" removes or turns into an entry that names the slots that missed t
 undecided is node.repair.resolve's). So whatever dies, the work is found again; node.repair.pending says
 whose turn it is. Of what is due, the objects with the smallest margin come first. An entry goes when its
 slots have the version, never because an error was absent; and that all is done is for a census to say
-(node.repair.proof).
+(node.repair.completion_check).
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from typing import Protocol
 
 from node import limits
 from node.buckets.documents import DocumentConflict
-from node.buckets.pace import Throttle
-from node.buckets.pause import PauseSwitch
 from node.buckets.registry import BucketRegistry, write_renewed
+from node.buckets.repair_pause import PauseSwitch
+from node.buckets.throttle import Throttle
 from node.drives.gate import DriveGate
 from node.errors import HoldfastError
-from node.limits import HEAL_TOGETHER, REPAIR_AT_ONCE, REPAIR_DEADLINE_S, REPAIR_TURN_S
+from node.limits import REPAIR_CONCURRENCY, REPAIR_DEADLINE_S, REPAIR_GROUP_KEYS, REPAIR_RUN_S
 from node.model.conditions import Condition
 from node.observe.log import Log
 from node.protocol import drive_ops
@@ -30,7 +30,7 @@ from node.protocol import record as records
 from node.protocol.record import Kind, Record
 from node.quorum.coordinator import Coordinator
 from node.quorum.sets import Cluster, SetView
-from node.repair.heal import KeyRepairer, RepairResult, RepairTask
+from node.repair.key_repair import KeyRepairer, RepairResult, RepairTask
 from node.repair.pending import PendingQueue, QueuePage
 from node.runtime.ports import Clock
 
@@ -40,7 +40,7 @@ MAX_REPAIR_BACKOFF_S = 3600.0  # and at most
 MAX_BACKOFF_ENTRIES = 65_536  # objects that could not be repaired, of which a node knows since when
 
 # So many of the most urgent entries are worked on before the next ones.
-_STEP_ENTRIES = REPAIR_AT_ONCE * HEAL_TOGETHER
+_STEP_ENTRIES = REPAIR_CONCURRENCY * REPAIR_GROUP_KEYS
 
 
 class RepairObserver(Protocol):
@@ -113,7 +113,7 @@ class RepairQueue:
         self,
         cluster: Cluster,
         gate: DriveGate,
-        healer: KeyRepairer,
+        repairer: KeyRepairer,
         writer: Coordinator,
         buckets: BucketRegistry,
         observer: RepairObserver,
@@ -124,7 +124,7 @@ class RepairQueue:
         self._cluster = cluster
         self._clock = cluster.clock
         self._pending = PendingQueue(cluster, gate, writes=False)
-        self._healer = healer
+        self._repairer = repairer
         self._writer = writer
         self._buckets = buckets
         self._observer = observer
@@ -132,12 +132,12 @@ class RepairQueue:
         self._pace = pace
         self.pause = pause
         self.status = RepairStatus()
-        self._setbacks = _RetryBackoff(self._clock)
+        self._backoff = _RetryBackoff(self._clock)
 
     async def round(self, until: float | None = None) -> bool:
         """Works through the queues of this node's drives, up to `until`; -> whether anything was done."""
         if until is None:
-            until = self._clock.monotonic() + REPAIR_TURN_S
+            until = self._clock.monotonic() + REPAIR_RUN_S
         self.status.working = True
         try:
             work = await self.due()
@@ -145,7 +145,7 @@ class RepairQueue:
             for begin in range(0, len(work), _STEP_ENTRIES):
                 if self.pause.paused:
                     break
-                done |= await self._heal(work[begin : begin + _STEP_ENTRIES], until)
+                done |= await self._repair(work[begin : begin + _STEP_ENTRIES], until)
         finally:
             self.status.working = False
         return done
@@ -163,7 +163,7 @@ class RepairQueue:
                 for entry in page.entries:
                     if entry.key not in found and self._pending.is_due(page, entry):
                         margin = _margin(page.view, entry, online)
-                        waits = self._setbacks.waits(entry.key)
+                        waits = self._backoff.waits(entry.key)
                         found[entry.key] = DueRepair(waits, margin, entry.since_s, page.view, entry)
                 if self.pause.paused:
                     break  # a page says how deep the queue is; to read all of it each time would cost clients
@@ -174,15 +174,15 @@ class RepairQueue:
         self._observer.repair_queue(depth, self.status.oldest_s)
         return list(_most_urgent(found).values())
 
-    async def _heal(self, work: Sequence[DueRepair], until: float) -> bool:
+    async def _repair(self, work: Sequence[DueRepair], until: float) -> bool:
         """-> whether anything was done."""
         lacks = []
         for one in work:
             missed = frozenset(one.entry.missed) - self._cluster.filling(one.view)
             if missed:
                 lacks.append(RepairTask(one.view, one.entry.key, missed))
-        healed = await self._healer.repair_all(
-            lacks, self._pace, self.pause, at_once=REPAIR_AT_ONCE, until=until
+        healed = await self._repairer.repair_all(
+            lacks, self._pace, self.pause, at_once=REPAIR_CONCURRENCY, until=until
         )
         mended: dict[int, list[drive_ops.DriveOp]] = {}
         done = False
@@ -192,7 +192,7 @@ class RepairQueue:
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         for view in self._cluster.views:
             if forget := mended.get(view.index):
-                self._cluster.tell_slots(view, range(view.n), *forget, deadline=deadline)
+                self._cluster.notify_slots(view, range(view.n), *forget, deadline=deadline)
         return done
 
     async def _note(
@@ -212,7 +212,7 @@ class RepairQueue:
             return True  # a newer version: whoever missed that is in its own entry
         except HoldfastError as error:
             # One failing object never stops the others; its entry stays for a later round.
-            self._setbacks.note(key)
+            self._backoff.note(key)
             self.status.failed += 1
             self.status.last_error = f"{type(error).__name__}: {error}"
             return False
@@ -222,11 +222,11 @@ class RepairQueue:
             forget = drive_ops.Repaired(key, work.entry.epoch, slots)
             mended.setdefault(work.view.index, []).append(forget)
         if outcome.lacking:
-            self._setbacks.note(key)
+            self._backoff.note(key)
             if not outcome.lacking <= outcome.unreachable:
                 self._observer.census_failures(1)
             return False
-        self._setbacks.forget(key)
+        self._backoff.forget(key)
         self.status.repaired += 1
         self._observer.repaired(len(outcome.whole))
         return True
@@ -237,11 +237,11 @@ class RepairQueue:
         Under the bucket's generation of today: a DeleteBucket that came to nothing has closed the older ones.
         """
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        found = await self._healer.look(view, key, deadline=deadline)
+        found = await self._repairer.look(view, key, deadline=deadline)
         record = found.record
         if record is None:
             return
-        shards = self._healer.inline_shards(found, range(view.n))
+        shards = self._repairer.inline_shards(found, range(view.n))
         bucket, name = records.split_catalog_key(key)
         await write_renewed(
             self._writer,

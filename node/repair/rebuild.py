@@ -26,18 +26,18 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from node.buckets.pace import Throttle
-from node.buckets.pause import PauseSwitch
+from node.buckets.repair_pause import PauseSwitch
+from node.buckets.throttle import Throttle
 from node.drives.gate import DriveGate, DriveState, LocalDrive
 from node.errors import HoldfastError, QuorumLost
-from node.limits import CENSUS_PAGE, FILL_LACKING, REPAIR_DEADLINE_S
+from node.limits import MAX_REBUILD_RETRY_KEYS, REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
 from node.observe.log import Log
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.quorum.batches import call_slots
 from node.quorum.sets import Cluster, SetView
 from node.repair import survivors
-from node.repair.heal import KeyRepairer, RepairResult, RepairTask, promises_needed
+from node.repair.key_repair import KeyRepairer, RepairResult, RepairTask, promises_needed
 
 REBUILD_CONCURRENCY = 4  # keys brought to a replaced drive beside each other
 REBUILD_RUN_S = 50.0
@@ -64,7 +64,7 @@ class DriveRebuilder:
         self,
         cluster: Cluster,
         gate: DriveGate,
-        healer: KeyRepairer,
+        repairer: KeyRepairer,
         log: Log,
         pause: PauseSwitch,
         pace: Throttle,
@@ -72,7 +72,7 @@ class DriveRebuilder:
         self._cluster = cluster
         self._clock = cluster.clock
         self._gate = gate
-        self._healer = healer
+        self._repairer = repairer
         self._log = log
         self._pause = pause
         self._pace = pace
@@ -84,7 +84,7 @@ class DriveRebuilder:
         until = self._clock.monotonic() + REBUILD_RUN_S
         for drive in self._gate.local_drives():
             view = self._cluster.view_of_drive(drive.drive_id)
-            if view is None or not self._lacks(drive):
+            if view is None or not self._needs_rebuild(drive):
                 self.walks.pop(drive.drive_id, None)
                 continue
             walk = self.walks.get(drive.drive_id)
@@ -95,7 +95,7 @@ class DriveRebuilder:
                 )
                 self._log.info("filling a replaced drive", drive=drive.path)
             try:
-                await self._fill(view, drive.drive_id, walk, until)
+                await self._rebuild(view, drive.drive_id, walk, until)
             except HoldfastError as error:
                 if str(error) != walk.problem:
                     self._log.warning(
@@ -103,7 +103,7 @@ class DriveRebuilder:
                     )
                 walk.problem = str(error)  # the next turn goes on from here
 
-    def _lacks(self, drive: LocalDrive) -> bool:
+    def _needs_rebuild(self, drive: LocalDrive) -> bool:
         return (
             drive.state is DriveState.ONLINE
             and drive.usage is not None
@@ -115,7 +115,7 @@ class DriveRebuilder:
         drives = (d for d in self._gate.local_drives() if d.drive_id in view.drive_of)
         return max((d.usage.keys_estimate for d in drives if d.usage is not None), default=0)
 
-    async def _fill(
+    async def _rebuild(
         self, view: SetView, drive_id: bytes, walk: RebuildProgress, until: float
     ) -> None:
         """Goes on with one drive up to `until`; QuorumLost when too few others take part."""
@@ -123,7 +123,7 @@ class DriveRebuilder:
         adopted = await self._adopt(view, slot)
         walk.problem = ""
         if not walk.ended:
-            walk.ended = await self._walk(view, slot, adopted.keys(), walk, until)
+            walk.ended = await self._scan(view, slot, adopted.keys(), walk, until)
         if walk.ended or _is_full(walk):
             await self._try_again(view, slot, adopted.keys(), walk, until)
         if walk.ended and not walk.lacking:
@@ -136,7 +136,7 @@ class DriveRebuilder:
         if not self._cluster.views_agree():
             raise QuorumLost("a living node has not heard of the replaced drive yet")
         others = [other for other in range(view.n) if other != slot]
-        answers = await self._healer.ask(
+        answers = await self._repairer.ask(
             view, dict.fromkeys(others, drive_ops.Adopt(view.number)), self._deadline()
         )
         adopted = {s: a for s, a in answers.items() if isinstance(a, drive_ops.Promised)}
@@ -149,15 +149,15 @@ class DriveRebuilder:
         wanted = [
             drive_ops.BucketFence(bucket, number) for bucket, number in sorted(fences.items())
         ]
-        for begin in range(0, len(wanted), CENSUS_PAGE):
-            page = wanted[begin : begin + CENSUS_PAGE]
+        for begin in range(0, len(wanted), REDUNDANCY_SCAN_PAGE):
+            page = wanted[begin : begin + REDUNDANCY_SCAN_PAGE]
             told = await call_slots(self._cluster, view, {slot: page}, deadline=self._deadline())
             if [type(reply) for reply in told.get(slot, [])] != [drive_ops.Done] * len(page):
                 raise QuorumLost("the replaced drive does not take the bucket fences")
         return adopted
 
     # ---- keys ---------------------------------------------------------------------------------------
-    async def _walk(
+    async def _scan(
         self,
         view: SetView,
         slot: int,
@@ -168,7 +168,7 @@ class DriveRebuilder:
         """-> whether the walk has come to its end."""
         while self._clock.monotonic() < until and not self._pause.paused and not _is_full(walk):
             keys, horizon = await self._page(view, adopted, walk.after)
-            brought = await self._bring_all(view, slot, adopted, keys, walk, until)
+            brought = await self._repair_keys(view, slot, adopted, keys, walk, until)
             walk.keys += brought
             if brought < len(keys):
                 # The next turn goes on behind the last one of them.
@@ -183,9 +183,9 @@ class DriveRebuilder:
         self, view: SetView, adopted: Collection[int], after: bytes
     ) -> tuple[list[bytes], bytes | None]:
         """Keys that the others hold or have promised for behind `after`, and up to where that is all of them."""
-        answers = await self._healer.ask(
+        answers = await self._repairer.ask(
             view,
-            dict.fromkeys(adopted, drive_ops.Entries(after, CENSUS_PAGE, epochs=True)),
+            dict.fromkeys(adopted, drive_ops.Entries(after, REDUNDANCY_SCAN_PAGE, epochs=True)),
             self._deadline(),
         )
         pages = [page for page in answers.values() if isinstance(page, drive_ops.RawPage)]
@@ -200,7 +200,7 @@ class DriveRebuilder:
         }
         return sorted(keys), horizon
 
-    async def _bring_all(
+    async def _repair_keys(
         self,
         view: SetView,
         slot: int,
@@ -213,7 +213,7 @@ class DriveRebuilder:
     ) -> int:
         """-> how many were tried, from the first on; what failed is in `walk.lacking`. `bare`: see Healer.repair."""
         lacks = [RepairTask(view, key, frozenset((slot,))) for key in keys]
-        healed = await self._healer.repair_all(
+        healed = await self._repairer.repair_all(
             lacks,
             self._pace,
             self._pause,
@@ -242,15 +242,15 @@ class DriveRebuilder:
         keys = sorted(walk.lacking)
         if survivors.are_too_few(self._cluster, view):
             dropped = 0
-            for begin in range(0, len(keys), CENSUS_PAGE):
-                page = keys[begin : begin + CENSUS_PAGE]
+            for begin in range(0, len(keys), REDUNDANCY_SCAN_PAGE):
+                page = keys[begin : begin + REDUNDANCY_SCAN_PAGE]
                 dropped += await survivors.resolve_by_survivors(self._cluster, view, page)
             if dropped:
                 self._log.warning(
                     "writes that were under way when drives were lost cannot be read: they are dropped",
                     writes=dropped,
                 )
-        tried = await self._bring_all(view, slot, adopted, keys, walk, until, bare=True)
+        tried = await self._repair_keys(view, slot, adopted, keys, walk, until, bare=True)
         if walk.lacking and tried == len(keys):
             key, reason = next(iter(walk.lacking.items()))
             name = key.decode(errors="replace").replace("\0", "/")
@@ -271,7 +271,7 @@ class DriveRebuilder:
 
 def _is_full(walk: RebuildProgress) -> bool:
     """Whether so many keys are lacking that they come first."""
-    return len(walk.lacking) >= FILL_LACKING
+    return len(walk.lacking) >= MAX_REBUILD_RETRY_KEYS
 
 
 def _why_not(outcome: RepairResult | HoldfastError) -> str:

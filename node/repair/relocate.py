@@ -24,10 +24,10 @@ from node.quorum.coordinator import Coordinator
 from node.quorum.lookup import Lookup, LookupResult
 from node.quorum.sets import Cluster, SetView
 from node.shards.bodies import ReadingBody
+from node.shards.body_writer import BodyWriter, StoredBody
 from node.shards.inline import inline_bytes
 from node.shards.reader import MemoryReading, ObjectReading
 from node.shards.streams import ShardSources
-from node.shards.writer import BodyWriter, StoredBody
 
 _UPLOAD_PARTS = records.catalog_key(records.SYSTEM_BUCKET, "part/")
 
@@ -57,7 +57,7 @@ class Relocator:
         cluster: Cluster,
         lookup: Lookup,
         writer: Coordinator,
-        intake: BodyWriter,
+        body_writer: BodyWriter,
         sources: ShardSources,
         buckets: BucketRegistry,
     ) -> None:
@@ -65,7 +65,7 @@ class Relocator:
         self._clock = cluster.clock
         self._lookup = lookup
         self._writer = writer
-        self._intake = intake
+        self._body_writer = body_writer
         self._sources = sources
         self._buckets = buckets
 
@@ -153,7 +153,7 @@ class Relocator:
                         self._sources, found, begin, begin + part.size, _nothing_to_do
                     )
                 try:
-                    stored = await self._intake.store(
+                    stored = await self._body_writer.store(
                         home,
                         geometry,
                         turned,
@@ -179,7 +179,7 @@ class Relocator:
 
     def _abandon(self, home: SetView, copy: _Copy) -> None:
         for stored in copy.stored:
-            self._intake.abandon(home, stored)
+            self._body_writer.abandon(home, stored)
 
 
 def _nothing_to_do(_slot: int, _reason: str) -> None:

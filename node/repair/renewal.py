@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 
 from node.drives.gate import DriveGate, LocalDrive
 from node.errors import HoldfastError
-from node.limits import RENEWAL_PATIENCE_S
+from node.limits import ROLLBACK_WARN_AFTER_S
 from node.observe.log import Log
 from node.protocol.drive_ops import DriveFault
 from node.quorum.sets import Cluster
@@ -49,7 +49,7 @@ class RollbackRecovery:
                 self.stuck.pop(drive.path, None)
                 continue
             since = self._waits.setdefault(drive.path, self._clock.monotonic())
-            if self._clock.monotonic() - since < RENEWAL_PATIENCE_S:
+            if self._clock.monotonic() - since < ROLLBACK_WARN_AFTER_S:
                 # Other nodes may still be starting, so it is too early to advise the operator.
                 continue
             if drive.path not in self.stuck:

@@ -15,10 +15,10 @@ from typing import Protocol
 
 from node.drives.gate import DriveGate
 from node.errors import HoldfastError
-from node.limits import REPAIR_AT_ONCE, RESOLVE_AFTER_S
+from node.limits import REPAIR_CONCURRENCY, RESOLVE_AFTER_S
 from node.protocol import drive_ops
 from node.quorum.sets import Cluster, SetView
-from node.repair.heal import KeyRepairer
+from node.repair.key_repair import KeyRepairer
 from node.repair.pending import PendingQueue, QueuePage
 
 RESOLVE_DEADLINE_S = 10.0  # of one key
@@ -49,11 +49,11 @@ class Resolver:
     """One node's share of resolving."""
 
     def __init__(
-        self, cluster: Cluster, gate: DriveGate, healer: KeyRepairer, observer: ResolverObserver
+        self, cluster: Cluster, gate: DriveGate, repairer: KeyRepairer, observer: ResolverObserver
     ) -> None:
         self._clock = cluster.clock
         self._pending = PendingQueue(cluster, gate, writes=True)
-        self._healer = healer
+        self._repairer = repairer
         self._observer = observer
         self.status = ResolverStatus()
 
@@ -85,7 +85,7 @@ class Resolver:
         return self._pending.is_due(page, entry, RESOLVE_AFTER_S)
 
     async def _resolve_all(self, view: SetView, entries: list[drive_ops.PendingEntry]) -> None:
-        limit = asyncio.Semaphore(REPAIR_AT_ONCE)
+        limit = asyncio.Semaphore(REPAIR_CONCURRENCY)
 
         async def one(entry: drive_ops.PendingEntry) -> None:
             async with limit:
@@ -101,7 +101,7 @@ class Resolver:
 
     async def _resolve(self, view: SetView, entry: drive_ops.PendingEntry) -> None:
         deadline = self._clock.monotonic() + RESOLVE_DEADLINE_S
-        found = await self._healer.resolve(view, entry.key, deadline=deadline)
+        found = await self._repairer.resolve(view, entry.key, deadline=deadline)
         self.status.settled += 1
         if found.record is not None and found.record.epoch == entry.epoch:
             self._observer.settled("forward")

@@ -6,7 +6,7 @@ pass begins SCRUB_EVERY_S after the last one ended, or after the drive was taken
 so a restart goes on where it was; what was kept last may be some seconds old, and is verified again. What fails is
 queued for repair on the drives of the set, as a reader would do it, and repair puts the rotten file into quarantine
 when it swaps in the rebuilt one: nothing is deleted here. It reads SCRUB_BYTES_PER_S of a drive at the most, a pass
-that an operator asked for as fast as the drive gives it, and both yield to clients as repair does (node.buckets.pace).
+that an operator asked for as fast as the drive gives it, and both yield to clients as repair does (node.buckets.throttle).
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Protocol
 
 import msgspec
 
-from node.buckets.pace import Throttle
+from node.buckets.throttle import Throttle
 from node.drives.gate import DriveGate, DriveState, LocalDrive
 from node.errors import DriveFailed, HoldfastError
 from node.limits import MIB, REPAIR_DEADLINE_S, SCRUB_EVERY_S
@@ -114,7 +114,7 @@ class Scrubber:
             elif state.started_s or await self._begins(each):
                 passes.append(each)
             self._observer.scrubbed(drive.path, each.state.finished_s)
-        outcomes = await asyncio.gather(*map(self._walk, passes), return_exceptions=True)
+        outcomes = await asyncio.gather(*map(self._scan, passes), return_exceptions=True)
         for each, outcome in zip(passes, outcomes, strict=True):
             if isinstance(outcome, HoldfastError):
                 # The others go on; this one is tried again from where it was.
@@ -126,7 +126,7 @@ class Scrubber:
         """Whether a pass is due. A drive that was never scrubbed counts as verified when it was taken in."""
         now, state = self._clock.now(), each.state
         if not state.finished_s:
-            await self._keep(each, _set(state, finished_s=now))
+            await self._save(each, _set(state, finished_s=now))
         # A clock that was set back may not put the next pass off for ever.
         if 0 <= now - each.state.finished_s < SCRUB_EVERY_S:
             return False
@@ -135,10 +135,10 @@ class Scrubber:
 
     async def _begin(self, each: _ScrubPass) -> None:
         fresh = ScrubState(started_s=self._clock.now(), finished_s=each.state.finished_s)
-        await self._keep(each, fresh)
+        await self._save(each, fresh)
         self._log.info("a scrub begins", drive=each.place)
 
-    async def _keep(self, each: _ScrubPass, state: ScrubState) -> None:
+    async def _save(self, each: _ScrubPass, state: ScrubState) -> None:
         each.state = self.states[each.drive.drive_id] = state
         each.marked_at = self._clock.monotonic()
         await self._gate.ask(
@@ -147,7 +147,7 @@ class Scrubber:
             deadline=each.marked_at + REPAIR_DEADLINE_S,
         )
 
-    async def _walk(self, each: _ScrubPass) -> None:
+    async def _scan(self, each: _ScrubPass) -> None:
         while self._clock.monotonic() < each.until:
             ask = drive_ops.Scrub(
                 each.state.after,
@@ -159,7 +159,7 @@ class Scrubber:
             began = self._clock.monotonic()
             page = await self._ask(each, ask)
             assert isinstance(page, drive_ops.ScrubPage)
-            await self._paced(each, page.size_bytes, began)
+            await self._throttle(each, page.size_bytes, began)
             await self._clock.sleep(SCRUB_PAGE_PAUSE_S)
             done = await self._files(each, page)
             if done is None:
@@ -177,13 +177,13 @@ class Scrubber:
                 return
             each.state = self.states[each.drive.drive_id] = state
             if self._clock.monotonic() > each.marked_at + SCRUB_MARK_S:
-                await self._keep(each, state)
-        await self._keep(each, each.state)
+                await self._save(each, state)
+        await self._save(each, each.state)
 
     async def _end(self, each: _ScrubPass, state: ScrubState) -> None:
         now = self._clock.now()
         self._hurried.discard(each.drive.drive_id)
-        await self._keep(each, _set(state, started_s=0.0, finished_s=now))
+        await self._save(each, _set(state, started_s=0.0, finished_s=now))
         self._observer.scrubbed(each.drive.path, now)
         self._log.info("a scrub is over", drive=each.place, keys=state.keys, faults=state.faults)
 
@@ -233,7 +233,7 @@ class Scrubber:
                 raise
             assert isinstance(answer, drive_ops.ShardScanned)
             read += answer.size_bytes
-            await self._paced(each, answer.size_bytes, began)
+            await self._throttle(each, answer.size_bytes, began)
             block = answer.next_block
             if not block or self._clock.monotonic() >= each.until:
                 return "", read, block
@@ -247,7 +247,7 @@ class Scrubber:
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         return await self._gate.ask(each.drive.drive_id, op, deadline=deadline)
 
-    async def _paced(self, each: _ScrubPass, size_bytes: int, began: float) -> None:
+    async def _throttle(self, each: _ScrubPass, size_bytes: int, began: float) -> None:
         self._observer.scrub_read(each.drive.path, size_bytes)
         took_s = self._clock.monotonic() - began
         await self._pace.rest(took_s)
@@ -264,7 +264,7 @@ class Scrubber:
             self._observer.rotten_block(each.place)
         self._log.warning("the scrub found a fault", drive=each.place, reason=reason)
         entry = drive_ops.Enqueue(key, epoch, (each.slot,))
-        self._cluster.tell_slots(
+        self._cluster.notify_slots(
             each.view,
             range(each.view.n),
             entry,

@@ -21,7 +21,7 @@ from node.protocol import record as records
 from node.protocol.record import Kind
 from node.quorum.batches import call_slots
 from node.quorum.sets import Cluster, SetView
-from node.repair.heal import promises_needed
+from node.repair.key_repair import promises_needed
 
 
 def are_too_few(cluster: Cluster, view: SetView) -> bool:

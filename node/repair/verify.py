@@ -28,7 +28,7 @@ async def verify_shards(cluster: Cluster, found: LookupResult, bucket: str) -> N
         if damaged:
             entry = drive_ops.Enqueue(found.key, record.epoch, tuple(sorted(damaged)))
             deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
-            cluster.tell_slots(view, found.holders, entry, deadline=deadline)
+            cluster.notify_slots(view, found.holders, entry, deadline=deadline)
         if len(intact) < needed:
             raise QuorumLost(f"{len(intact)} of its new shards are verified, {needed} are needed")
 

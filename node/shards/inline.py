@@ -6,7 +6,7 @@ from erasure import frame
 from node.errors import QuorumLost
 from node.quorum.lookup import Lookup, LookupResult
 from node.shards import stripes
-from node.shards.decode import ReadRepair, check_recoverable
+from node.shards.stripe_reader import ReadRepair, check_recoverable
 
 
 async def inline_bytes(

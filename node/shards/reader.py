@@ -1,6 +1,6 @@
 """An open object: its bytes in order, and how much of it is in memory while the client takes them.
 
-Theory of operation. Whole stripes are read ahead from k shards (node.shards.decode): that is quick, and takes the
+Theory of operation. Whole stripes are read ahead from k shards (node.shards.stripe_reader): that is quick, and takes the
 memory of some stripes, which the client's memory credit lends. Without a loan the object is read row by row: a row
 lies in one shard, and its block is the least that can be verified. So a client that takes its time holds one row.
 
@@ -21,12 +21,12 @@ from dataclasses import dataclass
 from erasure.frame import verified
 from erasure.stripe import StripeLayout
 from node.errors import HoldfastError
-from node.limits import MIB, SHARD_READER_LAG_S, SHARD_READER_PATIENCE_S, SLOW_ROW_S
+from node.limits import MAX_SHARD_READER_LAG_S, MIB, SHARD_READER_LAG_S, SLOW_ROW_S
 from node.model.objects import MemoryCredit
 from node.protocol.record import Part, Record
 from node.quorum.lookup import LookupResult
-from node.shards.decode import ReadRepair, StripeReader
 from node.shards.streams import Frames, ShardSources
+from node.shards.stripe_reader import ReadRepair, StripeReader
 
 DOWNLOAD_STRIPES = 3  # that a download holds while it reads ahead
 QUICK_BYTES = 4 * MIB  # until it took so much
@@ -266,15 +266,15 @@ class ObjectReading:
         node = view.node_of[slot]
         living = {member.node for member in cluster.living(view)}
         lacks_it = slot in self._found.answers and slot not in self._found.holders
-        if lacks_it or node not in living or slot in cluster.asked_last(view):
+        if lacks_it or node not in living or slot in cluster.deprioritized_slots(view):
             return None
         stream = self._sources.open(
             node, [view.drive_of[slot]], (row,), part.data_id, layout, stripe, stripe + 1
         )
         # A late row is rebuilt out of k others, which a busy machine does not need where nobody hurries.
-        patience_s = SHARD_READER_LAG_S if self._pace.is_quick() else SHARD_READER_PATIENCE_S
+        timeout_s = SHARD_READER_LAG_S if self._pace.is_quick() else MAX_SHARD_READER_LAG_S
         try:
-            frames = await stream.next(patience_s)
+            frames = await stream.next(timeout_s)
         except TimeoutError:
             self._read_repair(slot, "late")
             return None

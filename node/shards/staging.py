@@ -23,7 +23,7 @@ from erasure.frame import ShardHeader
 from erasure.stripe import StripeLayout
 from node.drives.gate import DriveGate
 from node.errors import DeadlineExceeded, HoldfastError, QuorumLost, TargetFailed
-from node.limits import PEER_FRAME_BYTES, SHARD_WRITER_LAG_S, STRAGGLER_BOUND_S, STRIPES_IN_FLIGHT
+from node.limits import PEER_FRAME_BYTES, SHARD_WRITER_LAG_S, STRAGGLER_TIMEOUT_S, STRIPES_IN_FLIGHT
 from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.fan_out import FanOut
@@ -219,7 +219,7 @@ class ShardWriters:
             )
 
     def _suffice(self, held: int) -> bool:
-        return self._cluster.can_be_brought(self._view, held, self._k, self._needed)
+        return self._cluster.can_reconstruct(self._view, held, self._k, self._needed)
 
     def _lost(
         self, good: int, message: str, errors: Mapping[str, BaseException] = MappingProxyType({})
@@ -290,28 +290,28 @@ class ShardWriters:
             ahead = sum(
                 len(sink.rows)
                 for sink in self._live()
-                if sink not in behind and not self._cluster.is_silent(sink.node)
+                if sink not in behind and not self._cluster.is_unresponsive(sink.node)
             )
             now = self._clock.monotonic()
             left: float | None = None
             if ahead >= self._needed:
-                left = self._patience_s(behind, now - lagging_since)
+                left = self._wait_left_s(behind, now - lagging_since)
                 if left < _MOMENT_S:
                     return behind
-                left = min(left, STRAGGLER_BOUND_S)  # by then somebody may be known to be quiet
+                left = min(left, STRAGGLER_TIMEOUT_S)  # by then somebody may be known to be quiet
             self._progress.clear()
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._progress.wait(), left)
             if left is not None:
                 self._waited_s += self._clock.monotonic() - now
 
-    def _patience_s(self, behind: Iterable[Sink], lagging_s: float) -> float:
+    def _wait_left_s(self, behind: Iterable[Sink], lagging_s: float) -> float:
         """How much longer to wait for sinks that only margin is waited for."""
         if not all(self._cluster.is_quiet(sink.node) for sink in behind):
             return SHARD_WRITER_LAG_S - lagging_s
         worked_s = self._clock.monotonic() - self._began - self._waited_s
         allowed_s = self._cluster.speeds.bound_s(RequestKind.STORE) + worked_s / 2
-        return min(STRAGGLER_BOUND_S - lagging_s, allowed_s - self._waited_s)
+        return min(STRAGGLER_TIMEOUT_S - lagging_s, allowed_s - self._waited_s)
 
     def _cancel(self, sinks: Iterable[Sink]) -> None:
         for sink in sinks:
@@ -355,9 +355,9 @@ class ShardWriters:
         Nodes that are quiet or were `waited_for` before get hardly any.
         """
         until = self._clock.monotonic() + SHARD_SYNC_GRACE_S
-        patience_s = self._cluster.speeds.bound_s(RequestKind.STORE)
+        timeout_s = self._cluster.speeds.bound_s(RequestKind.STORE)
         while (left := until - self._clock.monotonic()) > 0:
-            await fan_out.until(lambda: False, min(left, patience_s))
+            await fan_out.until(lambda: False, min(left, timeout_s))
             late = {sink.node for sink in self.sinks if sink.node in fan_out.pending}
             if all(map(self._cluster.is_quiet, late - waited_for)):
                 return

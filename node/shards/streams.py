@@ -17,15 +17,15 @@ from functools import partial
 from erasure.stripe import StripeLayout
 from node.drives.gate import DriveGate
 from node.errors import HoldfastError, TargetFailed
-from node.limits import BUFFER_WAIT_S, PEER_FRAME_BYTES, STRIPES_TOGETHER, TRANSFER_LIMIT_S
+from node.limits import BUFFER_WAIT_S, PEER_FRAME_BYTES, STRIPE_BATCH, TRANSFER_LIMIT_S
 from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.latencies import RequestKind
 from node.quorum.sets import Cluster
 from node.runtime.arena import Arena, Share, Slab
 from node.runtime.ports import Clock
+from node.shards.active_reads import ActiveReads
 from node.shards.stripes import stripes_per_batch
-from node.shards.under_way import ActiveReads
 
 ROW_READ_CONCURRENCY = 16  # for clients that are read for row by row
 ROW_REBUILD_CONCURRENCY = 4  # of them
@@ -195,7 +195,7 @@ class ShardStream:
         self, frames: AsyncGenerator[Frames, None], took: Callable[[float], None]
     ) -> None:
         time = asyncio.get_running_loop().time
-        began, waits_s = time(), deque[float](maxlen=STRIPES_TOGETHER)
+        began, waits_s = time(), deque[float](maxlen=STRIPE_BATCH)
         try:
             async for item in frames:
                 waits_s.append(time() - began)

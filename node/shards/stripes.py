@@ -12,7 +12,7 @@ from erasure import frame
 from erasure.codec import get_codec
 from erasure.errors import NotEnoughShards
 from erasure.stripe import CHECKSUM_BYTES, StripeLayout
-from node.limits import MIB, STRIPES_TOGETHER
+from node.limits import MIB, STRIPE_BATCH
 from node.runtime.buffers import uncleared
 
 DRIVE_RUN_BYTES = 2 * MIB  # and no more of them than make so much of its shard
@@ -39,7 +39,7 @@ def row_views(buffer: memoryview, rows: int, frame_bytes: int) -> list[memoryvie
 
 def stripes_per_batch(layout: StripeLayout) -> int:
     """How many a drive is best given, or asked for, at once."""
-    return max(1, min(STRIPES_TOGETHER, DRIVE_RUN_BYTES // layout.full_block_bytes))
+    return max(1, min(STRIPE_BATCH, DRIVE_RUN_BYTES // layout.full_block_bytes))
 
 
 def encode(

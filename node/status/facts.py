@@ -15,7 +15,7 @@ import msgspec
 
 from node.drives.gate import DriveState, LocalDrive
 from node.errors import ClientError, DriveFailed, Unavailable
-from node.limits import ADMIN_PAGE, FORMING_ASK_S, PEER_FACTS_QUIET_S
+from node.limits import ADMIN_PAGE, BOOTSTRAP_TIMEOUT_S, PEER_FACTS_QUIET_S
 from node.object_jobs.lifecycle import LifecycleStatus
 from node.observe.alerts import Alert
 from node.observe.history import HistoryPage
@@ -25,7 +25,7 @@ from node.peer_api.inbound import PeerContext
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.quorum.fan_out import FanOut
-from node.repair.census import RedundancyScanner
+from node.repair.redundancy_scan import RedundancyScanner
 from node.rpc.methods import Method
 from node.status import departure, diagnosis
 from node.status.departure import AskStanding, Leave
@@ -65,7 +65,7 @@ class FillFacts(msgspec.Struct, array_like=True, frozen=True):
 
 
 class SetCounts(msgspec.Struct, array_like=True, frozen=True):
-    """A set in the last census of a node: see node.repair.census.SetRedundancy."""
+    """A set in the last census of a node: see node.repair.redundancy_scan.SetRedundancy."""
 
     index: int
     n: int
@@ -428,7 +428,7 @@ class Facts:
         index = paths.index(path)
         if rebuild:
             node = self._node
-            deadline = node.clock.monotonic() + FORMING_ASK_S
+            deadline = node.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
             try:
                 await node.gate.ask_at(index, drive_ops.Retire(), deadline=deadline)
             except DriveFailed as error:
@@ -444,7 +444,7 @@ class Facts:
         if drive.fault != DriveFault.FORGETFUL or node.engine is None:
             return False
         known = node.engine.vouching.of_drive(drive.drive_id)
-        deadline = node.clock.monotonic() + FORMING_ASK_S
+        deadline = node.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
         try:
             await node.gate.ask_at(index, drive_ops.Believe(known), deadline=deadline)
         except DriveFailed as error:

@@ -5,16 +5,16 @@ from __future__ import annotations
 from typing import Protocol
 
 from locks.driver import LockService
-from node.buckets.pause import PauseSwitch
+from node.buckets.repair_pause import PauseSwitch
+from node.buckets.replication_scans import ReplicationScans
 from node.buckets.usage import UsageReader
-from node.buckets.walks import ReplicationScans
+from node.cluster.bootstrap import Bootstrap
 from node.cluster.drive_access import Handshake
-from node.cluster.forming import Bootstrap
 from node.cluster.lock_server import LockServer
 from node.cluster.membership import Membership
 from node.cluster.pools import PoolManager
+from node.cluster.rollback_check import RollbackCheck
 from node.cluster.topology import Topology
-from node.cluster.vouching import RollbackCheck
 from node.config.settings import Settings
 from node.drives.gate import DriveGate
 from node.guard.guard import Guard
@@ -34,9 +34,9 @@ from node.observe.log import Log
 from node.observe.metrics import Metrics
 from node.observe.recent import Ring, TracedRequest
 from node.quorum.sets import Cluster
-from node.repair.census import RedundancyScanner
 from node.repair.queue import RepairQueue
 from node.repair.rebuild import DriveRebuilder
+from node.repair.redundancy_scan import RedundancyScanner
 from node.repair.renewal import RollbackRecovery
 from node.repair.resolve import Resolver
 from node.repair.scrub import Scrubber

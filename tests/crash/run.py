@@ -25,8 +25,8 @@ QUIET_S = 5.0  # after it every flag is durable and nothing of the preparation i
 TAIL_S = 1.5  # what a request does behind its answer, with the last lazy flush
 _SIZES = {
     "node.objects.multipart.MIN_PART_BYTES": _sizes.PART_BYTES,
-    "node.shards.writer.STRIPE_DATA_BYTES": _sizes.STRIPE_BYTES,
-    "node.shards.writer.INLINE_SHARD_BYTES": _sizes.INLINE_SHARD_BYTES,
+    "node.shards.body_writer.STRIPE_DATA_BYTES": _sizes.STRIPE_BYTES,
+    "node.shards.body_writer.INLINE_SHARD_BYTES": _sizes.INLINE_SHARD_BYTES,
     "node.drives.gate.DRIVE_STATE_CHECK_S": 30.0,  # no story is about the watch over drives
 }
 PATIENCE_S = 5.0  # of who looks while nodes are dark

@@ -19,7 +19,7 @@ from node.protocol.drive_ops import DriveFault
 from node.protocol.read_rules import Outcome, Verdict, evaluate_responses
 from node.protocol.record import Kind
 from node.quorum.lookup import Lookup
-from node.repair.heal import KeyRepairer, RepairResult
+from node.repair.key_repair import KeyRepairer, RepairResult
 from node.shards.receiver import ShardReceiver
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps

@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import Hashable
 
 from node.errors import OutcomeUnknown, Unavailable
-from node.limits import COLLECT_AFTER_S, COLLECT_SETTLE_S, COLLECT_STRAY_S
+from node.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
@@ -81,7 +81,7 @@ async def _lose_a_shard(world: CrashWorld) -> None:
     entry = drive_ops.Enqueue(encoded, found.record.epoch, (slot,))
     await world.on(
         3,
-        lambda o, d: node.engine.healer.ask(view, dict.fromkeys(range(view.n), entry), d),
+        lambda o, d: node.engine.repairer.ask(view, dict.fromkeys(range(view.n), entry), d),
     )
 
 
@@ -178,7 +178,7 @@ async def _delete_and_wait(world: CrashWorld) -> None:
     await world.delete(key, at=3)
     await asyncio.sleep(COLLECT_AFTER_S + 10.0)
     await _collect(world)
-    await asyncio.sleep(COLLECT_SETTLE_S + 1.0)
+    await asyncio.sleep(COLLECT_GRACE_S + 1.0)
 
 
 async def _collect(world: CrashWorld, at: int = COORDINATOR) -> None:
@@ -202,7 +202,7 @@ async def _collected(world: CrashWorld) -> None:
             break
         for number in world.lit():
             await _collect(world, number)
-        await asyncio.sleep(COLLECT_SETTLE_S + 1.0)
+        await asyncio.sleep(COLLECT_GRACE_S + 1.0)
     assert not held(), "the tombstone stays"
     await world.put(world.notes["key"], SMALL_NEW, at=OTHER)
     assert await object_seen(world, 3, world.notes["key"]) == SMALL_NEW

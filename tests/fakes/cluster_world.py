@@ -45,9 +45,9 @@ from node.model.objects import NewObject
 from node.objects.service import Objects
 from node.observe.condition import Step
 from node.peer_api.inbound import PeerContext
-from node.quorum.epochs import EpochCache
+from node.quorum.epoch_cache import EpochCache
 from node.quorum.sets import DRIVES_ONLINE, VIEW
-from node.repair.census import RedundancyReport
+from node.repair.redundancy_scan import RedundancyReport
 from node.rpc.methods import Method
 from node.runtime.arena import Arena
 from node.runtime.http import HttpResponse

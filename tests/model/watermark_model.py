@@ -1,4 +1,4 @@
-"""Explicit-state model of how a cluster notices a drive that has forgotten (built by node/cluster/vouching.py).
+"""Explicit-state model of how a cluster notices a drive that has forgotten (built by node/cluster/rollback_check.py).
 
 usage:  python -m tests.model.watermark_model     explores all states, with each rule and without; exit 1 on a surprise
 

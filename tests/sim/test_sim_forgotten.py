@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from node.limits import FORMING_REPORT_S, WATERMARK_TURN_S
+from node.limits import BOOTSTRAP_REPORT_S, WATERMARK_INTERVAL_S
 from tests.sim.test_sim_world import got, put
 from tests.sim.watch import collect_tombstones
 from tests.sim.world import World, simulate
@@ -118,14 +118,14 @@ async def forget_while_too_few_know(world: World) -> None:
     chosen = world.boxes[2].drives + world.boxes[3].drives
     images = [drive.image() for drive in chosen]
     await put(world, 1, "later", b"later")
-    await asyncio.sleep(2 * WATERMARK_TURN_S)
+    await asyncio.sleep(2 * WATERMARK_INTERVAL_S)
     for number in (2, 3, 4):
         world.power_off(number)
     for drive, image in zip(chosen, images, strict=True):
         drive.put_back(image)
     for number in (2, 3):
         world.power_on(number)
-    await asyncio.sleep(3 * FORMING_REPORT_S)
+    await asyncio.sleep(3 * BOOTSTRAP_REPORT_S)
 
 
 def test_drives_that_had_to_wait_are_made_new_when_enough_others_are_back() -> None:
@@ -147,7 +147,7 @@ def test_drives_that_had_to_wait_serve_when_they_are_taken_as_they_are() -> None
         node = world.boxes[2].node
         for path in node.settings.local_paths:
             await world.on(2, node.facts.accept(path, rebuild=False))
-        await asyncio.sleep(2 * FORMING_REPORT_S)
+        await asyncio.sleep(2 * BOOTSTRAP_REPORT_S)
         assert await got(world, 1, "kept") == b"kept"
 
     assert simulate(scenario, seed=5).anomalies == []

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from node.cluster.forming import Bootstrap
+from node.cluster.bootstrap import Bootstrap
 from node.config.options import Secret
 from node.config.settings import Settings
 from node.config.volumes import node_names, parse_volumes

@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable
 
-from node.cluster.forming import Bootstrap
+from node.cluster.bootstrap import Bootstrap
 from node.cluster.lock_server import LOCKS_RECOVERING
 from node.cluster.membership import PeerState, Status
 from node.cluster.pools import CAPACITY, FREE, LEVEL, LISTED, REVISION, PoolManager
@@ -102,7 +102,7 @@ class PoolNode:
     def states(self) -> tuple[PeerState, ...]:
         return tuple(self.state(n) for n in self.settings.node_names if n != self.name)
 
-    def is_stranger(self, node: str) -> bool:
+    def is_unlisted_online(self, node: str) -> bool:
         return node in self.world.nodes and node not in self.world.drives.dark
 
     async def shake_hands(self, peer: str, deadline: float) -> tuple[str, ...]:

@@ -8,7 +8,7 @@ import contextlib
 import pytest
 
 from node.errors import NoSuchKey, QuorumLost
-from node.limits import COLLECT_AFTER_S, COLLECT_SETTLE_S, COLLECT_STRAY_S, MIB
+from node.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S, MIB
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
@@ -35,7 +35,7 @@ async def turn(world: ClusterWorld, *numbers: int) -> None:
 async def collect(world: ClusterWorld, *numbers: int) -> None:
     """Until what is old enough now has gone: one turn that sees it everywhere, one that lets it go."""
     await turn(world, *numbers)
-    await asyncio.sleep(COLLECT_SETTLE_S + 1)
+    await asyncio.sleep(COLLECT_GRACE_S + 1)
     await turn(world, *numbers)
 
 
@@ -109,7 +109,7 @@ def test_a_tombstone_goes_once_it_is_old_and_every_drive_has_it() -> None:
         await asyncio.sleep(COLLECT_AFTER_S)
         await turn(world)
         assert tombstones(world) == [12] * 16, "seen everywhere, but listings may be under way"
-        await asyncio.sleep(COLLECT_SETTLE_S + 1)
+        await asyncio.sleep(COLLECT_GRACE_S + 1)
         await turn(world)
         assert tombstones(world) == [0] * 16
         assert hints(world) == 0
@@ -142,7 +142,7 @@ def test_a_key_that_was_written_again_stays_and_its_hint_goes() -> None:
         await deleted(world, "k")
         await turn(world)
         await world.put("k", b"again")
-        await asyncio.sleep(COLLECT_SETTLE_S + 1)
+        await asyncio.sleep(COLLECT_GRACE_S + 1)
         await turn(world)
         assert await world.get("k", at=3) == b"again"
         await repaired(world)
@@ -261,7 +261,7 @@ def test_all_nodes_at_once_do_no_harm(monkeypatch: pytest.MonkeyPatch) -> None:
         await world.bucket()
         await deleted(world, *KEYS)
         # Everybody takes every tombstone for its own.
-        monkeypatch.setattr("node.repair.collect.turn_of", lambda *_: 0)
+        monkeypatch.setattr("node.repair.tombstone_collector.turn_of", lambda *_: 0)
         await collect(world)
         await collect(world)
         assert sum(tombstones(world)) == 0
@@ -277,7 +277,7 @@ def test_power_off_at_any_step_of_the_collector(step: int) -> None:
         await world.put("stays", content(3_000))
         await deleted(world, *KEYS[:6])
         await turn(world)
-        await asyncio.sleep(COLLECT_SETTLE_S + 1)
+        await asyncio.sleep(COLLECT_GRACE_S + 1)
         victim = step % 4 + 1
         sent = 0
 
@@ -327,7 +327,7 @@ def test_what_the_standing_says_outlives_a_power_off_of_everything() -> None:
         ask = drive_ops.Standing(((key, epoch),))
         answers = await world.spawn(
             node.life,
-            node.engine.healer.ask(
+            node.engine.repairer.ask(
                 view, dict.fromkeys(range(16), ask), world.clock.monotonic() + 5
             ),
         )
@@ -351,7 +351,7 @@ async def _standing(world: ClusterWorld, slot: int, ask: drive_ops.Standing) -> 
     node = world.node(2)
     view = node.engine.cluster.views[0]
     answers = await world.spawn(
-        node.life, node.engine.healer.ask(view, {slot: ask}, world.clock.monotonic() + 5)
+        node.life, node.engine.repairer.ask(view, {slot: ask}, world.clock.monotonic() + 5)
     )
     reply = answers[slot]
     assert isinstance(reply, drive_ops.TombstoneStates)
@@ -363,7 +363,7 @@ def test_a_new_key_written_while_floors_rise_is_written_all_the_same() -> None:
         await world.bucket()
         await deleted(world, *KEYS)
         await turn(world)
-        await asyncio.sleep(COLLECT_SETTLE_S + 1)
+        await asyncio.sleep(COLLECT_GRACE_S + 1)
         writes = [world.put(f"new{number}", b"x", at=number % 4 + 1) for number in range(24)]
         await asyncio.gather(turn(world), *writes)
         assert sum(tombstones(world)) == 0

@@ -224,7 +224,7 @@ def talk(hand: Hand, seconds: float, *nodes: Node) -> None:
 
 def beat(sender: Node, receiver: Node) -> None:
     to = receiver.name
-    answer = receiver.membership.receive(sender.membership.make_beat(to))
+    answer = receiver.membership.receive(sender.membership.make_heartbeat(to))
     sender.membership.answered(to, answer, 0.001)
 
 
@@ -236,15 +236,15 @@ def test_of_two_nodes_one_begins_and_the_other_speaks_up_when_it_is_not_asked() 
     hand = Hand()
     a, b = pair(hand)
     to_a, to_b = NAMES[0], NAMES[1]
-    assert b.membership.due_beat(to_a)
+    assert b.membership.due_heartbeat(to_a)
     for _ in range(3):
         hand.now_s += 0.5
-        assert a.membership.due_beat(to_b)
+        assert a.membership.due_heartbeat(to_b)
         beat(a, b)
         hand.now_s += 0.1
-        assert b.membership.due_beat(to_a) == b""
+        assert b.membership.due_heartbeat(to_a) == b""
     hand.now_s += 0.6  # its loop was too busy to answer, or nothing came
-    assert b.membership.due_beat(to_a)
+    assert b.membership.due_heartbeat(to_a)
 
 
 def test_nodes_that_talk_are_up_and_one_never_heard_of_is_unknown_and_not_alive() -> None:
@@ -313,7 +313,7 @@ def test_our_own_frozen_loop_condemns_nobody_and_tells_its_lag() -> None:
     a, b = pair(hand)
     talk(hand, 10.0, a, b)
     hand.now_s += 20.0  # a's loop stands still; its pulse's thread does not
-    sealed = a.membership.make_beat("n2:9002")
+    sealed = a.membership.make_heartbeat("n2:9002")
     assert a.membership.lag_s == pytest.approx(20.0, abs=0.2)
     b.membership.tick()
     b.membership.receive(sealed)
@@ -334,7 +334,7 @@ def test_a_one_way_cut_is_a_death_on_both_sides() -> None:
         a.membership.tick()
         b.membership.tick()
         if tick % 5 == 0:
-            a.membership.receive(b.membership.make_beat("n1:9002"))
+            a.membership.receive(b.membership.make_heartbeat("n1:9002"))
     assert b.membership.is_dead("n1:9002")
     assert a.membership.is_dead("n2:9002")
     talk(hand, 1.5, a, b)
@@ -355,7 +355,7 @@ def test_traffic_counts_as_life() -> None:
 def test_old_heartbeats_are_not_taken_for_new_ones() -> None:
     hand = Hand()
     a, b = pair(hand)
-    recorded = b.membership.make_beat("n1:9002")
+    recorded = b.membership.make_heartbeat("n1:9002")
     a.membership.receive(recorded)
     talk(hand, 1.0, a, b)
     for _ in range(10):
@@ -379,7 +379,7 @@ def test_heartbeats_that_are_not_for_us_are_refused_and_counted(
     a = Node(NAMES[0], hand)
     other = Node(sender, hand, secret=secret)
     with pytest.raises(PeerRefused) as refused:
-        a.membership.receive(other.membership.make_beat(to))
+        a.membership.receive(other.membership.make_heartbeat(to))
     assert refused.value.reason == reason
     assert a.membership.refused == {reason: 1}
     assert a.membership.alive() == ()
@@ -398,8 +398,8 @@ def test_junk_is_refused(junk: bytes) -> None:
 def test_a_node_with_the_new_secret_and_one_with_the_former_hear_each_other() -> None:
     hand = Hand()
     a, b = Node(NAMES[0], hand, secret=b"new", previous=b"secret"), Node(NAMES[1], hand)
-    a.membership.receive(b.membership.make_beat("n1:9002"))
-    b.membership.receive(a.membership.make_beat("n2:9002"))
+    a.membership.receive(b.membership.make_heartbeat("n1:9002"))
+    b.membership.receive(a.membership.make_heartbeat("n2:9002"))
     assert (a.status("n2:9002"), b.status("n1:9002")) == (Status.UP, Status.UP)
 
 
@@ -408,7 +408,7 @@ def test_after_the_rotation_the_former_secret_is_refused() -> None:
     a, b = Node(NAMES[0], hand, secret=b"new"), Node(NAMES[1], hand)
     for sender, receiver, name in ((a, b, "n2:9002"), (b, a, "n1:9002")):
         with pytest.raises(PeerRefused) as refused:
-            receiver.membership.receive(sender.membership.make_beat(name))
+            receiver.membership.receive(sender.membership.make_heartbeat(name))
         assert refused.value.reason == WRONG_SECRET
 
 
@@ -416,7 +416,7 @@ def test_a_heartbeat_may_not_try_many_secrets() -> None:
     hand = Hand()
     a, b = pair(hand)
     sealed = pb.Sealed()
-    sealed.ParseFromString(b.membership.make_beat("n1:9002"))
+    sealed.ParseFromString(b.membership.make_heartbeat("n1:9002"))
     sealed.macs[:] = [*(bytes(32) for _ in range(5)), *sealed.macs]
     with pytest.raises(PeerRefused):
         a.membership.receive(sealed.SerializeToString())

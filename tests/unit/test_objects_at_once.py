@@ -9,10 +9,10 @@ import pytest
 
 from locks.messages import Acquire, LockMode, Owner, Release
 from node.errors import NoSuchKey, OutcomeUnknown
-from node.limits import EPOCHS_KEPT, LOCK_LEASE_S, QUIET_AFTER_S
+from node.limits import EPOCH_CACHE_KEYS, LOCK_LEASE_S, QUIET_AFTER_S
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
-from node.quorum.epochs import EpochCache
+from node.quorum.epoch_cache import EpochCache
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.unit.test_objects_tombstones import collect
 
@@ -228,13 +228,13 @@ def test_two_that_write_a_new_key_at_once_both_succeed_while_a_node_is_dark(dark
 
 def test_the_memory_is_bounded_and_begins_with_trust() -> None:
     epochs = EpochCache()
-    for number in range(EPOCHS_KEPT + 10):
+    for number in range(EPOCH_CACHE_KEYS + 10):
         epochs.wrote(0, b"b\0%d" % number, ep.make(1, bytes(16)), is_object=True)
     assert epochs.guess(0, "b", b"b\0%d" % 5).base == ep.ZERO, "the oldest went"
     guess = epochs.guess(0, "b", b"b\0%d" % 15)
     assert guess.likely and guess.base == ep.make(1, bytes(16))
     for _ in range(5):
-        epochs.judged(guess, right=False)
+        epochs.record_outcome(guess, right=False)
     assert not epochs.guess(0, "b", b"b\0%d" % 15).likely
     assert epochs.guess(0, "b", b"b\0new").likely, "keys that are new are counted by themselves"
     epochs.floor(0, ep.make(2, b"\x07" * 16))

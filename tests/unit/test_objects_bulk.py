@@ -14,7 +14,7 @@ from node.cluster.pools import LEVEL
 from node.config import feature_levels
 from node.drives.gate import operation_of
 from node.errors import HoldfastError, NoSuchKey, PreconditionFailed
-from node.limits import DEAD_AFTER_S, DELETED_TOGETHER, MIB
+from node.limits import DEAD_AFTER_S, GROUP_DELETE_KEYS, MIB
 from node.model.objects import Conditions, DeleteResult, Deletion
 from node.model.protection import ObjectLocked
 from node.protocol.drive_ops import CommitCopy, DriveFault
@@ -71,7 +71,7 @@ def verbs_heard(world: ClusterWorld) -> set[str | None]:
 def test_keys_go_together_in_a_few_messages_that_every_release_knows() -> None:
     async def story(world: ClusterWorld) -> None:
         await world.bucket()
-        keys = names(DELETED_TOGETHER + 50)
+        keys = names(GROUP_DELETE_KEYS + 50)
         await fill(world, keys)
         sent = calls(world)
         said = verbs_heard(world)

@@ -371,12 +371,12 @@ def test_a_destination_that_takes_nothing_holds_up_no_other_report() -> None:
         assert "bucket/daily" in world.node(1).engine.inventories.problem
         assert len(await world.keys(bucket="elsewhere")) == 3
         await world.on(1, lambda o, d: o.create_bucket("reports", "somebody else", deadline=d))
-        await asyncio.sleep(limits.BUCKET_MEMORY_S)
+        await asyncio.sleep(limits.BUCKET_CACHE_S)
         await work(world, turns=2)
         assert await world.keys(bucket="reports") == []
         await world.on(1, lambda o, d: o.delete_bucket("reports", deadline=d))
         await world.bucket("reports")
-        await asyncio.sleep(limits.BUCKET_MEMORY_S)
+        await asyncio.sleep(limits.BUCKET_CACHE_S)
         await work(world, turns=2)
         [report] = await reports(world)
         assert keys_of(report) == ["k"]

@@ -397,7 +397,7 @@ def test_one_key_whose_former_copy_cannot_be_cleared_holds_up_no_other(
     async def story(world: ClusterWorld) -> None:
         await fill(world)
         monkeypatch.setattr(rebalance, "MAX_PENDING_MOVE_DELETES", 3)
-        monkeypatch.setattr(rebalance, "CENSUS_PAGE", 2)
+        monkeypatch.setattr(rebalance, "REDUNDANCY_SCAN_PAGE", 2)
         is_home, stuck = rebalance.Rebalancer.is_home, b"bucket\0k3"
 
         async def asked(self: rebalance.Rebalancer, key: bytes) -> bool:

@@ -20,7 +20,7 @@ from node.errors import (
     PreconditionFailed,
     Unavailable,
 )
-from node.limits import BUCKET_MEMORY_S, DEAD_AFTER_S, MIB
+from node.limits import BUCKET_CACHE_S, DEAD_AFTER_S, MIB
 from node.model.listings import CompletedPart
 from node.model.objects import Conditions, NewObject
 from node.shards.bodies import BytesBody
@@ -92,7 +92,7 @@ def test_settings_of_a_bucket_are_in_force_everywhere_when_the_answer_is_there()
         world.cut.add(frozenset((world.names[0], world.names[1])))
         await change("open")
         assert [await seen(at) for at in (2, 3)] == ["closed again", "open"]
-        await asyncio.sleep(BUCKET_MEMORY_S)
+        await asyncio.sleep(BUCKET_CACHE_S)
         assert await seen(2) == "open"
 
     simulate(story)

@@ -12,8 +12,8 @@ from node import limits
 from node.errors import HoldfastError
 from node.limits import MIB
 from node.protocol import drive_ops
-from node.repair.census import RedundancyReport
-from node.repair.heal import RepairResult
+from node.repair.key_repair import RepairResult
+from node.repair.redundancy_scan import RedundancyReport
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.unit.test_objects_everyday import content
 
@@ -224,13 +224,13 @@ def test_small_objects_are_repaired_together(monkeypatch: pytest.MonkeyPatch) ->
         await world.power_on(4)
         await asyncio.sleep(60.0)  # every node's turn has come
         engine = world.node(1).engine
-        sent, before = [], engine.cluster.verbs_at
+        sent, before = [], engine.cluster.run_ops
 
         def counted(member: Any, items: Any, *, deadline: float) -> Any:
             sent.append(member)
             return before(member, items, deadline=deadline)
 
-        monkeypatch.setattr(engine.cluster, "verbs_at", counted)
+        monkeypatch.setattr(engine.cluster, "run_ops", counted)
         await at(world, 1, engine.repairs.round())
         assert engine.repairs.status.repaired == len(keys) + 3
         assert len(sent) < 3 * len(keys)
@@ -250,9 +250,9 @@ async def enqueue(world: ClusterWorld, key: str, missed: tuple[int, ...]) -> Non
     """Says that these slots lack the object's newest version."""
     engine, name = world.node(1).engine, b"bucket\0" + key.encode()
     view, deadline = engine.cluster.views[0], world.clock.monotonic() + 9
-    found = await at(world, 1, engine.healer.look(view, name, deadline=deadline))
+    found = await at(world, 1, engine.repairer.look(view, name, deadline=deadline))
     entry = drive_ops.Enqueue(name, found.record.epoch, missed)
-    engine.cluster.tell_slots(view, range(8), entry, deadline=deadline)
+    engine.cluster.notify_slots(view, range(8), entry, deadline=deadline)
 
 
 def test_what_cannot_be_repaired_keeps_nobody_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -314,7 +314,7 @@ def test_a_pause_stops_what_is_under_way() -> None:
         await world.power_on(4)
         await asyncio.sleep(60.0)  # every node's turn has come
         repairs = world.node(1).engine.repairs
-        brought, before = [], world.node(1).engine.healer.repair
+        brought, before = [], world.node(1).engine.repairer.repair
 
         async def first_ones(*args: Any, **named: Any) -> RepairResult:
             brought.append(args)
@@ -322,7 +322,7 @@ def test_a_pause_stops_what_is_under_way() -> None:
                 repairs.pause.heard(True)
             return await before(*args, **named)
 
-        world.node(1).engine.healer.repair = first_ones
+        world.node(1).engine.repairer.repair = first_ones
         await at(world, 1, repairs.round())
         assert 0 < repairs.status.repaired < 12
         repairs.pause.heard(False)

@@ -16,8 +16,8 @@ from node.guard.policy import S3_LANES
 from node.limits import (
     DRIVE_UNLINK_AFTER_S,
     MIB,
-    READINGS_TOLD_S,
     REQUEST_BYTES,
+    SHARD_KEEP_INTERVAL_S,
     SLOW_ROW_S,
 )
 from node.objects.service import Objects
@@ -193,7 +193,7 @@ def test_a_slow_client_gets_the_version_that_it_began_with(change: str) -> None:
         node = world.node(1)
         under_way = node.engine.under_way
         while not slow.done():  # as the job does
-            await asyncio.sleep(READINGS_TOLD_S)
+            await asyncio.sleep(SHARD_KEEP_INTERVAL_S)
             if under_way.is_due():
                 await world.spawn(node.life, under_way.tell(world.clock.monotonic() + 5.0))
         await slow

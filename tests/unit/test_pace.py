@@ -8,8 +8,8 @@ import random
 
 import pytest
 
-from node.buckets.pace import ClientLoad, Throttle
-from node.limits import PACE_REST_FACTOR, PACE_REST_MAX_S
+from node.buckets.throttle import ClientLoad, Throttle
+from node.limits import MAX_THROTTLE_DELAY_S, THROTTLE_DELAY_FACTOR
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
 
@@ -50,7 +50,7 @@ def test_with_clients_one_piece_at_a_time_with_rests_three_times_as_long() -> No
         done = await pace.each(range(10), work, at_once=4, until=began + 60)
         took = clock.monotonic() - began
         assert done == list(range(10)) and work.most == 1
-        assert took >= 10 * 0.1 * (1 + PACE_REST_FACTOR) - 0.01
+        assert took >= 10 * 0.1 * (1 + THROTTLE_DELAY_FACTOR) - 0.01
 
     run_virtual(story())
 
@@ -60,7 +60,7 @@ def test_however_slow_a_piece_was_the_rest_is_bounded() -> None:
         clock = LoopClock()
         began = clock.monotonic()
         await Throttle(clock, lambda: 7).rest(1000.0)
-        assert clock.monotonic() - began <= PACE_REST_MAX_S + 0.01
+        assert clock.monotonic() - began <= MAX_THROTTLE_DELAY_S + 0.01
 
     run_virtual(story())
 
@@ -106,12 +106,12 @@ def paced(slowed: float, minutes: float = 2.0) -> tuple[float, int]:
             while clock.monotonic() < until:
                 took_s = rng.lognormvariate(math.log(0.01), 0.5) * (slowed if work.running else 1.0)
                 await asyncio.sleep(took_s)
-                pace.felt.request_took(took_s)
+                pace.client_impact.request_took(took_s)
 
         clients = asyncio.gather(*(client() for _ in range(4)))
         done = await pace.each(range(1_000_000), work, at_once=4, until=until)
         await clients
-        return pace.rest_factor, len(done)
+        return pace.delay_factor, len(done)
 
     return run_virtual(story())
 
@@ -119,7 +119,7 @@ def paced(slowed: float, minutes: float = 2.0) -> tuple[float, int]:
 def test_rests_follow_from_what_clients_feel() -> None:
     gentle, many = paced(slowed=1.0)
     harsh, few = paced(slowed=3.0)
-    assert gentle <= 1.5 * PACE_REST_FACTOR and harsh > 3 * PACE_REST_FACTOR
+    assert gentle <= 1.5 * THROTTLE_DELAY_FACTOR and harsh > 3 * THROTTLE_DELAY_FACTOR
     assert many > 2 * few > 100, "it never stands still"
 
 

@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from node.limits import RENEWAL_PATIENCE_S
+from node.limits import ROLLBACK_WARN_AFTER_S
 from node.protocol.drive_ops import DriveFault
 from node.repair.renewal import RollbackRecovery
 from tests.fakes.virtual_time import LoopClock, run_virtual
@@ -35,7 +35,7 @@ def test_a_drive_that_waits_is_named_only_when_the_others_had_their_time():
         renewer = RollbackRecovery(cluster, gate, renew, clock, Log())
         await renewer.run_once()
         assert not renewer.stuck and not renewed
-        await clock.sleep(RENEWAL_PATIENCE_S)
+        await clock.sleep(ROLLBACK_WARN_AFTER_S)
         await renewer.run_once()
         assert list(renewer.stuck) == ["/a"]
         assert "only 3 drives" in renewer.stuck["/a"]

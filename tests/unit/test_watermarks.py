@@ -11,14 +11,14 @@ from typing import Any
 import msgspec
 
 from node.cluster.membership import Status
-from node.cluster.vouching import RollbackCheck, WatermarkExchange
+from node.cluster.rollback_check import RollbackCheck, WatermarkExchange
 from node.drives.gate import DriveState
 from node.errors import ClientError, DriveFailed, TargetDown
 from node.limits import (
     DEAD_AFTER_S,
-    WATERMARK_LOOK_S,
-    WATERMARK_PATIENCE_S,
-    WATERMARK_TURN_S,
+    WATERMARK_INTERVAL_S,
+    WATERMARK_PEER_TIMEOUT_S,
+    WATERMARK_STARTUP_INTERVAL_S,
 )
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault, Watermark
@@ -115,7 +115,7 @@ class World:
         while True:
             if marks.is_due():
                 await marks.run_once()
-            await asyncio.sleep(WATERMARK_LOOK_S)
+            await asyncio.sleep(WATERMARK_STARTUP_INTERVAL_S)
 
     async def call(self, asking: Node, to: str, payload: bytes) -> bytes:
         await asyncio.sleep(0.001)
@@ -159,7 +159,7 @@ async def written(world: World, number: int) -> None:
     for node in world.nodes.values():
         if node.on:
             node.drive.number = number
-    await asyncio.sleep(3 * WATERMARK_TURN_S)
+    await asyncio.sleep(3 * WATERMARK_INTERVAL_S)
 
 
 @in_virtual_time
@@ -236,9 +236,9 @@ async def test_an_older_program_and_one_that_is_never_ready_hold_nobody_up() -> 
     assert stuck.marks is not None and stuck.task is not None
     stuck.task.cancel()  # alive, and it never gets to ask its drive
     world.power_on(world.nodes["n1"])
-    await asyncio.sleep(WATERMARK_PATIENCE_S / 2)
+    await asyncio.sleep(WATERMARK_PEER_TIMEOUT_S / 2)
     assert not world.nodes["n1"].drive.vouched
-    await asyncio.sleep(WATERMARK_PATIENCE_S)
+    await asyncio.sleep(WATERMARK_PEER_TIMEOUT_S)
     assert world.nodes["n1"].drive.vouched
 
 

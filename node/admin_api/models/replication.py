@@ -14,7 +14,7 @@ class Destination(Facts):
 
 
 class Resync(Facts):
-    """The last walk over a bucket's versions; see node.buckets.walks.Walk. None: not yet."""
+    """The last walk over a bucket's versions; see node.buckets.replication_scans.Walk. None: not yet."""
 
     begun_s: float | None = None
     everything: bool = False

@@ -26,13 +26,13 @@ from node.app.workers.owners import owner_process
 from node.app.workers.relay import answer as answer_relayed
 from node.app.workers.told_epochs import ToldEpochs
 from node.app.workers.workplace import Hired, Workplace
-from node.buckets.pace import Throttle
 from node.buckets.registry import BucketRegistry
+from node.buckets.throttle import Throttle
 from node.drives.boot import DriveProbe
 from node.drives.format import Format, encode_format
 from node.errors import HoldfastError
 from node.identity.replica import VERSION_NAME
-from node.limits import BUCKET_NEWS_S, LOCK_ATTEMPT_S, LOCK_TABLE_ENTRIES, WORKER_SILENT_S
+from node.limits import BUCKET_NOTIFY_TIMEOUT_S, LOCK_ATTEMPT_S, LOCK_TABLE_ENTRIES, WORKER_SILENT_S
 from node.observe.log import get_logger, recent
 from node.observe.shares import Taker
 from node.quorum import messages
@@ -50,7 +50,7 @@ WORKER_AGAIN_MOST_S = 10.0  # and while they keep ending
 NOBODY = 1 << 62  # what workers go by where there are none: newer than everything
 _LATE_S = 1.0  # a tick so late is this process's own standstill
 _LONG_PAUSE_S = 1.0  # longer than clients should wait for the next worker of a place
-_NEWS_S = BUCKET_NEWS_S - 1.0  # for workers to hear what the one who asks waits for
+_NEWS_S = BUCKET_NOTIFY_TIMEOUT_S - 1.0  # for workers to hear what the one who asks waits for
 
 
 class Engine(parts.Engine, Protocol):
@@ -371,7 +371,7 @@ class Crew:
             self._node.trace.add(request)
         if (engine := self._node.engine) is not None:
             for began, seconds in report.took:
-                engine.pace.felt.request_took(seconds, began)
+                engine.pace.client_impact.request_took(seconds, began)
         self._gauge()
         return b""
 

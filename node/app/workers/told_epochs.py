@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from node.limits import EPOCHS_KEPT
-from node.quorum.epochs import EpochCache
+from node.limits import EPOCH_CACHE_KEYS
+from node.quorum.epoch_cache import EpochCache
 
 
 class ToldEpochs(EpochCache):
@@ -24,7 +24,7 @@ class ToldEpochs(EpochCache):
             self._note(set_index, key, epoch, is_object)
 
     def _note(self, set_index: int, key: bytes, epoch: bytes, is_object: bool) -> None:
-        if len(self._news) < EPOCHS_KEPT:  # nobody remembers more
+        if len(self._news) < EPOCH_CACHE_KEYS:  # nobody remembers more
             self._news[set_index, key] = epoch, is_object
 
     def take(self) -> tuple[tuple[int, bytes, bytes, bool], ...]:

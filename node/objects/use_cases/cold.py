@@ -26,7 +26,7 @@ from node.protocol.record import Part, Record
 from node.quorum.lookup import LookupResult
 from node.quorum.sets import SetView
 from node.shards.bodies import ReadingBody
-from node.shards.writer import StoredBody
+from node.shards.body_writer import StoredBody
 
 
 class ColdCases:
@@ -119,7 +119,7 @@ class ColdCases:
                 reading = await self._parts.reader.stored(
                     found, begin, begin + part.size, deadline=deadline
                 )
-                one = await self._parts.intake.store(
+                one = await self._parts.body_writer.store(
                     view,
                     geometry,
                     rotation,
@@ -160,4 +160,4 @@ class ColdCases:
 
     def _abandon(self, view: SetView, stored: Sequence[StoredBody]) -> None:
         for one in stored:
-            self._parts.intake.abandon(view, one)
+            self._parts.body_writer.abandon(view, one)

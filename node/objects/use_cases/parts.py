@@ -10,9 +10,9 @@ from node.buckets.listing import Lister
 from node.buckets.outbox import Outbox
 from node.buckets.quota import Quotas
 from node.buckets.registry import BucketRegistry
+from node.buckets.replication_scans import ReplicationScans
 from node.buckets.usage import UsageReader
 from node.buckets.version_listing import VersionLister
-from node.buckets.walks import ReplicationScans
 from node.objects.commits import Commits
 from node.objects.multipart import Multipart
 from node.objects.object_lock import ObjectLock
@@ -26,7 +26,7 @@ from node.quorum.lookup import Lookup
 from node.quorum.sets import Cluster
 from node.repair.relocate import Relocator
 from node.runtime.ports import Rng
-from node.shards.writer import BodyWriter
+from node.shards.body_writer import BodyWriter
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,7 +36,7 @@ class Parts:
     cluster: Cluster
     lookup: Lookup
     writer: Coordinator
-    intake: BodyWriter
+    body_writer: BodyWriter
     lister: Lister
     buckets: BucketRegistry
     multipart: Multipart

@@ -114,10 +114,10 @@ class Writes:
         budget_s: float,
     ) -> Record:
         """Stores the body, then commits its record."""
-        intake = self._parts.intake
+        body_writer = self._parts.body_writer
         view = self._cluster.view(info.name, key)
         sealing = None if object_key is None else self._parts.encrypter.sealing(body, object_key)
-        stored = await intake.store(
+        stored = await body_writer.store(
             view,
             view.geometry_for(info.name),
             self._cluster.rotation(view, info.name, key),
@@ -129,7 +129,7 @@ class Writes:
             try:
                 wrapped = await self._parts.encrypter.renewed(object_key.system)
             except HoldfastError:
-                intake.abandon(view, stored)
+                body_writer.abandon(view, stored)
                 raise
             system = {**system, **wrapped, SEALS: sealing.seal()}
         checksums = stored.result.checksums
@@ -174,9 +174,9 @@ class Writes:
             )
         except (ClientError, LockContended, QuorumLost, Undecided):
             # Nothing was sent, or every attempt was proved dead. After OutcomeUnknown it must stay.
-            intake.abandon(view, stored)
+            body_writer.abandon(view, stored)
             raise
         assert written is not None
         if stored.part not in written.parts:  # a replica that was there already
-            intake.abandon(view, stored)
+            body_writer.abandon(view, stored)
         return written

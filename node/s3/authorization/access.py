@@ -112,7 +112,7 @@ class Access:
             return _silent(info.owner)
         known = self._rules.get(info.name)
         if known is None or known.generation != info.generation:
-            if len(self._rules) >= limits.BUCKET_MEMORY_ENTRIES:
+            if len(self._rules) >= limits.BUCKET_CACHE_ENTRIES:
                 self._rules.clear()
             known = self._rules[info.name] = await self._parsed(info, deadline)
         return known

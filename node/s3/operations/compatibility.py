@@ -16,7 +16,7 @@ from the table that every request goes through (`node/s3/operations/table.py`).
 Names are those of the AWS API; the permission is the action that a policy has to allow. Where a version is
 addressed (`?versionId=`), the action is the one for versions. Root is above all policies. A change of a bucket's
 policy, ACL, CORS or ownership controls is in force on every living node when it is acknowledged; on one that could
-not hear of it, within {limits.BUCKET_MEMORY_S:g} s.
+not hear of it, within {limits.BUCKET_CACHE_S:g} s.
 """
 _CONTROL = """\
 ## S3 Control

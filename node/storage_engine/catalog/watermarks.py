@@ -1,6 +1,6 @@
 """How far drives had come: what this one remembers of others, and whether they vouch for this one.
 
-Theory of operation (node.cluster.vouching; checked in tests/model/watermark_model.py). RocksDB numbers the writes
+Theory of operation (node.cluster.rollback_check; checked in tests/model/watermark_model.py). RocksDB numbers the writes
 of a catalog. The number of the last one that a drive acknowledged is its watermark, and the other nodes of its set
 remember it. A catalog whose log is damaged, or that was put back from an older copy, opens without an error and
 knows less. So a drive that a new process of its node opens answers no question about keys until the node has heard

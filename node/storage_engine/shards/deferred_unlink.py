@@ -2,7 +2,7 @@
 
 Theory of operation. A file may go once the change that let it go is durable, and DRIVE_UNLINK_AFTER_S later: a
 GET that began before an overwrite goes on reading the old version. One that takes longer has its files named now
-and then (node.shards.under_way), and they stay for as long from then on. Before a file goes the catalog is asked
+and then (node.shards.active_reads), and they stay for as long from then on. Before a file goes the catalog is asked
 again, since a repair may have brought it back meanwhile. All but the callback that tells of the flush runs on the
 serving thread.
 """

@@ -22,7 +22,7 @@ from node.cluster.lock_server import LockServer
 from node.drives.gate import DriveGate, operation_of
 from node.protocol import drive_ops
 from node.quorum import messages
-from node.quorum.epochs import EpochCache
+from node.quorum.epoch_cache import EpochCache
 
 BATCH_STRAGGLER_TIMEOUT_S = 1.0  # the same, where it was asked many things in one message
 NOTIFY_BATCH_DELAY_S = 0.02  # how long a member gathers "decided" flags before it tells its drives
@@ -64,7 +64,7 @@ class LocalMember:
         if ask.lock:
             answer = lock or self._locks.answer(ask.lock)
             if isinstance(answer, asyncio.Future):
-                return self._when(answer, partial(self.prepare, ask, deadline=deadline))
+                return self._after_lock(answer, partial(self.prepare, ask, deadline=deadline))
             said = encode_lock(answer)
             if type(answer) is not Granted:
                 return _completed(messages.Prepared(said))
@@ -87,12 +87,12 @@ class LocalMember:
         if ask.lock:
             answer = lock or self._locks.answer(ask.lock)
             if isinstance(answer, asyncio.Future):
-                return self._when(answer, partial(self.commit, ask, deadline=deadline))
+                return self._after_lock(answer, partial(self.commit, ask, deadline=deadline))
             said = encode_lock(answer)
             if type(answer) is not Granted:
                 return _completed(messages.Replies((), said))
         if self._decided_due:
-            self._tell_decided()  # drives that are woken anyway
+            self._flush_notifications()  # drives that are woken anyway
         return self._gate.together(
             [
                 (drive, drive_ops.encode(drive_ops.Commit(ask.key, ask.record, shard, ask.view)))
@@ -103,7 +103,7 @@ class LocalMember:
             deadline=deadline,
         )
 
-    def _when(
+    def _after_lock(
         self, answer: asyncio.Future[LockReply], go_on: Callable[[LockReply], asyncio.Future[bytes]]
     ) -> asyncio.Future[bytes]:
         """The caller waits in the queue for the lock, or the lock server is another process."""
@@ -202,7 +202,7 @@ class LocalMember:
         marks.append(drive_ops.Mark(ask.key, ask.epoch, ask.missed))
         self._decided_until = max(self._decided_until, deadline)
         if len(marks) >= NOTIFY_BATCH_SIZE:
-            self._tell_decided()
+            self._flush_notifications()
         elif self._decided_timer is None:
             self._decided_timer = asyncio.get_running_loop().call_later(
                 NOTIFY_BATCH_DELAY_S, self._now_due
@@ -211,10 +211,10 @@ class LocalMember:
     def _now_due(self) -> None:
         self._decided_due = True
         self._decided_timer = asyncio.get_running_loop().call_later(
-            NOTIFY_PIGGYBACK_S, self._tell_decided
+            NOTIFY_PIGGYBACK_S, self._flush_notifications
         )
 
-    def _tell_decided(self) -> None:
+    def _flush_notifications(self) -> None:
         self._decided_due = False
         if self._decided_timer is not None:
             self._decided_timer.cancel()

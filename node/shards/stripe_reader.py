@@ -17,7 +17,7 @@ from erasure.frame import verified
 from erasure.plan import ReadPlan, ShardSource, plan_read, replace
 from erasure.stripe import StripeLayout
 from node.errors import DataCorrupt, HoldfastError, QuorumLost
-from node.limits import SHARD_READER_LAG_S, SHARD_READER_PATIENCE_S
+from node.limits import MAX_SHARD_READER_LAG_S, SHARD_READER_LAG_S
 from node.protocol.record import Part, Record
 from node.quorum.sets import SetView
 from node.shards import stripes
@@ -78,7 +78,7 @@ class StripeReader:
         self._streams: list[ShardStream] = []
         me, known, barred = sources.cluster.me, set(holders), set(exclude)
         reachable = {member.node for member in sources.cluster.living(view)}
-        dear = sources.cluster.asked_last(view)
+        dear = sources.cluster.deprioritized_slots(view)
         self._available = [
             ShardSource(
                 shard=shard,
@@ -201,7 +201,7 @@ class StripeReader:
             self._bad -= self._silent
             self._silent.clear()
             self._times_again -= 1
-            self._lag_s = min(self._lag_s * 2, SHARD_READER_PATIENCE_S)
+            self._lag_s = min(self._lag_s * 2, MAX_SHARD_READER_LAG_S)
             left = [s for s in self._available if s.shard not in self._bad and s not in kept]
             others = tuple(left[: k - len(kept)])
         if len(kept) + len(others) < k:

@@ -9,7 +9,7 @@ raises its floor to what it had promised for the key, in the same synced batch.
 A floor is of all keys of its drive, which costs something elsewhere: a write of a new key whose highest epochs were
 read just before is refused and tried again, and a repair below it becomes a write of its own. So tombstones go in
 bursts, COLLECT_INTERVAL_S apart, only when all drives serve, and after the repair queue where that does not take too
-long. And they go COLLECT_SETTLE_S after they were seen everywhere, longer than any listing takes: no listing meets
+long. And they go COLLECT_GRACE_S after they were seen everywhere, longer than any listing takes: no listing meets
 one drive before it had the tombstone and another one after it let it go.
 """
 
@@ -21,12 +21,12 @@ from typing import Protocol
 
 from node.drives.gate import DriveGate, DriveState
 from node.errors import HoldfastError, QuorumLost
-from node.limits import COLLECT_AFTER_S, COLLECT_SETTLE_S, COLLECT_STRAY_S, REPAIR_DEADLINE_S
+from node.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S, REPAIR_DEADLINE_S
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import TombstoneState
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
-from node.repair.heal import KeyRepairer
+from node.repair.key_repair import KeyRepairer
 from node.repair.pending import rank_of
 
 COLLECT_PAGE = 256  # tombstones of a set that a node lets go in one turn
@@ -67,7 +67,7 @@ class TombstoneCollector:
         self,
         cluster: Cluster,
         gate: DriveGate,
-        healer: KeyRepairer,
+        repairer: KeyRepairer,
         observer: CollectObserver,
         busy: Callable[[], bool],
     ) -> None:
@@ -75,11 +75,11 @@ class TombstoneCollector:
         self._cluster = cluster
         self._clock = cluster.clock
         self._gate = gate
-        self._healer = healer
+        self._repairer = repairer
         self._observer = observer
         self._busy = busy
         self._busy_since: float | None = None
-        self._turns: dict[int, _SetProgress] = {}
+        self._progress: dict[int, _SetProgress] = {}
         self.collected = 0
 
     async def run_once(self) -> None:
@@ -102,7 +102,7 @@ class TombstoneCollector:
             raise problem
 
     async def _set(self, view: SetView, *, waits: bool) -> int:
-        turn = self._turns.setdefault(view.index, _SetProgress())
+        turn = self._progress.setdefault(view.index, _SetProgress())
         page = await self._candidates(view, turn)
         if page is None:
             return 0
@@ -110,11 +110,11 @@ class TombstoneCollector:
             return page.depth
         turn.after = page.next_after
         turn.walks += not page.next_after
-        await self._let_go(view, turn)
+        await self._drop_due(view, turn)
         mine = self._mine(view, turn, page)
         if mine:
-            ripe_at = self._clock.monotonic() + COLLECT_SETTLE_S
-            turn.ripe.update(dict.fromkeys(await self._whole(view, mine), ripe_at))
+            ripe_at = self._clock.monotonic() + COLLECT_GRACE_S
+            turn.ripe.update(dict.fromkeys(await self._collectable(view, mine), ripe_at))
         return page.depth
 
     def _mine(
@@ -157,11 +157,11 @@ class TombstoneCollector:
         )
         return reply if isinstance(reply, drive_ops.TombstonePage) else None
 
-    async def _whole(self, view: SetView, tombstones: list[Tombstone]) -> list[Tombstone]:
+    async def _collectable(self, view: SetView, tombstones: list[Tombstone]) -> list[Tombstone]:
         """Those that every drive has, decided and alone, or let go before. QuorumLost unless all answer."""
         ask = drive_ops.Standing(tuple(tombstones))
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        answers = await self._healer.ask(view, dict.fromkeys(range(view.n), ask), deadline)
+        answers = await self._repairer.ask(view, dict.fromkeys(range(view.n), ask), deadline)
         kinds = [
             reply.kinds
             for reply in answers.values()
@@ -186,14 +186,14 @@ class TombstoneCollector:
         """The word "decided" and the queue went lost on the way; the repair job does the rest."""
         key, epoch = tombstone
         mine = view.by_node[self._cluster.me].slots
-        self._cluster.tell_slots(
+        self._cluster.notify_slots(
             view,
             mine,
             drive_ops.Enqueue(key, epoch, slots),
             deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
         )
 
-    async def _let_go(self, view: SetView, turn: _SetProgress) -> None:
+    async def _drop_due(self, view: SetView, turn: _SetProgress) -> None:
         now = self._clock.monotonic()
         due = [tombstone for tombstone, ripe_at in turn.ripe.items() if ripe_at <= now][
             :COLLECT_PAGE
@@ -203,7 +203,7 @@ class TombstoneCollector:
         for tombstone in due:
             del turn.ripe[tombstone]  # one that a drive keeps is a candidate again
         op = drive_ops.Collect(*due[0], tuple(due[1:]))
-        answers = await self._healer.ask(
+        answers = await self._repairer.ask(
             view, dict.fromkeys(range(view.n), op), now + REPAIR_DEADLINE_S
         )
         done = sum(isinstance(reply, drive_ops.Done) for reply in answers.values())

@@ -9,7 +9,7 @@ from typing import Protocol
 from node.drives.boot import Answer, DriveProbe, ListedDrive
 from node.drives.format import Format, State, encode_format
 from node.errors import HoldfastError
-from node.limits import FORMING_ASK_S
+from node.limits import BOOTSTRAP_TIMEOUT_S
 from node.runtime.ports import Clock
 
 
@@ -32,7 +32,7 @@ class FormatFiles:
         self._clock = clock
 
     async def read(self, asked: Sequence[ListedDrive]) -> list[Answer]:
-        deadline = self._clock.monotonic() + FORMING_ASK_S
+        deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
 
         async def one(place: ListedDrive) -> Answer:
             try:
@@ -44,7 +44,7 @@ class FormatFiles:
 
     async def write(self, plan: Format, targets: Sequence[DriveProbe], state: State) -> list[str]:
         """Writes to each drive its own format; -> for each why it could not be written, "" where it was."""
-        deadline = self._clock.monotonic() + FORMING_ASK_S
+        deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
 
         async def one(target: DriveProbe) -> str:
             data = encode_format(plan.seen_from(target.node, target.drive, state))

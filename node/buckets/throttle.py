@@ -3,7 +3,7 @@
 Theory of operation. `clients` counts the requests of about the last half second, here or at the busiest other
 node (their drives do most of what repair asks for). While there are none, work goes on as fast as it can,
 `no_delay` pieces beside each other. With the first request one piece is left, and after each piece it rests for
-PACE_REST_FACTOR times what that took or longer: at most a quarter of one stream of work meets the clients. How much
+THROTTLE_DELAY_FACTOR times what that took or longer: at most a quarter of one stream of work meets the clients. How much
 longer, this node's clients say: requests that began while a piece was at work are held against those that began in a
 rest. Where they take MAX_CLIENT_SLOWDOWN times as long, rests grow; where they hardly differ, rests shrink again. A rest is
 bounded, so repair never stands still, however busy the cluster is. What other nodes' work costs is not seen here, so
@@ -18,8 +18,8 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TypeVar
 
-from node.buckets.pause import PauseSwitch
-from node.limits import PACE_REST_FACTOR, PACE_REST_MAX_S
+from node.buckets.repair_pause import PauseSwitch
+from node.limits import MAX_THROTTLE_DELAY_S, THROTTLE_DELAY_FACTOR
 from node.runtime.ports import Clock
 
 MAX_DELAY_FACTOR = 30.0  # and up to this where they feel it
@@ -57,9 +57,9 @@ class ClientImpact:
         self._pieces.append((now - seconds, now))
         while self._requests:
             began, took_s = self._requests.popleft()
-            beside = self._was_at_work(began)
-            if beside is not None:
-                self._learn(beside, math.log(max(took_s, 1e-6)))
+            during_work = self._was_at_work(began)
+            if during_work is not None:
+                self._learn(during_work, math.log(max(took_s, 1e-6)))
 
     def _was_at_work(self, moment: float) -> bool | None:
         """By when a request began: long ones would else meet work more often for their length alone."""
@@ -70,14 +70,14 @@ class ClientImpact:
                 return True
         return None
 
-    def _learn(self, beside: bool, value: float) -> None:
+    def _learn(self, during_work: bool, value: float) -> None:
         """One step towards the quantile: up by 9 where a request was slower, down by 1 where it was not."""
-        if not self._seen[beside]:
-            self._slow[beside] = value
+        if not self._seen[during_work]:
+            self._slow[during_work] = value
         else:
-            above = value > self._slow[beside]
-            self._slow[beside] += _STEP * (_SLOW if above else _SLOW - 1)
-        self._seen[beside] += 1
+            above = value > self._slow[during_work]
+            self._slow[during_work] += _STEP * (_SLOW if above else _SLOW - 1)
+        self._seen[during_work] += 1
 
     def slowed(self) -> float | None:
         """How many times as long slow requests take beside work; None until enough was seen since the last answer."""
@@ -93,25 +93,25 @@ class Throttle:
     def __init__(self, clock: Clock, clients: Callable[[], int]) -> None:
         self._clock = clock
         self._clients = clients
-        self.felt = ClientImpact(clock)
-        self.rest_factor = PACE_REST_FACTOR
+        self.client_impact = ClientImpact(clock)
+        self.delay_factor = THROTTLE_DELAY_FACTOR
 
     def busy(self) -> bool:
         return self._clients() > 0
 
     async def rest(self, worked_s: float) -> None:
         """After a piece of work that took so long: nothing while no client is served."""
-        self.felt.worked(worked_s)
+        self.client_impact.worked(worked_s)
         if self.busy():
             self._adapt()
-            await self._clock.sleep(min(worked_s * self.rest_factor, PACE_REST_MAX_S))
+            await self._clock.sleep(min(worked_s * self.delay_factor, MAX_THROTTLE_DELAY_S))
 
     def _adapt(self) -> None:
-        slowed = self.felt.slowed()
+        slowed = self.client_impact.slowed()
         if slowed is not None and slowed > MAX_CLIENT_SLOWDOWN:
-            self.rest_factor = min(self.rest_factor * 1.5, MAX_DELAY_FACTOR)
+            self.delay_factor = min(self.delay_factor * 1.5, MAX_DELAY_FACTOR)
         elif slowed is not None and slowed < 1 + (MAX_CLIENT_SLOWDOWN - 1) / 2:
-            self.rest_factor = max(self.rest_factor / 1.2, PACE_REST_FACTOR)
+            self.delay_factor = max(self.delay_factor / 1.2, THROTTLE_DELAY_FACTOR)
 
     async def each(
         self,
@@ -136,7 +136,7 @@ class Throttle:
                 if pause is not None and pause.paused:
                     return
                 if number and self.busy():
-                    await self._clock.sleep(PACE_REST_MAX_S)
+                    await self._clock.sleep(MAX_THROTTLE_DELAY_S)
                     continue
                 item = items[begun]
                 begun += 1

@@ -34,7 +34,7 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace as replace_fields
 
-from node.cluster.formats import DriveAccess, FormatFiles
+from node.cluster.format_files import DriveAccess, FormatFiles
 from node.cluster.topology import parity_for
 from node.config.settings import Settings
 from node.drives.boot import (
@@ -54,12 +54,12 @@ from node.drives.format import (
     new_pool,
 )
 from node.errors import ClientError, Unavailable
-from node.limits import FORMING_ASK_S, FORMING_REPORT_S
+from node.limits import BOOTSTRAP_REPORT_S, BOOTSTRAP_TIMEOUT_S
 from node.observe.log import Log
 from node.runtime.ports import Clock, Rng
 
 BOOTSTRAP_RETRY_S = 0.5
-_REMINDED_S = 12 * FORMING_REPORT_S  # of what has not changed
+_REMINDED_S = 12 * BOOTSTRAP_REPORT_S  # of what has not changed
 # Who waits to be taken in is told when it is time, so he looks himself this many times less often.
 _JOIN_POLL_FACTOR = 10
 
@@ -90,11 +90,13 @@ class Bootstrap:
         self._mine = [place for place in listed_drives(settings) if place.node == settings.node]
         self._others = [place for place in listed_drives(settings) if place.node != settings.node]
         self._accepted: set[int] = set()
-        self._said: tuple[set[str], float] = (set(), 0.0)
+        self._reported: tuple[set[str], float] = (set(), 0.0)
         self._listeners: list[OnChange] = []
-        self._told: object = None
-        self._turn = asyncio.Lock()  # one look at the drives at a time
-        self._heard: Format | None = None  # of a peer, before this node belongs to its cluster
+        self._notified: object = None
+        self._lock = asyncio.Lock()  # one look at the drives at a time
+        self._peer_format: Format | None = (
+            None  # of a peer, before this node belongs to its cluster
+        )
         self.cluster: Format | None = None  # formed, as far as this node knows
         self.half_formed: Format | None = None  # what a forming drive of mine says
         self.local: tuple[DriveProbe, ...] = ()
@@ -115,20 +117,20 @@ class Bootstrap:
     async def run(self) -> Format:
         """Returns when this node knows its formed cluster. Never fails for want of a peer; FormatError."""
         while True:
-            async with self._turn:
+            async with self._lock:
                 cluster = await self._find()
                 if cluster is not None:
-                    await self._settle(cluster)
+                    await self._reconcile_drives(cluster)
                     assert self.cluster is not None
                     return self.cluster
             self._report("waiting for the cluster")
             await self._pause()
 
     async def _pause(self) -> None:
-        heard = self._heard
+        heard = self._peer_format
         for _ in range(_JOIN_POLL_FACTOR if heard is not None else 1):
             await self._clock.sleep(BOOTSTRAP_RETRY_S)
-            if self._heard is not heard:
+            if self._peer_format is not heard:
                 return
 
     async def _find(self) -> Format | None:
@@ -137,8 +139,8 @@ class Bootstrap:
         self.half_formed = view.cluster
         if view.formed:
             return self._if_mine(view.cluster)
-        if self._heard is not None and self._is_mine(self._heard):
-            return await self._joined(self._heard)
+        if self._peer_format is not None and self._is_mine(self._peer_format):
+            return await self._joined(self._peer_format)
         answers = await self._formats.read(self._others)
         try:
             others = classify_drives(self._settings, self._others, answers, view.cluster)
@@ -146,7 +148,7 @@ class Bootstrap:
             self.waiting_for = (f"drives of other nodes do not fit: {error}",)
             return None
         if others.formed:
-            self._heard = others.cluster
+            self._peer_format = others.cluster
             return self._if_mine(others.cluster) and await self._joined(others.cluster)
         first_node = self._settings.pools[0].nodes[0]
         if self._settings.node != first_node:
@@ -232,14 +234,14 @@ class Bootstrap:
     # ---- in a formed cluster -----------------------------------------------------------------------
     async def review(self) -> None:
         """Looks at this node's drives again: takes in what may be, writes down what was learnt."""
-        async with self._turn:
+        async with self._lock:
             assert self.cluster is not None, "review comes after run"
             view = classify_drives(
                 self._settings, self._mine, await self._formats.read(self._mine), self.cluster
             )
             self.local = view.findings
             assert view.cluster is not None
-            await self._settle(view.cluster)
+            await self._reconcile_drives(view.cluster)
         if self.waiting_for:
             self._report("drives are left out")
 
@@ -264,16 +266,16 @@ class Bootstrap:
         if other.state is not State.FORMED:
             return
         if self.cluster is None:
-            self._heard = other  # and `run` looks again
+            self._peer_format = other  # and `run` looks again
         elif self.cluster.fits(other):
             merged = self.cluster.merged(other)
             if merged.matrix != self.cluster.matrix:
                 self._adopt(merged)
 
     @property
-    def heard_revision(self) -> int:
+    def known_revision(self) -> int:
         """The newest revision that this node has heard of, stored or not."""
-        known = self.cluster or self._heard
+        known = self.cluster or self._peer_format
         return 0 if known is None else known.revision
 
     @property
@@ -286,7 +288,7 @@ class Bootstrap:
 
     async def store(self) -> None:
         """Writes what was learnt to this node's drives now."""
-        async with self._turn:
+        async with self._lock:
             if self.cluster is not None:
                 await self._store(self.cluster)
 
@@ -300,7 +302,7 @@ class Bootstrap:
 
         ClientError when another change was faster; Unavailable when no drive of this node could store it.
         """
-        async with self._turn:
+        async with self._lock:
             if self.cluster is None or cluster.revision != self.cluster.revision + 1:
                 raise ClientError("the cluster has changed meanwhile: look again")
             failed = await self._store(cluster)
@@ -338,14 +340,14 @@ class Bootstrap:
         if self.cluster is not None:
             listener(self.cluster, self.local)
 
-    async def _settle(self, cluster: Format) -> None:
+    async def _reconcile_drives(self, cluster: Format) -> None:
         """Brings this node's drives in line with a formed cluster."""
         before = self.local
         if self.cluster is not None:
             cluster = cluster.merged(self.cluster)
         for finding in before:
             if finding.kind is Kind.EMPTY and await self._may_take(finding):
-                cluster = await self._take_in(finding, cluster)
+                cluster = await self._enroll(finding, cluster)
         await self._store(cluster)
         self.left_empty = frozenset(f.drive for f in self.local if f.kind is Kind.EMPTY)
         self.waiting_for = tuple(_left_out(f) for f in self.local if f.kind is not Kind.OURS)
@@ -375,12 +377,12 @@ class Bootstrap:
         if finding.drive in self._accepted:
             return True
         try:
-            async with asyncio.timeout(FORMING_ASK_S):
+            async with asyncio.timeout(BOOTSTRAP_TIMEOUT_S):
                 return await self._may_be_taken(finding.path)
         except TimeoutError:
             return False
 
-    async def _take_in(self, finding: DriveProbe, cluster: Format) -> Format:
+    async def _enroll(self, finding: DriveProbe, cluster: Format) -> Format:
         """Gives an empty drive a new id; -> the matrix with it, or unchanged where the drive refused."""
         drive_id = self._rng.bytes(ID_BYTES).hex()
         fresh = cluster.with_drive(finding.node, finding.drive, drive_id)
@@ -401,18 +403,18 @@ class Bootstrap:
             )  # peers may have told more while drives were written
         self.cluster = cluster
         seen = (cluster.matrix, tuple((f.kind, f.reason) for f in self.local))
-        if seen != self._told:
-            self._told = seen
+        if seen != self._notified:
+            self._notified = seen
             for listener in self._listeners:
                 listener(cluster, self.local)
 
     def _report(self, event: str) -> None:
         """When it changes, and once a minute as long as it lasts."""
         now = self._clock.monotonic()
-        said, at = self._said
+        said, at = self._reported
         awaited = _by_node(self.waiting_for)
         if awaited.keys() != said or now - at >= _REMINDED_S:
-            self._said = (set(awaited), now)
+            self._reported = (set(awaited), now)
             self._log.warning(event, awaited=_shortened(tuple(awaited.values())))
 
 

@@ -58,11 +58,11 @@ class CommitAttempt:
         self.quorum = max(record.k, view.n // 2 + 1)
         self.yes: set[int] = set()
         self.accepted = False
-        self.is_smooth = True  # all answers so far were a grant and a yes of every drive
+        self.is_unanimous = True  # all answers so far were a grant and a yes of every drive
         self.no: set[int] = set()
         self.gone: set[int] = set()  # refused by the bucket's generation
         # Refused by drives that were opened since it began: they may have had it.
-        self.perhaps: set[int] = set()
+        self.uncertain: set[int] = set()
         self.unstaged: set[int] = set()  # they lack shard files that the record names
         self.full: set[int] = set()  # they have no room
         self.highest = ep.ZERO  # the highest that a vote named
@@ -125,12 +125,12 @@ class CommitAttempt:
 
     def send_again(self, lock: bytes, *, deadline: float) -> None:
         """To living drives whose vote was lost. They may have taken it: drives and lock servers say the same twice."""
-        for member, slots in self._unheard():
+        for member, slots in self._lost_votes():
             self._fan_out.errors.pop(member.node, None)
             self._send(member, slots, lock, deadline)
 
-    def _unheard(self) -> list[tuple[SetMember, tuple[int, ...]]]:
-        """Whose answer was lost on the way; and drives that stayed behind their neighbours (node.quorum.member)."""
+    def _lost_votes(self) -> list[tuple[SetMember, tuple[int, ...]]]:
+        """Whose answer was lost on the way; and drives that stayed behind their neighbours (node.quorum.local_member)."""
         if not self._silent and not self._fan_out.errors:
             return []
         found = []
@@ -153,8 +153,8 @@ class CommitAttempt:
             ask = messages.CommitRequest(self.key, self._encoded, drives, self._view_number, lock)
             answer = self._cluster.commit(member, ask, deadline=deadline)
         else:
-            items = tuple([(drive_of[slot], self.as_verb()) for slot in slots])
-            answer = self._cluster.verbs_at(member, items, deadline=deadline)
+            items = tuple([(drive_of[slot], self.encoded_op()) for slot in slots])
+            answer = self._cluster.run_ops(member, items, deadline=deadline)
         self._fan_out.add(member.node, answer)
 
     def _note_asked(self, member: SetMember, slots: tuple[int, ...]) -> None:
@@ -164,7 +164,7 @@ class CommitAttempt:
         self._latest[member.node] = slots
 
     # ---- in one message with others (node.quorum.group_commit) ------------------------------------------
-    def as_verb(self) -> bytes:
+    def encoded_op(self) -> bytes:
         """What every drive is asked, encoded: no shards travel with a group."""
         key, record, view = self.key, self._encoded, self._view_number
         if self.source is None:
@@ -172,10 +172,10 @@ class CommitAttempt:
         return drive_ops.encode(drive_ops.CommitCopy(key, record, self.source, view))
 
     def sent_to(self, member: SetMember) -> None:
-        """`as_verb` is on its way to each of the member's slots."""
+        """`encoded_op` is on its way to each of the member's slots."""
         self._note_asked(member, member.slots)
 
-    def not_told(self, node: str, error: BaseException) -> None:
+    def response_lost(self, node: str, error: BaseException) -> None:
         """The answer was lost: `send_again` asks once more."""
         self._fan_out.errors[node] = error
 
@@ -185,7 +185,7 @@ class CommitAttempt:
         """Whether a node that is not `quiet` has yet to answer."""
         return not all(map(quiet, self._fan_out.pending))
 
-    def outlives_a_site(self) -> bool:
+    def survives_site_loss(self) -> bool:
         """Whether the object could be read without any one site, of those that parity can make up for."""
         k, n = self.record.k, self.view.n
         sites = self.view.slots_by_site
@@ -199,7 +199,7 @@ class CommitAttempt:
         if known > self.view.n - self.quorum:
             return True
         # What no drive took from here, no reader ever saw, and nobody can have completed it.
-        nobody = known + len(self.perhaps) == self.asked
+        nobody = known + len(self.uncertain) == self.asked
         return nobody and not self.pending and not self.skipped
 
     @property
@@ -213,7 +213,7 @@ class CommitAttempt:
 
     @property
     def votes(self) -> int:
-        return len(self.yes) + len(self.no) + len(self.gone) + len(self.perhaps)
+        return len(self.yes) + len(self.no) + len(self.gone) + len(self.uncertain)
 
     @property
     def missed(self) -> tuple[int, ...]:
@@ -229,10 +229,10 @@ class CommitAttempt:
     @property
     def lacks_votes(self) -> bool:
         """Its fate is open, and a vote that was lost may tell it."""
-        return bool(self._unheard()) and not self.is_decided
+        return bool(self._lost_votes()) and not self.is_decided
 
     @property
-    def left_some_out(self) -> bool:
+    def has_unstaged_members(self) -> bool:
         """Whether living drives were not asked, since they lack its data."""
         return self._staged is not None and any(
             self.slots_of(member) != member.slots for member in self._cluster.living(self.view)
@@ -240,9 +240,9 @@ class CommitAttempt:
 
     def until(self, enough: Callable[[], bool], timeout_s: float) -> Coroutine[Any, Any, bool]:
         """Waits until `enough()`, asked after each answer, or the time is up, or nothing is to come."""
-        return self._fan_out.until(self._judged(enough), timeout_s)
+        return self._fan_out.until(self._counting(enough), timeout_s)
 
-    def while_smooth(self, timeout_s: float) -> Coroutine[Any, Any, bool]:
+    def until_accepted_or_disturbed(self, timeout_s: float) -> Coroutine[Any, Any, bool]:
         """The same until it is accepted, or anything else than a yes has come."""
         return self._fan_out.until(self.take, timeout_s)
 
@@ -250,14 +250,14 @@ class CommitAttempt:
         self, quiet: Callable[[str], bool], enough: Callable[[], bool]
     ) -> Coroutine[Any, Any, None]:
         """Waits until `enough()`, asked after each answer, or until only `quiet` nodes have yet to answer."""
-        return self._fan_out.all_but(quiet, self._judged(enough))
+        return self._fan_out.all_but(quiet, self._counting(enough))
 
-    def _judged(self, enough: Callable[[], bool]) -> Callable[[], bool]:
-        def judged() -> bool:
+    def _counting(self, enough: Callable[[], bool]) -> Callable[[], bool]:
+        def evaluated() -> bool:
             self.take()
             return enough()
 
-        return judged
+        return evaluated
 
     def take(self) -> bool:
         """Counts the answers that have come; -> whether it is accepted, or not smooth any more."""
@@ -283,7 +283,7 @@ class CommitAttempt:
             self._locks.clear()
             for node in self._fan_out.errors:
                 self._round.on_error(node)
-        return self.accepted or not self.is_smooth or bool(self._fan_out.errors)
+        return self.accepted or not self.is_unanimous or bool(self._fan_out.errors)
 
     def count(self, slots: tuple[int, ...], replies: tuple[bytes, ...]) -> None:
         """What the drives of one node said, in the order of `slots`."""
@@ -293,7 +293,7 @@ class CommitAttempt:
             self.highest = max(self.highest, self.record.epoch)
             self.accepted = len(self.yes) >= self.quorum
             return
-        self.is_smooth = False
+        self.is_unanimous = False
         said: dict[bytes, list[int]] = {}  # drives of a node mostly say the same
         for slot, data in zip(slots, replies, strict=False):
             said.setdefault(data, []).append(slot)
@@ -319,7 +319,7 @@ class CommitAttempt:
             return self.gone
         age_ms = (self._cluster.clock.monotonic() - self.began) * 1000
         forgot = vote.recalls_ms and vote.recalls_ms <= age_ms + _CLOCKS_DIFFER_MS
-        return self.perhaps if forgot else self.no
+        return self.uncertain if forgot else self.no
 
     def unknown(self) -> OutcomeUnknown:
         """What there is to say when it is neither accepted nor refused."""
@@ -340,6 +340,6 @@ class CommitAttempt:
             return fault
         for node, error in self._fan_out.errors.items():
             return f"{node}: {error}"
-        if self.perhaps:
+        if self.uncertain:
             return "others wrote since, and drives that were opened lately may have had it"
         return "answers did not come in time"

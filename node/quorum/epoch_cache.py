@@ -20,7 +20,7 @@ from collections import OrderedDict
 
 import msgspec
 
-from node.limits import EPOCHS_KEPT
+from node.limits import EPOCH_CACHE_KEYS
 from node.protocol import epoch as ep
 
 EPOCHS_GUESS_SHARE = 0.75  # a guessed base must have been right so often lately to be tried
@@ -72,7 +72,7 @@ class EpochCache:
         written = self._written.get((set_index, key))
         return written is not None and written.here and ep.revision(written.epoch) >= revision
 
-    def judged(self, guess: BaseGuess, right: bool) -> None:
+    def record_outcome(self, guess: BaseGuess, right: bool) -> None:
         """What became, or would have become, of a guess."""
         share = self._shares.get(guess.kind)
         if share is None:
@@ -101,7 +101,7 @@ class EpochCache:
     def _remember(self, at: tuple[int, bytes], written: _LastWrite) -> None:
         self._written[at] = written
         self._written.move_to_end(at)
-        if len(self._written) > EPOCHS_KEPT:
+        if len(self._written) > EPOCH_CACHE_KEYS:
             self._written.popitem(last=False)
 
     def forget(self, set_index: int, key: bytes) -> None:

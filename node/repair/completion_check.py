@@ -12,13 +12,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
-from node.limits import CENSUS_PAGE, REPAIR_DEADLINE_S
+from node.limits import REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
 from node.observe.log import Log
 from node.protocol import drive_ops
 from node.quorum.batches import call_slots
 from node.quorum.sets import Cluster
-from node.repair.census import DegradedKey, RedundancyReport, RedundancyScanner
 from node.repair.queue import RepairQueue
+from node.repair.redundancy_scan import DegradedKey, RedundancyReport, RedundancyScanner
 
 MIN_SCAN_INTERVAL_S = 15.0  # between two censuses that prove repair
 SCAN_INTERVAL_FACTOR = (
@@ -58,15 +58,15 @@ class CompletionCheck:
 
     async def run_once(self, until: float) -> None:
         """Requests a census when one is due, and goes on with the one under way."""
-        self._look_around()
-        if self._wanted and self._may_count():
+        self._note_changes()
+        if self._wanted and self._may_scan():
             self._wanted = False
             self._census.request()
         census = await self._census.run_once(until)
         if census is not None:
-            await self._judge(census)
+            await self._handle_report(census)
 
-    def _look_around(self) -> None:
+    def _note_changes(self) -> None:
         status = self._repairs.status
         there = all(len(self._cluster.online(v)) == v.n for v in self._cluster.views)
         back = there and not self._all_there
@@ -74,7 +74,7 @@ class CompletionCheck:
             self._wanted = True
         self._repaired, self._all_there = status.repaired, there
 
-    def _may_count(self) -> bool:
+    def _may_scan(self) -> bool:
         status = self._repairs.status
         return (
             self._cluster.is_in_charge()
@@ -86,7 +86,7 @@ class CompletionCheck:
             and self._clock.monotonic() >= self._not_before
         )
 
-    async def _judge(self, census: RedundancyReport) -> None:
+    async def _handle_report(self, census: RedundancyReport) -> None:
         took_s = census.finished_s - census.began_s
         self._not_before = self._clock.monotonic() + max(
             MIN_SCAN_INTERVAL_S, took_s * SCAN_INTERVAL_FACTOR
@@ -103,8 +103,8 @@ class CompletionCheck:
             lacking=len(census.lacking),
             unreadable=sum(each.unreadable for each in census.sets),
         )
-        for begin in range(0, len(census.lacking), CENSUS_PAGE):
-            await self._enqueue(census.lacking[begin : begin + CENSUS_PAGE])
+        for begin in range(0, len(census.lacking), REDUNDANCY_SCAN_PAGE):
+            await self._enqueue(census.lacking[begin : begin + REDUNDANCY_SCAN_PAGE])
 
     async def _enqueue(self, lacking: list[DegradedKey]) -> None:
         for view in self._cluster.views:

@@ -17,10 +17,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from erasure.stripe import StripeLayout
-from node.buckets.pace import Throttle
+from node.buckets.throttle import Throttle
 from node.drives.gate import DriveGate
 from node.errors import DeadlineExceeded, HoldfastError, QuorumLost
-from node.limits import CENSUS_PAGE, REPAIR_DEADLINE_S
+from node.limits import REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
@@ -224,7 +224,7 @@ class RedundancyScanner:
         horizon = min(
             (p.entries[-1].key for p in pages.values() if p.more and p.entries), default=None
         )
-        for seen in await self._looked_at(view, pages, horizon):
+        for seen in await self._examine(view, pages, horizon):
             walk.keys += 1
             if (_missed(view, seen) or seen.silent) and len(walk.doubts) < MAX_RECHECKED_KEYS:
                 walk.doubts.append(seen)
@@ -234,7 +234,7 @@ class RedundancyScanner:
         if horizon is not None:
             walk.after = horizon
             return False
-        await self._second_look(view, walk)
+        await self._recheck(view, walk)
         walk.at += 1
         walk.after, walk.set_began = b"", self._clock.monotonic()
         walk.census.finished_s = self._clock.now()
@@ -245,17 +245,17 @@ class RedundancyScanner:
 
         One sends its page. The others say whether theirs is alike, as in node.buckets.scan_round.
         """
-        ask = drive_ops.Entries(after, CENSUS_PAGE)
+        ask = drive_ops.Entries(after, REDUNDANCY_SCAN_PAGE)
         able = self._cluster.online(view) - self._cluster.filling(view)
         near = [s for m in self._cluster.reachable(view) for s in m.slots if s in able][:1]
-        pages = await self._asked(view, near, ask)
+        pages = await self._request_pages(view, near, ask)
         first = next(iter(pages.values()), None)
         if first is not None:
-            limit = len(first.entries) if first.more else CENSUS_PAGE
+            limit = len(first.entries) if first.more else REDUNDANCY_SCAN_PAGE
             ask = drive_ops.Entries(after, limit, known=drive_ops.raw_digest(first))
         for _ in range(_TIMES_ASKED):
             lacking = [slot for slot in range(view.n) if slot not in pages]
-            for slot, page in (await self._asked(view, lacking, ask)).items():
+            for slot, page in (await self._request_pages(view, lacking, ask)).items():
                 if first is not None and page.same:
                     page = drive_ops.RawPage(first.entries, page.floor, first.more)
                 pages[slot] = page
@@ -265,7 +265,7 @@ class RedundancyScanner:
             raise QuorumLost("too few drives answered for a census")
         return pages
 
-    async def _asked(
+    async def _request_pages(
         self, view: SetView, slots: Iterable[int], ask: drive_ops.Entries
     ) -> dict[int, drive_ops.RawPage]:
         found = await call_slots(
@@ -276,7 +276,7 @@ class RedundancyScanner:
         )
         return {s: a[0] for s, a in found.items() if isinstance(a[0], drive_ops.RawPage)}
 
-    async def _looked_at(
+    async def _examine(
         self, view: SetView, pages: Mapping[int, drive_ops.RawPage], horizon: bytes | None
     ) -> list[_ScannedKey]:
         """Each key up to `horizon` with the slots that hold its newest version, all its files included."""
@@ -340,14 +340,14 @@ class RedundancyScanner:
         return lost, late
 
     # ---- what looked short ----------------------------------------------------------------------
-    async def _second_look(self, view: SetView, walk: ScanProgress) -> None:
+    async def _recheck(self, view: SetView, walk: ScanProgress) -> None:
         """Counts what seemed to lack shards, as it is a little later."""
         doubts, walk.doubts = walk.doubts, []
         wait_s = walk.set_began + RECHECK_DELAY_S - self._clock.monotonic()
         if doubts and wait_s > 0:
             await self._clock.sleep(wait_s)
-        for begin in range(0, len(doubts), CENSUS_PAGE):
-            for seen in await self._again(view, doubts[begin : begin + CENSUS_PAGE]):
+        for begin in range(0, len(doubts), REDUNDANCY_SCAN_PAGE):
+            for seen in await self._again(view, doubts[begin : begin + REDUNDANCY_SCAN_PAGE]):
                 _count(view, walk, seen)
 
     async def _again(self, view: SetView, doubts: list[_ScannedKey]) -> list[_ScannedKey]:

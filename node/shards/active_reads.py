@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from node.limits import READINGS_TOLD_S
+from node.limits import SHARD_KEEP_INTERVAL_S
 from node.protocol import drive_ops
 from node.quorum.batches import call_slots
 from node.quorum.sets import Cluster, SetView
@@ -38,11 +38,11 @@ class ActiveReads:
     def is_due(self) -> bool:
         """Whether there is a long one."""
         began, _, _ = next(iter(self._readings.values()), (float("inf"), 0, ()))
-        return began <= self._cluster.clock.monotonic() - READINGS_TOLD_S
+        return began <= self._cluster.clock.monotonic() - SHARD_KEEP_INTERVAL_S
 
     async def tell(self, deadline: float) -> None:
         """Names the data of the long ones to all drives of their sets. Who does not hear it hears the next one."""
-        before = self._cluster.clock.monotonic() - READINGS_TOLD_S
+        before = self._cluster.clock.monotonic() - SHARD_KEEP_INTERVAL_S
         for view in self._cluster.views:
             wanted = {
                 data_id: None

@@ -7,11 +7,11 @@ answer no question about keys until it has heard the others:
 
     round     every node that is not known to be dead has spoken; if one dies that has not, all speak again, since
               it may have told them something. Who asks tells what it knows, too
-              (who lives and is not ready for WATERMARK_PATIENCE_S is not waited for: it may never be)
+              (who lives and is not ready for WATERMARK_PEER_TIMEOUT_S is not waited for: it may never be)
     quorum    those who have spoken hold a read quorum of the set with this node: before, no read can need these drives
     passed on who learns that a drive had come further than its node says asks that node once more first
 
-The drive itself judges what the others remember of it. What it acknowledged in the last WATERMARK_TURN_S before a
+The drive itself judges what the others remember of it. What it acknowledged in the last WATERMARK_INTERVAL_S before a
 power-off may be remembered by nobody.
 """
 
@@ -27,7 +27,7 @@ from node.cluster.membership import Status
 from node.cluster.topology import Topology
 from node.drives.gate import DriveState, LocalDrive
 from node.errors import ClientError, HoldfastError
-from node.limits import DEAD_AFTER_S, WATERMARK_PATIENCE_S, WATERMARK_TURN_S
+from node.limits import DEAD_AFTER_S, WATERMARK_INTERVAL_S, WATERMARK_PEER_TIMEOUT_S
 from node.protocol import drive_ops, watermarks
 from node.protocol.drive_ops import Watermark
 from node.rpc.methods import Method
@@ -100,9 +100,9 @@ class RollbackCheck:
         self._topology: Topology | None = None
         self._known = Marks()
         self._kept: dict[bytes, Marks] = {}  # by drive of mine: what it was told
-        self._told: dict[tuple[str, int], Marks] = {}  # by peer and its incarnation, likewise
+        self._sent: dict[tuple[str, int], Marks] = {}  # by peer and its incarnation, likewise
         self._waiting: set[bytes] = set()  # drives of mine that nobody has vouched for
-        self._heard: set[str] = set()
+        self._responded: set[str] = set()
         self._asked_at: dict[str, float] = {}  # when a peer was asked first
         self._awaited: frozenset[str] = frozenset()
 
@@ -116,26 +116,26 @@ class RollbackCheck:
         return tuple(mark for mark in self._known if mark.drive == drive)
 
     def is_due(self) -> bool:
-        """At once while drives wait, else every WATERMARK_TURN_S."""
+        """At once while drives wait, else every WATERMARK_INTERVAL_S."""
         return bool(self._waiting) or self._clock.monotonic() >= self._next_at
 
     async def run_once(self) -> None:
         """Hears this node's drives and the other nodes, and lets drives answer that they vouch for."""
-        self._next_at = self._clock.monotonic() + WATERMARK_TURN_S
+        self._next_at = self._clock.monotonic() + WATERMARK_INTERVAL_S
         drives = [
             drive.drive_id
             for drive in self._gate.local_drives()
             if drive.drive_id and drive.state in (DriveState.ONLINE, DriveState.STARTING)
         ]
-        await asyncio.gather(*(self._hear_drive(drive) for drive in drives))
+        await asyncio.gather(*(self._sync_drive(drive) for drive in drives))
         companions = self._companions()
-        self._begin_anew_without(companions)
-        await asyncio.gather(*(self._hear_node(peer) for peer in self._due(companions)))
-        if self._waiting and self._may_vouch(companions):
-            await asyncio.gather(*(self._hear_drive(d, vouch=True) for d in tuple(self._waiting)))
+        self._restart_round_if_peer_lost(companions)
+        await asyncio.gather(*(self._sync_peer(peer) for peer in self._due(companions)))
+        if self._waiting and self._may_confirm(companions):
+            await asyncio.gather(*(self._sync_drive(d, vouch=True) for d in tuple(self._waiting)))
 
     # ---- this node's drives ------------------------------------------------------------------------
-    async def _hear_drive(self, drive: bytes, *, vouch: bool = False) -> None:
+    async def _sync_drive(self, drive: bytes, *, vouch: bool = False) -> None:
         first = drive not in self._kept
         kept = Marks() if first else self._kept[drive]
         news = self._known.beyond(kept)
@@ -169,11 +169,11 @@ class RollbackCheck:
         shared = (s.nodes for s in self._topology.sets if self._me in s.nodes)
         return frozenset(node for nodes in shared for node in nodes) - {self._me}
 
-    def _begin_anew_without(self, companions: frozenset[str]) -> None:
+    def _restart_round_if_peer_lost(self, companions: frozenset[str]) -> None:
         """One that was awaited has died: what it told the others they must say now."""
         awaited = frozenset(peer for peer in companions if self._may_live(peer))
-        if self._waiting and not self._awaited <= awaited | self._heard:
-            self._heard.clear()
+        if self._waiting and not self._awaited <= awaited | self._responded:
+            self._responded.clear()
         self._awaited = awaited
 
     def _may_live(self, peer: str) -> bool:
@@ -188,23 +188,23 @@ class RollbackCheck:
         return [
             peer
             for peer in sorted(alive)
-            if (self._waiting and peer not in self._heard)
-            or self._known.beyond(self._told_to(peer))
+            if (self._waiting and peer not in self._responded)
+            or self._known.beyond(self._sent_to(peer))
         ]
 
-    def _told_to(self, peer: str) -> Marks:
+    def _sent_to(self, peer: str) -> Marks:
         """What a peer knows for sure. One that was started anew knows what its drives have kept."""
         life = (peer, self._members.state(peer).incarnation)
-        if life not in self._told:
-            self._told = {other: told for other, told in self._told.items() if other[0] != peer}
-            self._told[life] = Marks()
-        return self._told[life]
+        if life not in self._sent:
+            self._sent = {other: told for other, told in self._sent.items() if other[0] != peer}
+            self._sent[life] = Marks()
+        return self._sent[life]
 
-    async def _hear_node(self, peer: str) -> None:
-        told_before = self._told_to(peer)
+    async def _sync_peer(self, peer: str) -> None:
+        told_before = self._sent_to(peer)
         news = self._known.beyond(told_before)
         asked_at = self._asked_at.setdefault(peer, self._clock.monotonic())
-        late = self._clock.monotonic() - asked_at >= WATERMARK_PATIENCE_S
+        late = self._clock.monotonic() - asked_at >= WATERMARK_PEER_TIMEOUT_S
         payload = _encoder.encode(WatermarkExchange(news, self._is_ready()))
         deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
         try:
@@ -214,12 +214,12 @@ class RollbackCheck:
             told = WatermarkExchange((), ready=True)
         except (HoldfastError, msgspec.MsgspecError):
             if late:
-                self._heard.add(peer)
+                self._responded.add(peer)
             return
         for mark in (*news, *told.watermarks):
             told_before.learn(mark)
         if told.ready or late:
-            self._heard.add(peer)
+            self._responded.add(peer)
         self._learn(told.watermarks, peer)
 
     def answer(self, peer: str, told: WatermarkExchange) -> WatermarkExchange:
@@ -239,12 +239,12 @@ class RollbackCheck:
         for mark in told:
             slot = self._topology.slot_of(mark.drive) if self._topology is not None else None
             if slot is not None and self._known.learn(mark) and slot.node != teller:
-                self._heard.discard(slot.node)
+                self._responded.discard(slot.node)
 
-    def _may_vouch(self, companions: frozenset[str]) -> bool:
+    def _may_confirm(self, companions: frozenset[str]) -> bool:
         assert self._topology is not None
-        if any(self._may_live(peer) and peer not in self._heard for peer in companions):
+        if any(self._may_live(peer) and peer not in self._responded for peer in companions):
             return False
-        there = {*self._heard, self._me}
+        there = {*self._responded, self._me}
         mine = (s for s in self._topology.sets if self._me in s.nodes)
         return all(sum(slot.node in there for slot in s.slots) * 2 >= len(s.slots) for s in mine)

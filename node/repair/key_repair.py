@@ -12,15 +12,15 @@ from dataclasses import dataclass
 
 from erasure.frame import verified
 from erasure.stripe import StripeLayout
-from node.buckets.pace import Throttle
-from node.buckets.pause import PauseSwitch
+from node.buckets.repair_pause import PauseSwitch
+from node.buckets.throttle import Throttle
 from node.drives.gate import DriveGate
 from node.errors import DataCorrupt, HoldfastError, QuorumLost
 from node.limits import (
     BUFFER_WAIT_S,
-    HEAL_TOGETHER,
     MIB,
     REPAIR_DEADLINE_S,
+    REPAIR_GROUP_KEYS,
     SYNC_BUDGET_S,
     TRANSFER_LIMIT_S,
 )
@@ -33,9 +33,9 @@ from node.quorum.lookup import Lookup, LookupResult
 from node.quorum.sets import Cluster, SetView
 from node.runtime.arena import Arena, Share
 from node.shards import stripes
-from node.shards.decode import StripeReader
 from node.shards.staging import Row, ShardWriters, Stripe
 from node.shards.streams import ShardSources
+from node.shards.stripe_reader import StripeReader
 
 BUSY_REPAIR_GROUP_KEYS = 2  # while clients are served, whom a longer burst would keep waiting
 REPAIR_GROUP_BYTES = 4 * MIB  # of their objects; larger ones are repaired one by one
@@ -90,16 +90,18 @@ class KeyRepairer:
             slot: drive_ops.Commit(found.key, found.encoded, shards.get(slot, b""), number)
             for slot in slots
         }
-        answers = await self.ask(found.view, commits, deadline, without=self._cluster.is_silent)
+        answers = await self.ask(
+            found.view, commits, deadline, without=self._cluster.is_unresponsive
+        )
         unstaged = {
             slot
             for slot, reply in answers.items()
             if isinstance(reply, drive_ops.Failed) and reply.fault == drive_ops.DriveFault.NOT_FOUND
         }
         if unstaged and record.parts and not record.inline:
-            staged = await self._bring(found, unstaged, set(found.holders))
+            staged = await self._rebuild_files(found, unstaged, set(found.holders))
             again = {slot: commits[slot] for slot in staged}
-            await self.ask(found.view, again, deadline, without=self._cluster.is_silent)
+            await self.ask(found.view, again, deadline, without=self._cluster.is_unresponsive)
 
     # ---- repair ---------------------------------------------------------------------------------
     async def repair(
@@ -120,17 +122,19 @@ class KeyRepairer:
         few of them do, the record comes alone. QuorumLost, Undecided when it cannot be done now.
         """
         found = await self._lookup.find(view, key, inline=True, everywhere=True, deadline=deadline)
-        self._decide(found)
+        self._notify_holders(found)
         try:
             plan = self._plan(found, missed, adopted)
             if _has_files(found.record):
-                staged = await self._bring(found, plan.keys(), set(found.holders) - plan.keys())
+                staged = await self._rebuild_files(
+                    found, plan.keys(), set(found.holders) - plan.keys()
+                )
                 plan = {slot: plan[slot] for slot in staged}
         except (QuorumLost, DataCorrupt):
-            if not bare or not self._sound(view) - set(missed) <= found.answers.keys():
+            if not bare or not self._not_rebuilding(view) - set(missed) <= found.answers.keys():
                 raise
             plan = self._plan(found, missed, adopted, bare=True)
-        return self._healed(found, missed, plan, await self.ask(view, plan, deadline))
+        return self._result(found, missed, plan, await self.ask(view, plan, deadline))
 
     async def repair_all(
         self,
@@ -153,7 +157,9 @@ class KeyRepairer:
 
         async def together(piece: Sequence[RepairTask]) -> None:
             view, missed = piece[0].view, piece[0].missed
-            done.update(await self._together(view, [lack.key for lack in piece], missed, adopted))
+            done.update(
+                await self._repair_group(view, [lack.key for lack in piece], missed, adopted)
+            )
 
         async def alone(lack: RepairTask) -> None:
             deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
@@ -172,7 +178,7 @@ class KeyRepairer:
         alike: dict[tuple[int, frozenset[int]], list[RepairTask]] = {}
         for lack in lacks:
             alike.setdefault((lack.view.index, lack.missed), []).append(lack)
-        most = BUSY_REPAIR_GROUP_KEYS if pace.busy() else HEAL_TOGETHER
+        most = BUSY_REPAIR_GROUP_KEYS if pace.busy() else REPAIR_GROUP_KEYS
         size = min(most, -(-len(lacks) // at_once))
         pieces = [
             some[at : at + size] for some in alike.values() for at in range(0, len(some), size)
@@ -182,7 +188,7 @@ class KeyRepairer:
         await pace.each(rest, alone, at_once=at_once, until=until, pause=pause)
         return done
 
-    async def _together(
+    async def _repair_group(
         self,
         view: SetView,
         keys: Sequence[bytes],
@@ -206,9 +212,9 @@ class KeyRepairer:
         done: dict[bytes, RepairResult] = {}
         for found, plan in plans:
             mine = {slot: next(answers[slot]) for slot in plan if slot in answers}
-            healed = done[found.key] = self._healed(found, missed, plan, mine)
+            healed = done[found.key] = self._result(found, missed, plan, mine)
             if not _is_tidy(found, healed):
-                self._decide(found)
+                self._notify_holders(found)
         return done
 
     async def _with_shards(
@@ -257,7 +263,9 @@ class KeyRepairer:
     ) -> dict[int, drive_ops.DriveOp]:
         """What each slot is to be told. Shard files of the version must be there before. QuorumLost."""
         record = found.record
-        highest = _promised(found, set(missed), adopted, self._sound(found.view) - set(missed))
+        highest = _promised(
+            found, set(missed), adopted, self._not_rebuilding(found.view) - set(missed)
+        )
         if record is None:
             promise = drive_ops.Promise(found.key, highest)
             return (
@@ -275,11 +283,11 @@ class KeyRepairer:
             for slot in wanted
         }
 
-    def _sound(self, view: SetView) -> frozenset[int]:
+    def _not_rebuilding(self, view: SetView) -> frozenset[int]:
         """Every drive of the set that is not being filled; those that are away, too."""
         return frozenset(range(view.n)) - self._cluster.filling(view)
 
-    def _healed(
+    def _result(
         self,
         found: LookupResult,
         missed: Collection[int],
@@ -315,13 +323,13 @@ class KeyRepairer:
             and state.floor >= found.record.epoch
         )
 
-    def _decide(self, found: LookupResult) -> None:
+    def _notify_holders(self, found: LookupResult) -> None:
         """Tells the holders what was judged: older versions may go, dead ones must."""
         record = found.record
         if record is not None:
             missing = tuple(slot for slot in range(found.view.n) if slot not in found.holders)
             flag = drive_ops.Decided(found.key, record.epoch, missing)
-            self._cluster.tell_slots(
+            self._cluster.notify_slots(
                 found.view,
                 found.holders,
                 flag,
@@ -333,7 +341,7 @@ class KeyRepairer:
                 for slot, state in found.answers.items()
                 if any(entry.epoch == dead for entry in state.entries)
             ]
-            self._cluster.tell_slots(
+            self._cluster.notify_slots(
                 found.view,
                 holders,
                 drive_ops.Discard(found.key, dead),
@@ -347,7 +355,7 @@ class KeyRepairer:
     async def resolve(self, view: SetView, key: bytes, *, deadline: float) -> LookupResult:
         """Looks the key up everywhere, resolving what is in doubt, and spreads the verdict."""
         found = await self._lookup.find(view, key, everywhere=True, deadline=deadline)
-        self._decide(found)
+        self._notify_holders(found)
         return found
 
     @staticmethod
@@ -374,7 +382,7 @@ class KeyRepairer:
         return {slot: frames[shard] for slot, shard in wanted.items()}
 
     # ---- shard files ----------------------------------------------------------------------------
-    async def _bring(
+    async def _rebuild_files(
         self, found: LookupResult, slots: Iterable[int], holders: set[int]
     ) -> set[int]:
         """Rebuilds every part's shard files at `slots`; -> the slots that have them all now."""
@@ -382,10 +390,10 @@ class KeyRepairer:
         assert record is not None
         for part in record.parts:
             if part.size and whole:
-                whole &= await self._bring_part(found.view, record, part, whole, holders)
+                whole &= await self._rebuild_part(found.view, record, part, whole, holders)
         return whole
 
-    async def _bring_part(
+    async def _rebuild_part(
         self, view: SetView, record: Record, part: Part, slots: set[int], holders: set[int]
     ) -> set[int]:
         layout = StripeLayout(part.size, record.k, part.stripe_bytes)

@@ -234,7 +234,7 @@ class BodyWriter:
         """What was stored is not going to be committed."""
         if stored.staged:
             drop = drive_ops.StageDrop(stored.part.data_id)
-            self._cluster.tell_slots(
+            self._cluster.notify_slots(
                 view,
                 stored.staged,
                 drop,
