@@ -1,5 +1,4 @@
-# Two commands matter: `make run` starts a cluster on this machine, `make test` proves that it works.
-# Both do all their own set-up.
+# `make run` starts a local cluster and `make test` tests the code. Every target does its own set-up.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -20,14 +19,14 @@ SEED ?=
 
 .PHONY: help
 help: ## Show this list
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-12s %s\n", $$1, $$2}'
+	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-13s %s\n", $$1, $$2}'
 
 .PHONY: setup
-setup: ## Prepare .venv (again only when its packages changed)
+setup: ## Create .venv, or update it if the dependencies changed
 	@PYTHON="$(PYTHON)" scripts/setup.sh
 
 .PHONY: lock
-lock: setup ## Take the newest versions of all packages, and write them to constraints.txt
+lock: setup ## Upgrade all dependencies and pin them in constraints.txt
 	@mkdir -p var
 	$(BIN)/pip install --quiet --disable-pip-version-check --upgrade --upgrade-strategy eager --editable '.[dev]'
 	@{ head -1 constraints.txt; $(BIN)/pip freeze --exclude-editable; } >var/constraints.txt
@@ -38,11 +37,15 @@ run: setup ## Start a local cluster of four nodes under var/, until Ctrl-C
 	@exec $(BIN)/holdfast dev --nodes $(NODES) --drives $(DRIVES) --base-port $(BASE_PORT) --dir var/cluster
 
 .PHONY: test
-test: setup test-setup lint rules ## Run every check and test (what CI runs)
+test: setup ## Run lint, type checks and the core tests; needs only Python and pip
 	@scripts/test.sh $(PYTEST_ARGS)
 
+.PHONY: test-system
+test-system: setup test-setup rules ## Run the laboratory, browser, real clients and servers, and upgrades
+	@scripts/test-system.sh
+
 .PHONY: test-full
-test-full: setup test-setup lint rules ## The same with the long runs
+test-full: setup test-setup lint rules ## Run every test, including the long runs
 	$(BIN)/pytest $(PYTEST_ARGS)
 
 .PHONY: test-setup
@@ -50,7 +53,7 @@ test-setup:
 	@scripts/test-setup.sh
 
 .PHONY: sim
-sim: setup ## Simulate power-offs and more: BUDGET=60s of fresh seeds, or SEED=n once more
+sim: setup ## Simulate faults with new seeds for BUDGET=60s, or repeat SEED=n
 	$(BIN)/python -m tests.sim $(if $(SEED),--seed $(SEED),--budget $(BUDGET))
 
 .PHONY: lint
@@ -70,24 +73,24 @@ format: setup ## Format the code
 	$(BIN)/ruff format .
 
 .PHONY: docs
-docs: setup ## Write docs/S3_COMPATIBILITY.md and docs/IAM_COMPATIBILITY.md from the tables of operations
+docs: setup ## Regenerate the files that are derived from the code
 	@$(BIN)/python -m node.s3.operations.compatibility >docs/S3_COMPATIBILITY.md
 	@$(BIN)/python -m node.iam_api.compatibility >docs/IAM_COMPATIBILITY.md
 
 .PHONY: surface
-surface: setup ## For a release: add what is new to tests/golden/surface.txt, which later ones keep
+surface: setup ## For a release: add new public names to tests/golden/surface.txt
 	@$(BIN)/python -m tests.surface --write
 
 .PHONY: bench
-bench: setup ## Measure, print, and keep the figures in bench-results/
+bench: setup ## Run the benchmarks and store the results in bench-results/
 	$(BIN)/python -m bench.run
 
 .PHONY: bench-guard
-bench-guard: setup ## Measure what protection costs: guards on and off in turns
+bench-guard: setup ## Measure the overhead of timeouts and circuit breakers
 	$(BIN)/python -m bench.guard
 
 .PHONY: resilience
-resilience: setup test-setup ## Every fault in the power-off laboratory (root): table, report, JSON
+resilience: setup test-setup ## Run every chaos scenario in the power-off laboratory (needs root)
 	$(BIN)/holdfast chaos run all --against lab --out test-results/resilience
 
 .PHONY: proto
@@ -100,10 +103,10 @@ up: ## Start four nodes and Prometheus with docker compose (creates .env once)
 	docker compose up -d --build
 
 .PHONY: packages
-packages: setup ## Make a .deb and an .rpm with the systemd unit, in dist/
+packages: setup ## Build a .deb and an .rpm with the systemd unit, in dist/
 	@scripts/packages.sh
 
 .PHONY: clean
-clean: ## Remove .venv, caches and build results; data under var/cluster stays
+clean: ## Remove .venv, caches and build results, but not the data in var/cluster
 	rm -rf $(VENV) build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +

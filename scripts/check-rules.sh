@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks alerts.yml and runs its rule tests with promtool; says so where promtool cannot be had.
+# Checks alerts.yml and runs its rule tests with promtool. Reports a skip if promtool is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

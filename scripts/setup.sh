@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Creates .venv and installs the project into it. Does nothing when that was done for these pyproject.toml and constraints.txt.
+# Creates .venv and installs the project into it. Repeats that only if pyproject.toml or constraints.txt changed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -12,12 +12,12 @@ command -v "$python" >/dev/null || {
 }
 version="$("$python" -c 'import sys; print("%d.%d" % sys.version_info[:2])')"
 "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' || {
-  echo "setup: $python is Python $version, and 3.11 or newer is needed: name another one, as in make PYTHON=python3.12 ..." >&2
+  echo "setup: $python is Python $version, and 3.11 or newer is needed: choose another interpreter, as in make PYTHON=python3.12 ..." >&2
   exit 1
 }
 
-# pip compiles what it installs, but not the sources of an editable project. Where Python may not keep bytecode by
-# itself (PYTHONDONTWRITEBYTECODE), every node and every command would compile them at its start.
+# pip compiles what it installs, but not the sources of an editable project. With PYTHONDONTWRITEBYTECODE set,
+# every node and every command would otherwise compile them at start-up.
 compile() { .venv/bin/python -m compileall -q chaos erasure iam locks node; }
 
 wanted="$(cat pyproject.toml constraints.txt | sha256sum | cut -d' ' -f1) python $version"
@@ -29,7 +29,7 @@ fi
 
 if ! [ -x .venv/bin/pip ] || ! .venv/bin/python -c '' 2>/dev/null; then
   "$python" -c 'import ensurepip, venv' 2>/dev/null || {
-    echo "setup: this Python cannot create environments: apt-get install python3-venv (Debian, Ubuntu), then again" >&2
+    echo "setup: this Python cannot create environments: apt-get install python3-venv (Debian, Ubuntu), then retry" >&2
     exit 1
   }
   echo "setup: creating .venv with Python $version"
@@ -40,7 +40,7 @@ echo "setup: installing Holdfast and its tools into .venv (a minute or two, once
 .venv/bin/pip install --disable-pip-version-check --progress-bar off \
   --constraint constraints.txt --editable '.[dev]' |
   grep -vE '^(Requirement already satisfied|  Using cached|  Preparing metadata)' || true
-# The pipe hides pip's own answer, so ask for what it should have left.
+# The pipe hides pip's exit status, so check the result instead.
 .venv/bin/python -c 'import fastapi, grpc, zfec, pytest, node.cli' || {
   echo "setup: the installation is incomplete; see pip's messages above" >&2
   command -v gcc >/dev/null ||

@@ -1,6 +1,33 @@
-"""Of all tests: property tests have no deadline for an example, since a busy machine takes its time."""
+"""Settings for all tests, and their division between `make test` and `make test-system`."""
 
+import gc
+from pathlib import Path
+
+import pytest
 from hypothesis import settings
 
+# A busy machine must not fail a property test.
 settings.register_profile("holdfast", settings(), deadline=None)
 settings.load_profile("holdfast")
+
+ROOT = Path(__file__).parent
+CORE = {"unit", "conformance", "model", "smoke"}
+SYSTEM = {"cluster", "interop", "browser", "compat", "contract", "property"}
+MIXED = {"sim", "crash"}  # core, except for the tests that are marked `system`
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    """Marks the system tests, and refuses a test that neither make target would run."""
+    for item in items:
+        folder = item.path.relative_to(ROOT).parts[0]
+        if folder in SYSTEM:
+            item.add_marker("system")
+        elif folder not in CORE | MIXED or (folder in CORE and item.get_closest_marker("system")):
+            raise pytest.UsageError(f"{item.nodeid} would run in no make target; see {__file__}")
+
+
+def pytest_collection_finish():
+    """Keeps the garbage collector from rescanning the imported modules and collected tests."""
+    gc.collect()
+    gc.freeze()

@@ -1,0 +1,33 @@
+#!/usr/bin/env bash
+# Runs the tests that `make test` leaves out.
+#
+# The cluster tests count every failed request, so they run first and without competition. Tests in virtual time do not
+# depend on the speed of the machine, so they use the idle CPU time at the lowest priority from start to end.
+set -uo pipefail
+cd "$(dirname "$0")/.."
+export PATH="$PWD/.venv/bin:$PATH"
+unset PYTHONDONTWRITEBYTECODE # otherwise every worker compiles every test module
+
+run=(pytest -m "system and not full" --durations=10)
+log="$(mktemp)"
+trap 'kill $(jobs -p) 2>/dev/null; rm -f "$log"' EXIT
+failed=0
+
+# Linux divides CPU time among sessions first, so the low priority must also apply to a session of its own.
+# The timeout is longer because a test that gets little CPU time is not hanging.
+setsid bash -c '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec nice -n 19 "$@"' - \
+  "${run[@]}" -n 2 --dist worksteal -p no:cacheprovider -o timeout=900 \
+  tests/sim tests/crash tests/property >"$log" 2>&1 &
+background=$!
+
+echo "== clusters"
+"${run[@]}" tests/cluster || failed=$?
+
+echo "== real servers, clients, browser and drive processes"
+"${run[@]}" -n 3 --dist loadfile -o timeout=600 \
+  tests/interop tests/browser tests/compat tests/contract || failed=$?
+
+echo "== simulation, crash points and properties"
+tail -n +1 -f --pid="$background" "$log"
+wait "$background" || failed=$?
+exit "$failed"
