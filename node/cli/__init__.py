@@ -1,4 +1,4 @@
-"""The `holdfast` command."""
+"""The `holdfast` command line: runs a node or a local cluster, and administers a cluster through the admin API."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ EXIT_CONFIG = 2
 
 
 def main() -> None:
-    """Runs the command; a wrong configuration is told in plain sentences, with exit code 2."""
+    """Runs the command. Exits with code 2 on a configuration error and code 1 on a failed request."""
     use_known_characters()
     try:
         app()
     except InvalidConfig as error:
-        print("holdfast: the configuration is wrong:", file=sys.stderr)
+        print("holdfast: invalid configuration:", file=sys.stderr)
         for problem in error.problems:
             print(f"  - {problem}", file=sys.stderr)
         sys.exit(EXIT_CONFIG)

@@ -1,4 +1,4 @@
-"""`python -m node.cli` is `holdfast`."""
+"""Runs the `holdfast` command as `python -m node.cli`."""
 
 from node.cli import main
 

@@ -1,4 +1,4 @@
-"""Commands that ask a running cluster: status, account, user, key, policy, heal, replication, locks, drive."""
+"""Registers the administration commands, and implements status, account, user, key, policy, locks and drive."""
 
 from __future__ import annotations
 
@@ -44,13 +44,13 @@ def register(app: typer.Typer) -> None:
     app.add_typer(replication_app(), name="replication")
     app.add_typer(migrate_app(), name="migrate")
     for name, text, commands in (
-        ("account", "Owners of buckets beside the first account.", _ACCOUNT),
-        ("user", "Users of the cluster.", _USER),
-        ("key", "Access keys of users.", _KEY),
-        ("policy", "Policies and who has them.", _POLICY),
-        ("encryption", "Master keys that wrap the keys of encrypted objects.", _ENCRYPTION),
-        ("locks", "Locks that are held.", _LOCKS),
-        ("drive", "Drives of the cluster.", _DRIVE),
+        ("account", "Manage additional accounts, each with its own users and buckets.", _ACCOUNT),
+        ("user", "Manage users.", _USER),
+        ("key", "Manage the access keys of users.", _KEY),
+        ("policy", "Manage policies and attach them to users.", _POLICY),
+        ("encryption", "Manage the master keys for server-side encryption.", _ENCRYPTION),
+        ("locks", "List and release locks.", _LOCKS),
+        ("drive", "Accept and rebuild drives.", _DRIVE),
     ):
         group = typer.Typer(no_args_is_help=True, help=text, pretty_exceptions_enable=False)
         for command_name, command in commands.items():
@@ -61,7 +61,7 @@ def register(app: typer.Typer) -> None:
 def status(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """Show nodes, drives, sets, breakers and margins. Exit code 1 when writes are refused."""
+    """Show the state of nodes, drives and erasure sets. Exits with code 1 if the cluster rejects writes."""
     answer = ask("GET", "/cluster", endpoint=endpoint, console=console)
     if as_json:
         print_json(answer)
@@ -74,7 +74,7 @@ def status(
 def _account_list(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """List the accounts beside the first one."""
+    """List all accounts except the default account."""
     answer = ask("GET", "/accounts", endpoint=endpoint, console=console)
     columns = ("display_name", "account_id", "access_keys")
     _show(answer if as_json else None, columns, rows_of(answer, "accounts"))
@@ -83,7 +83,7 @@ def _account_list(
 def _account_add(
     name: str, as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """Create an account with an access key that may all in it. The secret is shown this once."""
+    """Create an account and an access key with full access to it. The secret key is shown only once."""
     answer = ask("POST", "/accounts", {"name": name}, endpoint=endpoint, console=console)
     if as_json:
         print_json(answer)
@@ -99,7 +99,7 @@ def _account_add(
 
 
 def _account_remove(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
-    """Remove an account that has no users left. Its buckets stay."""
+    """Remove an account that has no users. Its buckets are kept."""
     ask("DELETE", f"/accounts/{_part(name)}", endpoint=endpoint, console=console)
     typer.echo(f"removed account {name}")
 
@@ -115,7 +115,7 @@ def _user_list(
 
 
 def _user_add(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
-    """Create a user; `holdfast key create` gives it an access key."""
+    """Create a user. Use `holdfast key create` to add an access key."""
     ask("POST", "/users", {"name": name}, endpoint=endpoint, console=console)
     typer.echo(f"created user {name}")
 
@@ -130,7 +130,7 @@ def _user_remove(name: str, endpoint: Endpoint = None, console: ConsoleOption = 
 def _key_list(
     user: str, as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """List the access keys of a user, and when each was last used, within a quarter of an hour."""
+    """List a user's access keys and when each was last used (accurate to 15 minutes)."""
     answer = ask("GET", f"/users/{_part(user)}/keys", endpoint=endpoint, console=console)
     rows = [
         {**row, "created": _day(row.get("created_s")), "last used": _day(row.get("used_s"))}
@@ -143,7 +143,7 @@ def _key_list(
 def _key_create(
     user: str, as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """Create an access key for a user. Its secret is shown this once."""
+    """Create an access key for a user. The secret key is shown only once."""
     answer = ask("POST", f"/users/{_part(user)}/keys", {}, endpoint=endpoint, console=console)
     if as_json:
         print_json(answer)
@@ -172,15 +172,15 @@ def _policy_list(
 def _policy_put(
     name: str, document: Path, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """Create or replace a policy from a JSON file ("-": from standard input)."""
+    """Create or replace a policy from a JSON file, or from standard input if DOCUMENT is "-"."""
     try:
         piped = str(document) == "-"
         content = json.loads(text_files.read_input() if piped else text_files.read(document))
     except (OSError, ValueError) as error:
-        raise ConfigError(f"{document} is no policy document: {error}") from error
+        raise ConfigError(f"{document} is not a valid policy document: {error}") from error
     body = {"name": name, "document": content}
     ask("POST", "/policies", body, endpoint=endpoint, console=console)
-    typer.echo(f"stored policy {name}")
+    typer.echo(f"saved policy {name}")
     for doubt in doubts_of(json.dumps(content)):
         typer.echo(f"warning: {doubt}", err=True)
 
@@ -194,47 +194,47 @@ def _policy_remove(name: str, endpoint: Endpoint = None, console: ConsoleOption 
 def _policy_attach(
     policy: str, user: str, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """Give a policy to a user."""
+    """Attach a policy to a user."""
     path = f"/users/{_part(user)}/policies/{_part(policy)}"
     ask("PUT", path, endpoint=endpoint, console=console)
-    typer.echo(f"{user} has {policy}")
+    typer.echo(f"attached policy {policy} to {user}")
 
 
 def _policy_detach(
     policy: str, user: str, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """Take a policy from a user."""
+    """Detach a policy from a user."""
     path = f"/users/{_part(user)}/policies/{_part(policy)}"
     ask("DELETE", path, endpoint=endpoint, console=console)
-    typer.echo(f"{user} no longer has {policy}")
+    typer.echo(f"detached policy {policy} from {user}")
 
 
 # ---- encryption ----------------------------------------------------------------------------------------
 def _encryption_list(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """List master keys; the keys themselves are never shown."""
+    """List master keys. Key material is never shown."""
     answer = ask("GET", "/master-keys", endpoint=endpoint, console=console)
     _show(answer if as_json else None, ("name", "versions"), rows_of(answer, "master_keys"))
 
 
 def _encryption_create(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
-    """Create a master key for buckets and objects that name it (SSE-KMS)."""
+    """Create a named master key for SSE-KMS."""
     ask("POST", "/master-keys", {"name": name}, endpoint=endpoint, console=console)
-    typer.echo(f"there is a master key {name}")
+    typer.echo(f"master key {name} is available")
 
 
 def _encryption_rotate(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
-    """Wrap new objects by a new version of a master key; older objects open as before."""
+    """Add a new version of a master key for new objects. Existing objects stay readable."""
     answer = ask("POST", "/master-keys/rotate", {"name": name}, endpoint=endpoint, console=console)
-    typer.echo(f"{name} has {answer['versions']} versions")
+    typer.echo(f"rotated master key {name}; it now has {answer['versions']} versions")
 
 
 # ---- locks, drives -----------------------------------------------------------------------------
 def _locks_list(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """List locks, the oldest first: resource, holder, age, waiters."""
+    """List held locks, oldest first."""
     rows = ask_all("/locks", "locks", "resource", endpoint=endpoint, console=console)
     rows.sort(key=lambda row: -row["age_s"])
     columns = ("resource", "holder", "age_s", "waiters")
@@ -242,7 +242,7 @@ def _locks_list(
 
 
 def _locks_release(resource: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
-    """Release a lock by force. Safe for data: a commit never relies on its lock."""
+    """Force the release of a lock. This cannot corrupt data, because commits do not rely on locks."""
     query = (("resource", resource),)
     ask("DELETE", "/locks", endpoint=endpoint, console=console, query=query)
     typer.echo(f"released {resource}")
@@ -253,11 +253,11 @@ def _drive_accept(
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Take in an empty directory as a drive that is no mount of its own, or one that has forgotten as it is."""
+    """Accept an empty directory that is not a mount point as a drive, or accept a rolled-back drive as it is."""
     node, path = split_drive(drive)
     body = {"node": node, "path": path}
     ask("POST", "/drives/accept", body, endpoint=endpoint, console=console)
-    typer.echo(f"{node} took in {path}; repair brings what it lacks")
+    typer.echo(f"{node} accepted {path}; repair will restore its missing shards")
 
 
 def _drive_rebuild(
@@ -265,21 +265,22 @@ def _drive_rebuild(
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Take a drive whose catalog is damaged or gone as a new one; what lay on it is moved aside."""
+    """Rebuild a drive whose catalog is damaged or missing. Its old contents are moved to retired/."""
     node, path = split_drive(drive)
     body = {"node": node, "path": path}
     ask("POST", "/drives/rebuild", body, endpoint=endpoint, console=console)
     typer.echo(
-        f"{node} took {path} as a new drive; repair fills it. What lay there is in {path}/retired: "
-        "delete it when `holdfast heal --census` finds every object whole, or when its room is needed"
+        f"{node} is rebuilding {path}. The old contents are in {path}/retired. Delete that "
+        "directory when `holdfast heal --scan` reports that all objects are healthy, or "
+        "earlier if you need the space."
     )
 
 
 def split_drive(text: str) -> tuple[str, str]:
-    """'node2:9002:/data/disk3' or 'node2:9002/data/disk3' -> node and path."""
+    """Splits 'node2:9002:/data/disk3' or 'node2:9002/data/disk3' into the node and the path."""
     node, slash, path = text.partition("/")
     if not slash or not node.rstrip(":"):
-        raise ConfigError(f"{text!r}: write NODE:PATH, as in node2:9002:/data/disk3")
+        raise ConfigError(f"{text!r}: expected NODE:PATH, for example node2:9002:/data/disk3")
     return node.rstrip(":").lower(), f"/{path.rstrip('/')}"
 
 
@@ -304,7 +305,7 @@ _LOCKS: Commands = {"list": _locks_list, "release": _locks_release}
 _DRIVE: Commands = {"accept": _drive_accept, "rebuild": _drive_rebuild}
 
 
-# ---- asking and showing --------------------------------------------------------------------------------
+# ---- formatting ----
 def _part(text: str) -> str:
     return quote(text, safe="-_.~")
 
@@ -320,7 +321,7 @@ def _show(as_json: Any, columns: tuple[str, ...], rows: list[dict[str, Any]]) ->
 
 
 def _day(seconds: float | None) -> str:
-    """A wall clock time to the minute."""
+    """Formats a Unix timestamp to the minute."""
     if seconds is None:
         return "never"
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M UTC")
@@ -328,7 +329,7 @@ def _day(seconds: float | None) -> str:
 
 def _cell(value: Any) -> str:
     if value is None:
-        return "?"  # not known, or not for who asks
+        return "?"  # unknown, or the caller may not see it
     if isinstance(value, list):
         return ", ".join(str(item) for item in value)
     if isinstance(value, bool):

@@ -1,4 +1,4 @@
-"""All commands together."""
+"""Assembles the Typer application from all command groups."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What commands that ask a running cluster share: their options, the request, JSON on the terminal."""
+"""Options and request helpers shared by the commands that call the admin API."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from node.config.sources import environment
 from node.limits import ADMIN_PAGE
 
 Endpoint = Annotated[
-    str | None, typer.Option(help="S3 endpoint of a node; else HOLDFAST_ENDPOINT.")
+    str | None, typer.Option(help="S3 endpoint of a node. Default: HOLDFAST_ENDPOINT.")
 ]
 ConsoleOption = Annotated[
-    str | None, typer.Option("--console", help="Console endpoint; else the S3 port + 1.")
+    str | None, typer.Option("--console", help="Console endpoint. Default: the S3 port + 1.")
 ]
-AsJson = Annotated[bool, typer.Option("--json", help="Print the answer as JSON.")]
+AsJson = Annotated[bool, typer.Option("--json", help="Print the response as JSON.")]
 
 _API = "/admin/v1"
 
@@ -31,7 +31,7 @@ def ask(
     console: str | None,
     query: tuple[tuple[str, str], ...] = (),
 ) -> Any:
-    """The decoded answer of the administration API; RequestFailed, InvalidConfig."""
+    """Calls the admin API and returns the decoded response. Raises RequestFailed or WrongConfig."""
     access = access_from(environment(), endpoint=endpoint, console=console)
     return AdminClient(access).request(method, _API + path, query=query, body=body)
 
@@ -39,7 +39,7 @@ def ask(
 def ask_all(
     path: str, member: str, name: str, *, endpoint: str | None, console: str | None
 ) -> list[dict[str, Any]]:
-    """The rows under `member` of every page; the member `name` of the last one asks for the next page."""
+    """Returns the rows under `member` from all pages. The field `name` of a page's last row is the cursor."""
     rows: list[dict[str, Any]] = []
     while True:
         query = (("after", str(rows[-1][name])),) if rows else ()
@@ -50,11 +50,11 @@ def ask_all(
 
 
 def rows_of(answer: Any, member: str) -> list[dict[str, Any]]:
-    """The list of objects under `member`; RequestFailed where there is none."""
+    """Returns the list of objects under `member`. Raises RequestFailed if the response has no such list."""
     rows = answer.get(member) if isinstance(answer, dict) else answer
     if not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):
         raise RequestFailed(
-            f"the node's answer has no list of {member}: is it of the same version?"
+            f"the response has no list of {member}; check that the node runs the same version"
         )
     return rows
 

@@ -1,4 +1,4 @@
-"""`holdfast bucket`: what buckets hold, and what they may hold."""
+"""`holdfast bucket`: lists bucket usage, sets quotas and imports bucket settings from MinIO."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from node.errors import ConfigError
 def bucket_app() -> typer.Typer:
     app = typer.Typer(
         no_args_is_help=True,
-        help="Buckets: what they hold, and their quotas.",
+        help="List buckets, set quotas and import bucket settings.",
         pretty_exceptions_enable=False,
     )
     app.command(name="list")(_list)
@@ -32,12 +32,12 @@ def bucket_app() -> typer.Typer:
 def _list(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """List all buckets with their objects, bytes and quotas."""
+    """List all buckets with their object count, size and quota."""
     rows = ask_all("/buckets", "buckets", "name", endpoint=endpoint, console=console)
     if as_json:
         print_json({"buckets": rows})
         return
-    shown = table("bucket", "objects", "size", "older versions", "quota")
+    shown = table("bucket", "objects", "size", "noncurrent versions", "quota")
     for row in rows:
         shown.add_row(Text(row["name"]), *_holds(row), _limit(row))
     screen().print(shown)
@@ -46,15 +46,18 @@ def _list(
 def _quota(
     bucket: str,
     size: Annotated[
-        str, typer.Argument(help="What it may hold, older versions included: 10GiB. 0: no limit.")
+        str,
+        typer.Argument(
+            help="Size limit, including noncurrent versions, such as 10GiB. 0 means no limit."
+        ),
     ],
     objects: Annotated[
-        int, typer.Option(min=0, help="How many objects it may hold, too. 0: no limit.")
+        int, typer.Option(min=0, help="Maximum number of objects. 0 means no limit.")
     ] = 0,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Set how much a bucket may hold. Writes beyond it are refused with QuotaExceeded; what is there stays."""
+    """Set a bucket's quota. Writes that exceed it fail with QuotaExceeded. Existing objects are kept."""
     try:
         body = {"size_bytes": parse_size(size), "objects": objects}
     except ValueError as error:
@@ -63,13 +66,13 @@ def _quota(
     answer = ask("PUT", path, body, endpoint=endpoint, console=console)
     holds, size_there, _ = _holds(answer)
     typer.echo(
-        f"{bucket} may hold {_limit(answer) or 'any amount'}; it has {holds} objects, {size_there}"
+        f"quota of {bucket}: {_limit(answer) or 'unlimited'}; current usage: {holds} objects, {size_there}"
     )
 
 
 def _import(
     archive: Annotated[
-        Path, typer.Argument(help="What `mc admin cluster bucket export` wrote: a zip file.")
+        Path, typer.Argument(help="Zip file written by `mc admin cluster bucket export`.")
     ],
     dry_run: DryRun = False,
     partial: Partial = False,
@@ -82,7 +85,7 @@ def _import(
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Make the buckets of a MinIO with its settings, or give these to the buckets that are here."""
+    """Import buckets and their settings from a MinIO export. Missing buckets are created."""
     take_in(
         "/buckets/import",
         archive,
@@ -95,7 +98,7 @@ def _import(
 
 
 def _holds(row: dict[str, Any]) -> tuple[str, str, str]:
-    """Objects, their bytes, and older versions; question marks while the drives count."""
+    """Formats the object count, size and noncurrent versions. Each is "?" while the drives are still counting."""
     if row.get("objects") is None:
         return "?", "?", "?"
     older = f"{row['older_versions']:,} ({amount(row['older_bytes'])})"

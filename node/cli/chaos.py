@@ -1,4 +1,4 @@
-"""`holdfast chaos`: faults for a cluster that it starts, or that was started for it, and a verdict."""
+"""`holdfast chaos`: injects faults into a test cluster and checks its guarantees."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from chaos.world import LabWorld, LoopbackWorld, World
 from node.config import text_files
 from node.errors import ConfigError
 
-app = typer.Typer(help="Faults for a test cluster, and what holds it to its promises.")
+app = typer.Typer(help="Inject faults into a test cluster and check its guarantees.")
 
 
 class Against(enum.StrEnum):
@@ -45,14 +45,14 @@ def register(parent: typer.Typer) -> None:
 
 @app.command(name="list")
 def show_list() -> None:
-    """Show the scenarios that come with the program, the faults there are, and who can do them."""
+    """List the built-in scenarios and fault types, with the environments that support each."""
     for name in scenarios.shipped():
         made = scenarios.read(name)
         able = [
             against.value for against, world in _WORLDS.items() if not lacking(world, made.fault)
         ]
         typer.echo(f"{name:<20} {made.title} ({', '.join(able)})")
-    typer.echo("\nFaults of a scenario file:")
+    typer.echo("\nFault types for scenario files:")
     for kind, text in FAULTS.items():
         able = [against.value for against, world in _WORLDS.items() if kind in ACTS[world]]
         typer.echo(f"{kind:<20} {text} ({', '.join(able)})")
@@ -61,17 +61,20 @@ def show_list() -> None:
 @app.command()
 def validate(
     scenario: Annotated[
-        list[str], typer.Argument(help="Files, or names of `holdfast chaos list`.")
+        list[str], typer.Argument(help="Scenario files, or names from `holdfast chaos list`.")
     ],
 ) -> None:
-    """Say what is wrong with scenarios; starts nothing."""
+    """Check scenarios for errors without running them."""
     for name, made in _read(scenario):
-        typer.echo(f"{name}: fine: {made.title}")
+        typer.echo(f"{name}: valid: {made.title}")
 
 
 @app.command()
 def run(
-    scenario: Annotated[list[str], typer.Argument(help="Files, names, or `all` that can be done.")],
+    scenario: Annotated[
+        list[str],
+        typer.Argument(help="Scenario files, names, or `all` for every supported scenario."),
+    ],
     against: Annotated[
         Against,
         typer.Option(help="dev: processes on loopback. lab: the power-off laboratory (root)."),
@@ -79,14 +82,14 @@ def run(
     directory: Annotated[
         Path | None,
         typer.Option(
-            "--dir", help="A running `holdfast dev --allow-chaos --dir` instead of a new one."
+            "--dir", help="Use the running `holdfast dev --allow-chaos` cluster in this directory."
         ),
     ] = None,
-    out: Annotated[Path, typer.Option(help="Folder of the results.")] = Path("var/chaos"),
+    out: Annotated[Path, typer.Option(help="Directory for the results.")] = Path("var/chaos"),
 ) -> None:
-    """Play scenarios on four nodes that are started for it, or allow it. Exit code 1: a verdict is "failed"."""
+    """Run scenarios on a four-node test cluster. Exits with code 1 if a scenario fails."""
     if directory is not None and against is not Against.DEV:
-        raise ConfigError("--dir names a cluster of `holdfast dev`: use it with --against dev")
+        raise ConfigError("--dir refers to a `holdfast dev` cluster; use it with --against dev")
     world_type = _WORLDS[against] if directory is None else RunningDev
     if scenario == ["all"]:
         chosen = [
@@ -96,26 +99,28 @@ def run(
         chosen = _read(scenario)
     for name, made in chosen:
         if unable := lacking(world_type, made.fault):
-            raise ConfigError(f"{name}: {against} cannot do {', '.join(unable)}; use --against lab")
+            raise ConfigError(
+                f"{name}: {against} does not support {', '.join(unable)}; use --against lab"
+            )
     if against is Against.LAB and (reason := missing()):
-        raise ConfigError(f"{reason}; --against dev needs nothing")
-    from chaos.report import save  # templates: no other command needs them
+        raise ConfigError(f"{reason}; --against dev has no such requirement")
+    from chaos.report import save  # imported late: only this command needs the templates
 
     results: list[Result] = []
-    for workers in (False, True):  # what wants workers gets a cluster that has them
+    for workers in (False, True):  # scenarios that need workers get a separate cluster
         some = [each for each in chosen if each[1].wants_workers is workers]
         if some:
             settings = {"extra_env": {"HOLDFAST_WORKERS": "2"}} if workers else {}
             world = _WORLDS[against](**settings) if directory is None else RunningDev(directory)
             results += _play(world, some)
     save(results, out, world_type.claims)
-    typer.echo(f"\nkept in {out}: report.html, table.md, results.json")
+    typer.echo(f"\nresults saved in {out}: report.html, table.md, results.json")
     if len(results) < len(chosen) or not all(result.passed for result in results):
         raise typer.Exit(1)
 
 
 def _read(names: list[str]) -> list[tuple[str, Scenario]]:
-    """All of them, or every problem of all."""
+    """Reads the scenarios. Raises one ConfigError that lists the problems of all of them."""
     made, problems = [], []
     for name in names:
         try:
@@ -128,15 +133,15 @@ def _read(names: list[str]) -> list[tuple[str, Scenario]]:
 
 
 def _play(world: World, chosen: list[tuple[str, Scenario]]) -> list[Result]:
-    """Stops at a cluster that does not get whole again: what came after would say nothing."""
+    """Runs the scenarios in order. Stops if the cluster does not recover, since later results would be meaningless."""
     results: list[Result] = []
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # so that what was started is ended
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # so that `finally` stops the cluster
     typer.echo(f"four nodes; {world.claims}")
     with tempfile.TemporaryDirectory(prefix="holdfast-chaos-") as folder:
         try:
             world.up()
         except (OSError, LabError) as error:
-            raise ConfigError(f"the cluster cannot be had: {error}") from error
+            raise ConfigError(f"cannot set up the cluster: {error}") from error
         try:
             cluster = Cluster(world, Path(folder))
             for name, made in chosen:

@@ -1,4 +1,4 @@
-"""Requests of the command line to a node: health probes, and the signed administration API."""
+"""HTTP client of the command line: sends health probes and signed requests to a node."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from node.runtime.system import SystemClock
 from node.runtime.tls import as_file, read_pem
 
 TIMEOUT_S = 10.0
-_NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")  # by the version of OpenSSL
+_NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")  # depends on the OpenSSL version
 _WRONG_CREDENTIALS = {
     "SignatureDoesNotMatch": "the password in HOLDFAST_ROOT_PASSWORD is wrong for HOLDFAST_ROOT_USER",
     "InvalidAccessKeyId": "HOLDFAST_ROOT_USER is not the root user or an active access key of this cluster",
@@ -29,7 +29,7 @@ _WRONG_CREDENTIALS = {
 
 
 class RequestFailed(Exception):
-    """A request that got no good answer. `status` is 0 when there was none."""
+    """A request that failed. `status` is the HTTP status, or 0 if there was no response."""
 
     def __init__(self, message: str, status: int = 0) -> None:
         super().__init__(message)
@@ -42,20 +42,20 @@ class NotConnected(RequestFailed):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Access:
-    """Where to ask, and as whom."""
+    """The endpoints and credentials that the command line uses to reach a cluster."""
 
     s3: str  # endpoints, "http://host:port"
     console: str
     user: str
     password: Secret
     region: str
-    ca: str = ""  # PEM file that an https endpoint is judged by, beside the system's
+    ca: str = ""  # PEM file of CAs to trust in addition to the system's
 
 
 def access_from(
     environ: Mapping[str, str], *, endpoint: str | None = None, console: str | None = None
 ) -> Access:
-    """From HOLDFAST_ENDPOINT and the root credentials; InvalidConfig says what is missing."""
+    """Reads the endpoint and root credentials from the environment. Raises WrongConfig if any is missing."""
     resolved = resolve({"endpoint": endpoint}, environ)
     problems: list[str] = []
     parsed = parse_values(resolved, problems)
@@ -65,7 +65,7 @@ def access_from(
     for name, what in (("root_user", "access key"), ("root_password", "secret")):
         variable = f"HOLDFAST_{name.upper()}"
         if parsed[name] is None and not any(p.startswith(variable) for p in problems):
-            problems.append(f"{variable} is not set: it is the {what} to ask with")
+            problems.append(f"{variable} is not set; set it to the {what} that signs the request")
     if problems:
         raise InvalidConfig(tuple(problems))
     return Access(
@@ -79,7 +79,7 @@ def access_from(
 
 
 def console_of(s3: str) -> str:
-    """The console's endpoint of an S3 endpoint: by custom one port higher."""
+    """Returns the default console endpoint for an S3 endpoint: the same host, one port higher."""
     parts = urlsplit(s3)
     port = parts.port or (443 if parts.scheme == "https" else 80)
     host = f"[{parts.hostname}]" if ":" in (parts.hostname or "") else parts.hostname
@@ -87,7 +87,7 @@ def console_of(s3: str) -> str:
 
 
 def get_status(endpoint: str, path: str, *, timeout_s: float = 2.0) -> int:
-    """The status of an unsigned GET; 0 when there is no answer. Whose certificate it is does not matter."""
+    """Returns the status of an unsigned GET, or 0 if there is no response. Does not verify the certificate."""
     try:
         return _send(endpoint, "GET", path, {}, b"", timeout_s, ssl._create_unverified_context())[0]
     except RequestFailed:
@@ -95,7 +95,7 @@ def get_status(endpoint: str, path: str, *, timeout_s: float = 2.0) -> int:
 
 
 class AdminClient:
-    """The administration API of one node."""
+    """Sends signed requests to the admin API of one node."""
 
     def __init__(self, access: Access) -> None:
         self._access = access
@@ -108,9 +108,9 @@ class AdminClient:
         query: Sequence[tuple[str, str]] = (),
         body: object = None,
     ) -> Any:
-        """The decoded JSON answer, None when it is empty; RequestFailed with what the node said.
+        """Returns the decoded JSON response, or None if it is empty. Raises RequestFailed with the node's error.
 
-        `body`: bytes go as they are, anything else as JSON.
+        A `body` of bytes is sent unchanged; any other value is sent as JSON.
         """
         console = self._access.console
         data = (
@@ -136,7 +136,7 @@ class AdminClient:
         try:
             return json.loads(answer)
         except ValueError:
-            raise RequestFailed(f"{console} did not answer with JSON", status) from None
+            raise RequestFailed(f"{console} did not respond with JSON", status) from None
 
 
 def _refuse_console_as_endpoint(access: Access) -> None:
@@ -164,7 +164,7 @@ def send_signed(
     data: bytes = b"",
     content_type: str = "application/xml",
 ) -> tuple[int, bytes]:
-    """Status and body of the answer, whatever it is; RequestFailed where there is none."""
+    """Sends a signed request and returns the status and body. Raises RequestFailed if there is no response."""
     headers = {"host": urlsplit(endpoint).netloc}
     if data:
         headers["content-type"] = content_type
@@ -179,7 +179,7 @@ def send_signed(
 
 @cache
 def _trusted(ca: str) -> ssl.SSLContext:
-    """Made once: that takes longer than a request."""
+    """Returns a TLS context. It is cached, because creating one takes longer than a request."""
     context = ssl.create_default_context()
     if ca:
         with as_file(read_pem(ca)) as file:
@@ -209,7 +209,7 @@ def _send(
         answer = response.read(MAX_ADMIN_ANSWER_BYTES + 1)
         if len(answer) > MAX_ADMIN_ANSWER_BYTES:
             raise RequestFailed(
-                f"{endpoint} answered with more than {MAX_ADMIN_ANSWER_BYTES} bytes, which is the limit"
+                f"the response from {endpoint} exceeds the limit of {MAX_ADMIN_ANSWER_BYTES} bytes"
             )
         if response.length:  # read(n) does not notice a connection that ends early
             raise http.client.IncompleteRead(answer, response.length)
@@ -222,8 +222,8 @@ def _send(
         if isinstance(error, ssl.SSLError) and error.reason in _NOT_TLS:
             raise NotConnected(f"{endpoint} does not speak TLS: try http://") from error
         raise (NotConnected if isinstance(error, ConnectionError) else RequestFailed)(
-            f"no answer from {endpoint} ({error}): is the node up? name another with --endpoint "
-            "or HOLDFAST_ENDPOINT"
+            f"no response from {endpoint} ({error}). Check that the node is running, or "
+            "select another with --endpoint or HOLDFAST_ENDPOINT"
         ) from error
     finally:
         connection.close()
@@ -242,4 +242,4 @@ def _reason(endpoint: str, status: int, answer: bytes) -> str:
     message = said.get("message") or (detail if isinstance(detail, str) else "")
     message = _WRONG_CREDENTIALS.get(str(code), message)
     text = ": ".join(str(part) for part in (code, message) if part)
-    return f"{endpoint} answered {status}" + (f" {text}" if text else "")
+    return f"{endpoint} returned {status}" + (f" {text}" if text else "")

@@ -30,7 +30,7 @@ def bucket_policies_in(archive: bytes) -> dict[str, str] | None:
 def correct_bucket_policies(
     access: Access, policies: dict[str, str], *, dry_run: bool
 ) -> dict[str, list[str]]:
-    """Returns lines under the names that the administration API uses for a correction of identities."""
+    """Replaces the affected policies. Returns a report in the format of the admin API's identity correction."""
     buckets = Buckets(access)
     found: dict[str, list[str]] = {"done": [], "conflicts": [], "differences": []}
     for bucket in sorted(policies.keys() & buckets.names()):

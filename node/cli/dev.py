@@ -1,4 +1,4 @@
-"""`holdfast dev`: a whole cluster on this machine, one process a node, until Ctrl-C."""
+"""`holdfast dev`: runs a local cluster, with one process per node, until Ctrl-C."""
 
 from __future__ import annotations
 
@@ -32,22 +32,22 @@ from node.errors import ConfigError
 from node.limits import MIB
 from node.runtime.system import SystemClock
 
-DEV_READY_S = 300.0  # `holdfast dev`: until every node takes writes
-DEV_STOP_S = 10.0  # then SIGKILL
-# a node killed by `holdfast chaos` stays away no longer, also when that has died
+DEV_READY_S = 300.0  # until every node accepts writes
+DEV_STOP_S = 10.0  # between SIGTERM and SIGKILL
+# Longest time that `holdfast chaos` can keep a killed node down, in case that command has died.
 DEV_HELD_S = 120.0
 _READY = "/health/ready/write"
 _POLL_S = 0.2
 _SAY_S = 5.0
 _LOG_LINES = 20
 _PORTS_A_NODE = 10
-# -P: the folder that the user stands in is no place to import from; it may hold a rich.py of his own.
+# -P keeps the working directory off sys.path, where a file such as rich.py would shadow a dependency.
 NODE_COMMAND = (sys.executable, "-P", "-m", "node.cli", "serve")
 _PARENT_DEATH_SIGNAL = 1  # PR_SET_PDEATHSIG of prctl(2)
-# What a user's settings may not say about the cluster, and what does in their place; all others are passed on.
+# Settings that a local cluster ignores, with the explanation to print. All others are passed to the nodes.
 IGNORED = {
     "volumes": "see --nodes, --drives and --dir",
-    "node": "each has its own",
+    "node": "each node has its own name",
     "s3_listen": "see --base-port",
     "console_listen": "see --base-port",
     "peer_listen": "see --base-port",
@@ -57,7 +57,7 @@ IGNORED = {
     "tls_key": "the nodes speak plain HTTP on 127.0.0.1",
     "tls_ca": "the nodes speak plain HTTP on 127.0.0.1",
 }
-# Chosen by `choose_credentials`, or about commands and not nodes.
+# Settings that `choose_credentials` handles, or that apply only to commands.
 OWN = ("root_user", "root_password", "cluster_secret", "endpoint")
 
 
@@ -88,26 +88,27 @@ def register(app: typer.Typer) -> None:
 
 
 def dev(
-    nodes: Annotated[int, typer.Option(min=1, max=64, help="Nodes.")] = 4,
-    drives: Annotated[int, typer.Option(min=1, max=64, help="Drives of each node.")] = 4,
-    sites: Annotated[
-        int, typer.Option(min=1, help="Sites that the nodes are said to stand at.")
-    ] = 1,
+    nodes: Annotated[int, typer.Option(min=1, max=64, help="Number of nodes.")] = 4,
+    drives: Annotated[int, typer.Option(min=1, max=64, help="Number of drives per node.")] = 4,
+    sites: Annotated[int, typer.Option(min=1, help="Number of simulated sites.")] = 1,
     directory: Annotated[
-        Path, typer.Option("--dir", help="Where drives, logs and credentials go.")
+        Path, typer.Option("--dir", help="Directory for drives, logs and credentials.")
     ] = Path("var/cluster"),
     base_port: Annotated[
         int,
         typer.Option(
-            min=1024, max=65000, help="S3 port of node 1; +1 console, +2 peers, +10 the next node."
+            min=1024,
+            max=65000,
+            help="S3 port of the first node. The console uses +1, peers +2 and the next node +10.",
         ),
     ] = 9000,
-    parity: Annotated[int | None, typer.Option(help="Parity shards of a stripe.")] = None,
+    parity: Annotated[int | None, typer.Option(help="Parity shards per stripe.")] = None,
     durability: Annotated[str | None, typer.Option(help="strict or relaxed.")] = None,
     allow_chaos: Annotated[
         bool,
         typer.Option(
-            "--allow-chaos", help="Let `holdfast chaos run --dir` hurt it; dead nodes return."
+            "--allow-chaos",
+            help="Allow `holdfast chaos run --dir` to inject faults, and restart nodes that exit.",
         ),
     ] = False,
 ) -> None:
@@ -127,7 +128,7 @@ def dev(
     taken = taken_ports(base_port, nodes)
     if taken:
         raise ConfigError(
-            f"ports that are taken: {', '.join(taken)}. Free them, or use another --base-port"
+            f"ports already in use: {', '.join(taken)}. Free them, or use another --base-port"
         )
     full = check_room(directory, load({}, members[0].environment).drive_reserve)
     if full:
@@ -148,7 +149,7 @@ def dev(
 
 # ---- planning ------------------------------------------------------------------------------------------
 def choose_credentials(directory: Path, environ: Mapping[str, str]) -> Credentials:
-    """From the environment where set there, else those of an earlier run, else new ones that are kept."""
+    """Takes each credential from the environment or from an earlier run, or generates and saves a new one."""
     resolved = resolve({}, environ)
     problems = list(resolved.problems)
     given = parse_values(resolved, problems)
@@ -191,7 +192,7 @@ def plan_members(
     environ: Mapping[str, str],
     sites: int = 1,
 ) -> tuple[Member, ...]:
-    """The nodes with their environments. Checks the whole configuration by checking one of them."""
+    """Returns the nodes with their environments. Validates the shared configuration by loading the first node's."""
     ports = [base_port + _PORTS_A_NODE * index for index in range(nodes)]
     marks = [f"{site}=" for site in even_sites(nodes, sites)] or [""] * nodes
     volumes = " ".join(
@@ -211,7 +212,8 @@ def plan_members(
         "HOLDFAST_ROOT_PASSWORD": credentials.password,
         "HOLDFAST_CLUSTER_SECRET": credentials.cluster_secret,
     }
-    if nodes > 1 and "HOLDFAST_WORKERS" not in shared:  # they share a machine: one process each
+    # The nodes share a machine, so each gets one process.
+    if nodes > 1 and "HOLDFAST_WORKERS" not in shared:
         shared.setdefault("HOLDFAST_MEMORY_LIMIT", "512MiB")
     if parity is not None:
         shared["HOLDFAST_PARITY"] = str(parity)
@@ -239,12 +241,12 @@ def plan_members(
 
 
 def _chosen(environ: Mapping[str, str]) -> dict[str, SettingValue]:
-    """The settings that a user has made: variables, files that they name, the configuration file."""
+    """Returns the settings that the user has set in variables or files."""
     return {name: v for name, v in resolve({}, environ).values.items() if v.origin != "default"}
 
 
 def ignored(environ: Mapping[str, str]) -> list[str]:
-    """What to say of a user's settings that a local cluster does not follow."""
+    """Returns a warning for each user setting that a local cluster ignores."""
     return [
         f"{value.option.variable} is ignored ({value.origin}): {IGNORED[name]}"
         for name, value in _chosen(environ).items()
@@ -257,17 +259,18 @@ def _warn(text: str) -> None:
 
 
 def check_shape(directory: Path, nodes: int, drives: int, base_port: int) -> None:
-    """ConfigError for a cluster that was made with other numbers: its drives know the nodes by their ports."""
+    """Raises ConfigError if the existing cluster has another topology or port; its drives identify nodes by port."""
     try:
         cluster = decode_format((directory / "node1" / "disk1" / "format.json").read_bytes())
     except (OSError, FormatError):
-        return  # there is none yet, or the nodes say what is wrong with it
+        return  # no cluster yet, or a problem that the nodes will report
     first = cluster.pools[0]
     port = min(int(node.rpartition(":")[2]) for node in first.nodes) - 2
     if (len(first.nodes), first.drives_per_node, port) != (nodes, drives, base_port):
         raise ConfigError(
-            f"the cluster in {directory} was made with --nodes {len(first.nodes)} --drives {first.drives_per_node} "
-            f"--base-port {port}: use these, or another --dir for a new cluster"
+            f"the cluster in {directory} was created with --nodes {len(first.nodes)} --drives "
+            f"{first.drives_per_node} --base-port {port}: use these options, or another --dir "
+            "for a new cluster"
         )
 
 
@@ -277,11 +280,11 @@ def _check_directory(directory: Path) -> None:
     try:
         directory.mkdir(parents=True, exist_ok=True)
     except OSError as error:
-        raise ConfigError(f"--dir {directory} cannot be made: {error.strerror}") from error
+        raise ConfigError(f"cannot create --dir {directory}: {error.strerror}") from error
 
 
 def check_room(directory: Path, reserve: DriveReserve) -> str:
-    """What to say of a disk that is too full to write to; ConfigError where there is no cluster yet to read from."""
+    """Returns a warning if the disk is too full for writes. Raises ConfigError instead if no cluster exists yet."""
     disk = shutil.disk_usage(directory)
     kept = reserve.of(disk.total)
     if disk.free > kept:
@@ -292,24 +295,24 @@ def check_room(directory: Path, reserve: DriveReserve) -> str:
     )
     if not any(directory.glob("node*/disk*/format.json")):
         raise ConfigError(text)
-    return f"{text}. Until then the cluster only reads and deletes"
+    return f"{text}. Until then the cluster accepts only reads and deletes"
 
 
 def lock_directory(directory: Path) -> IO[str]:
-    """Held while the cluster runs: two of them on the same drives would be two wrong ones."""
+    """Locks the directory until the returned file is closed, so that two clusters never share drives."""
     file = (directory / "lock").open("w")
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError:
         file.close()
         raise ConfigError(
-            f"a cluster is running in {directory} already: stop it, or use another --dir and --base-port"
+            f"a cluster is already running in {directory}: stop it, or use another --dir and --base-port"
         ) from None
     return file
 
 
 def taken_ports(base_port: int, nodes: int) -> list[str]:
-    """Those of the cluster's ports that something else listens at."""
+    """Returns the cluster's ports that are already in use."""
     taken = []
     for port in (
         base_port + _PORTS_A_NODE * n + offset for n in range(nodes) for offset in range(3)
@@ -324,7 +327,7 @@ def taken_ports(base_port: int, nodes: int) -> list[str]:
 
 
 def _permit(members: tuple[Member, ...], credentials: Credentials) -> str:
-    """What `holdfast chaos` has to know of this cluster; that the file is there is the permission."""
+    """Returns the connection details for `holdfast chaos`. The existence of their file permits fault injection."""
     nodes = [
         {"s3": m.s3, "console": m.console, "peer": m.environment["HOLDFAST_NODE"]} for m in members
     ]
@@ -343,19 +346,19 @@ def _write_private(path: Path, text: str) -> None:
 
 # ---- running -------------------------------------------------------------------------------------------
 def _die_with_parent() -> None:
-    """In the child: a killed `holdfast dev` leaves no nodes behind."""
+    """Runs in the child, so that the node stops if `holdfast dev` is killed."""
     ctypes.CDLL(None).prctl(_PARENT_DEATH_SIGNAL, signal.SIGTERM)
 
 
 class LocalCluster:
-    """The processes of the members, from start to stop."""
+    """Starts, supervises and stops the node processes."""
 
     def __init__(
         self,
         members: tuple[Member, ...],
         credentials: Credentials,
         command: tuple[str, ...] = NODE_COMMAND,
-        returning: bool = False,  # a node that dies is started again, once nothing holds it
+        returning: bool = False,  # restart a node that exits, unless `holdfast chaos` keeps it down
     ) -> None:
         self._returning = returning
         self._closing = asyncio.Event()
@@ -372,7 +375,7 @@ class LocalCluster:
         return tuple(self._processes.values())
 
     async def run(self) -> int:
-        """-> the exit code: 0 when it was told to stop, 1 when a node died or never got ready."""
+        """Returns the exit code: 0 after a requested stop, 1 if a node crashed or never became ready."""
         loop = asyncio.get_running_loop()
         for number in (signal.SIGINT, signal.SIGTERM):
             loop.add_signal_handler(number, self._stop.set)
@@ -412,7 +415,7 @@ class LocalCluster:
         (member.directory / "pid").write_text(f"{self._processes[member.name].pid}\n")
 
     async def _died(self, member: Member) -> None:
-        """Returns when it has ended for good."""
+        """Returns when the node has exited and will not be restarted."""
         await self._processes[member.name].wait()
         while self._returning:
             held, since = member.directory / HELD, self._clock.monotonic()
@@ -461,20 +464,20 @@ class LocalCluster:
             await stopped
 
     def _was_stopped(self, member: Member) -> bool:
-        """By `holdfast node stop`, say: the others go on."""
+        """Returns whether the node exited cleanly, for example after `holdfast node stop`, and reports it if so."""
         stopped = self._processes[member.name].returncode == 0
         if stopped:
-            self._say(f"{member.name} was stopped; the others go on")
+            self._say(f"{member.name} was stopped; the other nodes keep running")
         return stopped
 
-    # ---- telling -----------------------------------------------------------------------------------
+    # ---- output ----
     def _say(self, text: str) -> None:
         self._console.print(f"holdfast dev: {text}", markup=False)
         self._console.file.flush()
 
     def _tell_death(self, member: Member) -> None:
         code = self._processes[member.name].returncode
-        self._say(f"{member.name} ended with exit code {code}; stopping the others")
+        self._say(f"{member.name} exited with code {code}; stopping the other nodes")
         self._tell_log(member)
 
     def _tell_log(self, member: Member) -> None:
@@ -492,12 +495,12 @@ class LocalCluster:
         self._console.print(
             example(self._members[0].s3, self._credentials, self._members), markup=False
         )
-        # By itself on its line: what a script that started us waits for.
+        # Scripts wait for this exact line.
         print("ready", flush=True)
 
 
 def example(endpoint: str, credentials: Credentials, members: tuple[Member, ...]) -> str:
-    """What to type next."""
+    """Returns the credentials and usage examples to print when the cluster is ready."""
     region = members[0].environment.get("HOLDFAST_REGION") or "us-east-1"
     return f"""
 access key  {credentials.user}

@@ -1,4 +1,4 @@
-"""Examples at the end of each command's --help; a test holds them to the commands."""
+"""Usage examples for each command's --help. A test checks them against the commands."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "policy remove": ("holdfast policy remove readers",),
     "policy attach": ("holdfast policy attach readonly alice",),
     "policy detach": ("holdfast policy detach readonly alice",),
-    "heal": ("holdfast heal status", "holdfast heal census"),
+    "heal": ("holdfast heal status", "holdfast heal --scan"),
     "heal status": ("holdfast heal status --json",),
     "heal pause": ("holdfast heal pause",),
     "heal resume": ("holdfast heal resume",),
@@ -118,14 +118,12 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "chaos list": ("holdfast chaos list",),
     "chaos validate": ("holdfast chaos validate my-scenario.toml",),
 }
-_ACCESS = (
-    "HOLDFAST_ENDPOINT, HOLDFAST_ROOT_USER and HOLDFAST_ROOT_PASSWORD say whom to ask, and as whom."
-)
+_ACCESS = "Commands that contact a cluster read HOLDFAST_ENDPOINT, HOLDFAST_ROOT_USER and HOLDFAST_ROOT_PASSWORD."
 
 
 def add_examples(app: typer.Typer) -> None:
-    """Gives every command that has examples its epilog."""
-    app.info.epilog = "Begin with `holdfast dev`: a cluster on this machine. " + _ACCESS
+    """Adds the examples to each command as its epilog."""
+    app.info.epilog = "Run `holdfast dev` to start a local cluster. " + _ACCESS
     _add(app, "")
 
 
@@ -152,7 +150,7 @@ def _epilog(command: str) -> str:
 
 
 def _text(lines: list[str]) -> str:
-    """Each example a paragraph of its own, or rich would join them."""
+    """Formats each example as a paragraph, because rich joins adjacent lines."""
     if not lines:
         return ""
     return "\n\n".join(["Examples:" if len(lines) > 1 else "Example:", *lines])

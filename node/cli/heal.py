@@ -1,4 +1,4 @@
-"""`holdfast heal`: what repair does, pausing it, and the census that proves it."""
+"""`holdfast heal`: shows and pauses repair, and runs the redundancy scan ("census" in the admin API)."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ from node.cli.screen import screen, table
 from node.cli.scrub import scrub
 from node.runtime.system import SystemClock
 
-CENSUS_FOLLOW_S = 0.5  # how often a command asks how far a census is
-CENSUS_PATIENCE_S = 60.0  # a command gives up on a census that makes no progress for so long
+CENSUS_FOLLOW_S = 0.5
+CENSUS_PATIENCE_S = 60.0  # the command gives up on a scan that makes no progress for this long
 EXIT_SHORT = 1
 
 
 def heal_app() -> typer.Typer:
     app = typer.Typer(
-        help="Repair: what it does, pause and resume, the census of shards, and reading every drive.",
+        help="Show and control repair, check redundancy and scrub drives.",
         pretty_exceptions_enable=False,
         invoke_without_command=True,
     )
@@ -45,18 +45,20 @@ def heal_app() -> typer.Typer:
 
 def _heal(
     context: typer.Context,
-    census: Annotated[bool, typer.Option("--census", help="The same as `heal census`.")] = False,
-    pause: Annotated[bool, typer.Option("--pause", help="The same as `heal pause`.")] = False,
-    resume: Annotated[bool, typer.Option("--resume", help="The same as `heal resume`.")] = False,
+    census: Annotated[
+        bool, typer.Option("--scan", "--census", help="Run a redundancy scan, like `heal census`.")
+    ] = False,
+    pause: Annotated[bool, typer.Option("--pause", help="Same as `heal pause`.")] = False,
+    resume: Annotated[bool, typer.Option("--resume", help="Same as `heal resume`.")] = False,
     as_json: AsJson = False,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Repair: what it does, pause and resume, and the census of shards."""
+    """Runs the subcommand that a flag selects, or `status` by default."""
     if context.invoked_subcommand is not None:
         return
     if census + pause + resume > 1:
-        raise typer.BadParameter("give one of --census, --pause and --resume")
+        raise typer.BadParameter("use only one of --scan, --pause and --resume")
     command = _census if census else _pause if pause else _resume if resume else _status
     command(as_json=as_json, endpoint=endpoint, console=console)
 
@@ -64,30 +66,31 @@ def _heal(
 def _status(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """Show what repair has to do, how fast it is, and what the last census said."""
+    """Show the repair queue, drive rebuilds and the result of the last redundancy scan."""
     _show(ask("GET", "/heal", endpoint=endpoint, console=console), as_json)
 
 
 def _pause(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """Pause repair on every node. It stays paused over restarts, until it is resumed."""
+    """Pause repair on every node. It stays paused across restarts until you resume it."""
     _show(ask("POST", "/heal", {"paused": True}, endpoint=endpoint, console=console), as_json)
 
 
 def _resume(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """Let repair go on."""
+    """Resume repair."""
     _show(ask("POST", "/heal", {"paused": False}, endpoint=endpoint, console=console), as_json)
 
 
 def _census(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """Count the shards of every object, in the background of a node that yields to clients.
+    """Run a redundancy scan, which counts the shards of every object. Same as `heal --scan`.
 
-    Exit code 0 when every object is whole, 1 when not. Interrupted, the count goes on; ask again to see it.
+    Exits with code 0 if all objects are healthy, and 1 otherwise. The scan runs on a node at low priority and
+    continues if you interrupt this command.
     """
     before = ask("POST", "/heal/census", endpoint=endpoint, console=console)
     answer = _follow(before, endpoint, console)
@@ -99,17 +102,17 @@ def _census(
 
 
 def _follow(before: dict[str, Any], endpoint: str | None, console: str | None) -> dict[str, Any]:
-    """Polls until there is a newer census than `before`, with a progress bar on a terminal."""
+    """Polls until a scan newer than `before` has finished. Shows a progress bar on a terminal."""
     clock = SystemClock()
     troubled_since: float | None = None
     columns = (
-        TextColumn("counting"),
+        TextColumn("scanning"),
         BarColumn(),
         MofNCompleteColumn(),
-        TextColumn("keys at the most,"),
+        TextColumn("keys (upper bound),"),
         TextColumn("{task.fields[rate]:,.0f}/s,"),
         TimeElapsedColumn(),
-        TextColumn("gone, left at the most"),
+        TextColumn("elapsed, remaining at most"),
         TimeRemainingColumn(),
         TextColumn("{task.fields[problem]}"),
     )
@@ -135,12 +138,12 @@ def _follow(before: dict[str, Any], endpoint: str | None, console: str | None) -
             )
             if troubled_since is not None and now - troubled_since > CENSUS_PATIENCE_S:
                 raise RequestFailed(
-                    f"the census makes no progress: {problem or 'the node was restarted'}"
+                    f"the redundancy scan is not making progress: {problem or 'the node was restarted'}"
                 )
             asyncio.run(clock.sleep(CENSUS_FOLLOW_S))
 
 
-# ---- showing -------------------------------------------------------------------------------------------
+# ---- output ----
 def _show(repair: dict[str, Any], as_json: bool) -> None:
     if as_json:
         print_json(repair)
@@ -149,17 +152,20 @@ def _show(repair: dict[str, Any], as_json: bool) -> None:
     terminal.print(_queue_line(repair))
     for fill in repair.get("fills", []):
         terminal.print(
-            f"filling {fill['node']}{fill['path']}: {fill['keys']:,} of {fill['expected']:,} keys "
-            f"at the most, {fill['rate_per_s']:,.0f}/s{_left(fill)}{_waits(fill)}",
+            f"rebuilding {fill['node']}{fill['path']}: {fill['keys']:,} of at most "
+            f"{fill['expected']:,} keys, "
+            f"{fill['rate_per_s']:,.0f}/s{_left(fill)}{_waits(fill)}",
             markup=False,
         )
     census = repair.get("census")
     if census and census.get("whole") and (repair.get("queue") or repair.get("fills")):
-        terminal.print("the last census is out of date; a new one follows when repair has finished")
+        terminal.print(
+            "the last redundancy scan is out of date; a new one starts when repair has finished"
+        )
     elif census:
         print_census(census, terminal)
     else:
-        terminal.print("no census yet: `holdfast heal --census` takes one")
+        terminal.print("no redundancy scan yet; run `holdfast heal --scan`")
 
 
 def _queue_line(repair: dict[str, Any]) -> str:
@@ -169,7 +175,7 @@ def _queue_line(repair: dict[str, Any]) -> str:
         words.append("paused")
     elif queue:
         words.append(f"{repair.get('rate_per_s', 0.0):,.1f}/s{_left(repair)}")
-    words.append(f"{repair.get('undecided', 0):,} writes undecided")
+    words.append(f"{repair.get('undecided', 0):,} in-doubt writes")
     words.append(f"{repair.get('repaired', 0):,} repaired since the nodes started")
     return "repair: " + ", ".join(words)
 
@@ -180,15 +186,16 @@ def _left(progress: dict[str, Any]) -> str:
 
 
 def _waits(fill: dict[str, Any]) -> str:
-    return f"; it waits: {fill['problem']}" if fill.get("problem") else ""
+    return f"; blocked: {fill['problem']}" if fill.get("problem") else ""
 
 
 def print_census(census: dict[str, Any], terminal: Console) -> None:
-    """`census` of GET /admin/v1/heal/census/progress: per set, how many objects have how many shards."""
+    """Prints a response of GET /admin/v1/heal/census/progress: objects by erasure set and number of shards."""
     if census.get("running"):
         terminal.print(
-            f"census under way at {census.get('node', '?')}: {census.get('counted', 0):,} of "
-            f"{census.get('expected', 0):,} keys at the most{_left(census)}",
+            f"redundancy scan in progress on {census.get('node', '?')}: "
+            f"{census.get('counted', 0):,} of at most {census.get('expected', 0):,} "
+            f"keys{_left(census)}",
             markup=False,
         )
     if not census.get("finished_s"):
@@ -201,25 +208,25 @@ def print_census(census: dict[str, Any], terminal: Console) -> None:
             objects = each["by_shards"].get(str(shards), 0) - unasked
             place = (str(each["index"]), f"{shards}/{n}")
             if unasked:
-                shown.add_row(*place, f"{unasked:,}", "whole, as far as drives could be asked")
+                shown.add_row(*place, f"{unasked:,}", "healthy on all reachable drives")
             if objects or not unasked:
                 shown.add_row(*place, f"{objects:,}", _meaning(shards, n, k))
     terminal.print(shown)
     age_s = max(SystemClock().now() - census["finished_s"], 0.0)
-    words = "every object is whole" if census.get("whole") else "not every object is whole"
+    words = "all objects are healthy" if census.get("whole") else "some objects are degraded"
     if not census.get("objects"):
         words = "there are no objects"
     silent = sorted(drive for each in census.get("sets", []) for drive in each.get("silent", []))
     if not census.get("complete"):
-        words = "not every drive could be asked, so what it lacks is not known"
-    terminal.print(f"census of {age_s:,.0f} s ago: {words}")
+        words = "incomplete, because some drives were unreachable"
+    terminal.print(f"redundancy scan finished {age_s:,.0f} s ago: {words}")
     for drive in silent:
-        terminal.print(f"  not asked: {drive}", markup=False)
+        terminal.print(f"  unreachable: {drive}", markup=False)
 
 
 def _meaning(shards: int, n: int, k: int) -> Text:
     if shards >= n:
-        return Text("whole", style="green")
+        return Text("healthy", style="green")
     if shards >= k:
-        return Text(f"may lose {shards - k} more", style="yellow")
-    return Text("cannot be read now", style="red")
+        return Text(f"degraded, spare shards: {shards - k}", style="yellow")
+    return Text("currently unreadable", style="red")

@@ -17,7 +17,7 @@ from node.config.sources import environment
 def iam_app() -> typer.Typer:
     app = typer.Typer(
         no_args_is_help=True,
-        help="Identities of MinIO and RustFS.",
+        help="Import identities from MinIO or RustFS.",
         pretty_exceptions_enable=False,
     )
     app.command(name="import")(_import)
@@ -28,20 +28,20 @@ def iam_app() -> typer.Typer:
 def _import(
     archive: Annotated[
         Path,
-        typer.Argument(help="What `mc admin cluster iam export` wrote: a zip file."),
+        typer.Argument(help="Zip file written by `mc admin cluster iam export`."),
     ],
     dry_run: DryRun = False,
     root: Annotated[
         str,
         typer.Option(
-            help="The name of the root there, MINIO_ROOT_USER: its access keys become those of a user with all rights."
+            help="MINIO_ROOT_USER of the source. Its access keys are imported under a user with full access."
         ),
     ] = "",
     partial: Partial = False,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Take in users, groups, policies and access keys, with the secrets that applications have: all of them or none."""
+    """Import users, groups, policies and access keys with their existing secrets. The import is atomic."""
     take_in(
         "/identities/import",
         archive,
@@ -57,7 +57,7 @@ def _correct(
     archive: Annotated[
         Path,
         typer.Argument(
-            help="What `mc admin cluster iam export` or `mc admin cluster bucket export` wrote: a zip file."
+            help="Zip file written by `mc admin cluster iam export` or `mc admin cluster bucket export`."
         ),
     ],
     dry_run: DryRun = False,
@@ -65,9 +65,9 @@ def _correct(
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Replace the policies that an earlier version imported with other rights than they had at MinIO.
+    """Replace policies that an earlier version imported with different permissions than they had in MinIO.
 
-    Policies that were edited since are listed and left alone.
+    Policies that were edited after the import are listed and left unchanged.
     """
     data = read_archive(archive)
     if (policies := bucket_policies_in(data)) is not None:
@@ -78,7 +78,7 @@ def _correct(
         path = "/identities/correct"
         found = ask("POST", path, data, endpoint=endpoint, console=console, query=query)
     tell("would be replaced" if dry_run else "replaced", found["done"])
-    tell("differs from the archive and was left alone", found["conflicts"])
+    tell("differs from the archive and was left unchanged", found["conflicts"])
     tell("to review", found["differences"])
     if not found["done"]:
-        typer.echo("No policy of this archive is stored as an earlier version imported it.")
+        typer.echo("No policy in this archive needs to be corrected.")

@@ -1,4 +1,4 @@
-"""`holdfast migrate`: buckets come from another S3 endpoint while applications run."""
+"""`holdfast migrate`: copies buckets from another S3 endpoint while applications keep running."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from node.cli.screen import screen, table
 from node.cli.status import age, amount
 from node.runtime.system import SystemClock
 
-MIGRATION_POLL_S = 2.0  # how often a command asks how far a round is
-MIGRATION_PATIENCE_S = 120.0  # with one that waits
+MIGRATION_POLL_S = 2.0
+MIGRATION_PATIENCE_S = 120.0  # the command gives up on a task that is blocked for this long
 
-Bucket = Annotated[str, typer.Argument(help="The bucket here.")]
+Bucket = Annotated[str, typer.Argument(help="Bucket in this cluster.")]
 Source = Annotated[
     str, typer.Argument(help="Name of the endpoint in HOLDFAST_REPLICATION_TARGETS.")
 ]
-Buckets = Annotated[
-    list[str] | None, typer.Argument(help="Buckets there; all of them where none is named.")
+Buckets = Annotated[list[str] | None, typer.Argument(help="Source buckets. Default: all.")]
+Into = Annotated[
+    str, typer.Option(help="Name of the destination bucket. Requires a single source bucket.")
 ]
-Into = Annotated[str, typer.Option(help="Another name for the bucket here; for one bucket.")]
 AcceptLoss = Annotated[
     list[str] | None,
     typer.Option(
@@ -35,6 +35,11 @@ AcceptLoss = Annotated[
         help="Accept that this setting is not carried over, as `plan` or `verify` names it. May be repeated.",
     ),
 ]
+_STATES = {
+    "resting": "idle",
+    "waiting": "blocked",
+    "ending": "finishing",
+}  # API value: display name
 _NAMED_SHOWN = 20
 _FIRST_POLL_S = 0.1
 
@@ -54,7 +59,7 @@ def _path(bucket: str, what: str = "") -> str:
     return f"/migrations/{quote(bucket, safe='-_.~')}{what}"
 
 
-# ---- before it begins ----------------------------------------------------------------------------------
+# ---- planning and starting ----
 def plan(
     source: Source,
     buckets: Buckets = None,
@@ -62,9 +67,9 @@ def plan(
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Show what would come along, and what cannot be carried over. Changes nothing.
+    """Show which settings would be migrated and which would be lost, without changing anything.
 
-    Exit code 1 where something would be lost.
+    Exits with code 1 if a setting would be lost.
     """
     where: dict[str, Any] = {"endpoint": endpoint, "console": console}
     plans = [_planned(source, name, "", where) for name in _names(source, buckets, where)]
@@ -89,15 +94,15 @@ def start(
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Make the buckets here and begin to copy. Applications may use them from now on.
+    """Create the buckets in this cluster and start copying. Applications can use them immediately.
 
-    What is not here yet is read from there. First everything is looked at; where something is wrong or would be lost,
-    it is named and nothing begins.
+    Objects that have not been copied yet are read from the source. All buckets are checked first. If there is an
+    error or a loss that you have not accepted, nothing is started.
     """
     where: dict[str, Any] = {"endpoint": endpoint, "console": console}
     names = _names(source, buckets, where)
     if into and len(names) != 1:
-        raise typer.BadParameter("--into is for one bucket")
+        raise typer.BadParameter("--into requires exactly one bucket")
     plans = [_planned(source, name, into, where) for name in names]
     _show_plans(plans)
     accepted = _loss_names(accept_loss)
@@ -114,7 +119,7 @@ def start(
         body = {"target": source, "bucket": name, "into": into}
         consent = {"accept": accept, "accept_losses": accepted}
         begun = ask("POST", "/migrations", body | consent, **where)
-        typer.echo(f"{begun['bucket']}: is copied from {begun['source']}")
+        typer.echo(f"{begun['bucket']}: copying from {begun['source']}")
 
 
 def _loss_names(options: list[str] | None) -> list[str]:
@@ -122,7 +127,7 @@ def _loss_names(options: list[str] | None) -> list[str]:
 
 
 def _losses(plan: dict[str, Any]) -> list[dict[str, Any]]:
-    """A node of an earlier version reports losses without names."""
+    """Returns the settings that would be lost. A node of an earlier version reports them without names."""
     unnamed = [{"name": "", "text": text, "critical": False} for text in plan["lost"]]
     return plan.get("losses") or unnamed
 
@@ -133,7 +138,7 @@ def _names(source: str, buckets: list[str] | None, where: dict[str, Any]) -> lis
     found = ask("GET", f"/migrations/sources/{quote(source, safe='')}", **where)
     names: list[str] = found["buckets"]
     if not names:
-        raise RequestFailed(f"{source} shows no buckets to its access key")
+        raise RequestFailed(f"{source} lists no buckets for its access key")
     return names
 
 
@@ -154,14 +159,16 @@ def _show_plans(plans: list[dict[str, Any]]) -> None:
             terminal.print(f"  not carried over: {loss['text']}{option}", markup=False)
 
 
-# ---- while it is under way -----------------------------------------------------------------------------
+# ---- progress ----
 def status(
-    bucket: Annotated[str, typer.Argument(help="One bucket, with what its rounds found.")] = "",
+    bucket: Annotated[
+        str, typer.Argument(help="Show only this bucket, with the reports of its tasks.")
+    ] = "",
     as_json: AsJson = False,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Show how far each bucket is: versions, bytes, rate, time left, and why one waits."""
+    """Show the progress of each migration, and the reason if it is blocked."""
     if bucket:
         answer = ask("GET", _path(bucket), endpoint=endpoint, console=console)
         rows = [answer]
@@ -175,13 +182,13 @@ def status(
     if not rows:
         terminal.print("no bucket is being migrated")
         return
-    shown = table("bucket", "from", "state", "versions", "size", "rate", "left")
+    shown = table("bucket", "source", "state", "versions", "size", "rate", "left")
     for row in rows:
         shown.add_row(row["bucket"], row["source"], _state(row), *_progress(row))
     terminal.print(shown)
     for row in rows:
         if row["waits"]:
-            terminal.print(f"{row['bucket']} waits: {row['waits']}", markup=False)
+            terminal.print(f"{row['bucket']} is blocked: {row['waits']}", markup=False)
     if bucket:
         _show_reports(bucket, answer["reports"], terminal)
 
@@ -191,7 +198,11 @@ def _state(row: dict[str, Any]) -> str:
         return f"{row['task']}, {len(row['nodes'])} nodes"
     if row.get("recheck") and row["state"] == "resting":
         return "rechecked"
-    return "all is here" if row["state"] == "resting" and row["whole"] else str(row["state"])
+    return (
+        "fully copied"
+        if row["state"] == "resting" and row["whole"]
+        else _STATES.get(row["state"], str(row["state"]))
+    )
 
 
 def _progress(row: dict[str, Any]) -> tuple[str, str, str, str]:
@@ -211,17 +222,17 @@ def _show_reports(bucket: str, reports: dict[str, Any], terminal: Console) -> No
             f"{report[name]:,} {text}"
             for name, text in (
                 ("copied", "copied"),
-                ("dropped", "deleted as there"),
+                ("dropped", "deleted to match the source"),
                 ("different", "different"),
                 ("failed", "failed"),
-                ("etags", "with another ETag here"),
+                ("etags", "with a different ETag than at the source"),
             )
             if report[name]
         )
         took = age(report["finished_s"] - report["begun_s"])
         terminal.print(
             f"{task}: {report['versions']:,} versions, {amount(report['size_bytes'])} in {took}"
-            + (f": {counts}" if counts else ": all as it is there"),
+            + (f": {counts}" if counts else ": identical to the source"),
             markup=False,
         )
         if task in ("verify", "content"):
@@ -245,28 +256,28 @@ def _totals(totals: dict[str, int] | None) -> str:
         for name in ("versions", "objects", "copied", "superseded")
     )
     return (
-        f"cross-check: versions at the source {versions}, of them current objects {objects}; "
-        f"copied {copied}, replaced or deleted by clients here {superseded}"
+        f"cross-check: versions at the source {versions}, of which current {objects}; copied "
+        f"{copied}, replaced or deleted by clients of this cluster {superseded}"
     )
 
 
 def pause(bucket: Bucket, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
-    """Pause the copying on every node. Clients are served as before."""
+    """Pause copying on every node. Client requests are not affected."""
     ask("POST", _path(bucket, "/pause"), {"paused": True}, endpoint=endpoint, console=console)
     typer.echo(f"{bucket}: paused")
 
 
 def resume(bucket: Bucket, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
-    """Let it go on."""
+    """Resume copying."""
     ask("POST", _path(bucket, "/pause"), {"paused": False}, endpoint=endpoint, console=console)
-    typer.echo(f"{bucket}: goes on")
+    typer.echo(f"{bucket}: resumed")
 
 
-# ---- rounds that are followed --------------------------------------------------------------------------
+# ---- tasks that the command waits for ----
 def switch(bucket: Bucket, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
-    """Follow the source a last time, once nobody writes there.
+    """Synchronize with the source a final time, after all writes to it have stopped.
 
-    What is new there comes, and what was deleted there is deleted here.
+    Copies new versions and deletes the versions that were deleted at the source.
     """
     report = _round(bucket, "switch", endpoint, console)
     raise typer.Exit(1 if report["failed"] else 0)
@@ -275,7 +286,7 @@ def switch(bucket: Bucket, endpoint: Endpoint = None, console: ConsoleOption = N
 def verify(
     bucket: Bucket,
     content: Annotated[
-        bool, typer.Option("--content", help="Read all data on both sides, too.")
+        bool, typer.Option("--content", help="Also read and compare the data on both sides.")
     ] = False,
     accept_loss: AcceptLoss = None,
     source: Annotated[
@@ -302,7 +313,7 @@ def repair(
 ) -> None:
     """Copy the versions that `verify` found missing, and correct the copies that differ from the source.
 
-    After `finish`, this also restores versions that clients have deleted here.
+    After `finish`, this also restores versions that clients have deleted in this cluster.
     """
     report = _round(bucket, "repair", endpoint, console, {"prefix": prefix})
     raise typer.Exit(1 if report["failed"] else 0)
@@ -314,9 +325,10 @@ def back(
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Apply to the source what applications did here, so that they can return to it, and pause the copying.
+    """Copy the changes made in this cluster back to the source and pause the migration, so that applications can
+    return.
 
-    Exit code 1 if a change could not be applied.
+    Exits with code 1 if a change could not be applied.
     """
     report = _round(bucket, "back", endpoint, console, {"accept_losses": _loss_names(accept_loss)})
     raise typer.Exit(1 if report["failed"] else 0)
@@ -334,7 +346,7 @@ def _round(
     before = row["reports"].get(task) if task in row.get("wanted", ()) else None
 
     def is_pending() -> bool:
-        """A run that began before this request ends first, and its report is not the answer."""
+        """Returns whether to keep waiting. The report of a run that began before this request does not count."""
         is_running = row["task"] == task and row["state"] in ("working", "waiting")
         return task in row.get("wanted", ()) or is_running or row["reports"].get(task) == before
 
@@ -347,28 +359,29 @@ def _round(
             pause_s = min(pause_s * 1.5, MIGRATION_POLL_S)
             row = ask("GET", _path(bucket), endpoint=endpoint, console=console)
             if row["state"] == "paused" and is_pending():
-                raise RequestFailed(f"{bucket} was paused; `holdfast migrate resume` continues")
+                raise RequestFailed(
+                    f"{bucket} was paused; run `holdfast migrate resume` to continue"
+                )
             if not row["waits"]:
                 well_at = clock.monotonic()
             elif clock.monotonic() - well_at > MIGRATION_PATIENCE_S:
-                raise RequestFailed(f"{bucket} waits: {row['waits']}; it goes on when that ends")
+                raise RequestFailed(
+                    f"{bucket} is blocked: {row['waits']}. The task resumes automatically when this is resolved"
+                )
     report: dict[str, Any] = row["reports"][task]
     _show_reports(bucket, {task: report}, screen())
     return report
 
 
-# ---- the end -------------------------------------------------------------------------------------------
+# ---- finishing ----
 def finish(
     bucket: Bucket,
     force: Annotated[
-        bool, typer.Option("--force", help="Also where it is not proven to be whole.")
+        bool, typer.Option("--force", help="Finish even if verification has not passed.")
     ] = False,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """End the migration: the bucket is one like any other, and the source is asked no more.
-
-    There is no way back after this.
-    """
+    """End the migration and stop reading from the source. This cannot be undone."""
     ask("POST", _path(bucket, "/finish"), {"force": force}, endpoint=endpoint, console=console)
-    typer.echo(f"{bucket}: the cluster clears away what is left of the migration")
+    typer.echo(f"{bucket}: finishing; the migration's state is removed in the background")

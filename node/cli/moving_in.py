@@ -1,4 +1,4 @@
-"""Sends an archive of another server to a node, and prints what the import does."""
+"""Uploads an archive exported from MinIO or RustFS to a node, and prints the result of the import."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ DryRun = Annotated[
     bool, typer.Option("--dry-run", help="Print what would happen, and change nothing.")
 ]
 Partial = Annotated[
-    bool, typer.Option("--partial", help="Import also where something is not carried over.")
+    bool, typer.Option("--partial", help="Import even if some items cannot be carried over.")
 ]
 
 
@@ -29,7 +29,7 @@ def take_in(
     endpoint: str | None,
     console: str | None,
 ) -> None:
-    """Has a node say what an import would do, and then do it: nothing is left out that was not named before."""
+    """Imports an archive after a dry run, so that every omission is reported before anything changes."""
     data = read_archive(archive)
 
     def send(*, changes: bool) -> Any:
@@ -39,22 +39,23 @@ def take_in(
 
     found = send(changes=False)
     tell("not carried over", found["lost"])
-    tell("rights that differ from MinIO's", found.get("differences", []))
-    tell("exists here and means something else", found["conflicts"])
+    tell("permissions that differ from MinIO's", found.get("differences", []))
+    tell("conflicts with existing items", found["conflicts"])
     if found["conflicts"]:
         typer.echo(
-            "Nothing was changed: rename or remove what exists here, or there, first.", err=True
+            "Nothing was changed. Rename or remove the conflicting items in this cluster or at the source.",
+            err=True,
         )
         raise typer.Exit(1)
     if dry_run:
-        tell("would be made", found["done"])
+        tell("would be created", found["done"])
     elif found["lost"] and not partial:
-        typer.echo("Nothing was changed: --partial imports the rest.", err=True)
+        typer.echo("Nothing was changed. Use --partial to import the rest.", err=True)
         raise typer.Exit(1)
     else:
-        tell("made", send(changes=True)["done"])
+        tell("created", send(changes=True)["done"])
     if not found["done"]:
-        typer.echo("Everything else is here already.")
+        typer.echo("Everything else already exists.")
 
 
 def tell(title: str, lines: list[str]) -> None:
@@ -67,7 +68,9 @@ def read_archive(path: Path) -> bytes:
         with path.open("rb") as file:
             data = file.read(ARCHIVE_BYTES + 1)
     except OSError as error:
-        raise ConfigError(f"{path} cannot be read: {error.strerror}") from error
+        raise ConfigError(f"cannot read {path}: {error.strerror}") from error
     if len(data) > ARCHIVE_BYTES:
-        raise ConfigError(f"{path} has more than {ARCHIVE_BYTES // MIB} MiB: that is no export")
+        raise ConfigError(
+            f"{path} exceeds the limit of {ARCHIVE_BYTES // MIB} MiB for an export archive"
+        )
     return data

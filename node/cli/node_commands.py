@@ -1,4 +1,4 @@
-"""Commands about one node and its configuration: serve, config, plan, version, healthcheck, export."""
+"""Commands that run locally: serve, config, plan, version, healthcheck and export."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _SHIPPED = Path(__file__).with_name("static")
 
 
 class Shipped(enum.StrEnum):
-    """Files that come with the program, by what they are."""
+    """The bundled files that `holdfast export` prints."""
 
     ALERTS = "alerts"
     DASHBOARD = "dashboard"
@@ -53,7 +53,7 @@ def register(app: typer.Typer) -> None:
 def _config_app() -> typer.Typer:
     app = typer.Typer(
         invoke_without_command=True,
-        help="Show the settings of a node; or what the cluster has, from a file and into one.",
+        help="Show a node's settings, or apply and export the cluster's users, policies and buckets.",
         pretty_exceptions_enable=False,
     )
     app.callback()(show_config)
@@ -64,17 +64,23 @@ def _config_app() -> typer.Typer:
 
 def serve(
     volumes: Annotated[str | None, typer.Option(help="Drives of all nodes.")] = None,
-    node: Annotated[str | None, typer.Option(help="Which host:port of them is this node.")] = None,
-    s3_listen: Annotated[str | None, typer.Option(help="Address of the S3 API.")] = None,
-    console_listen: Annotated[str | None, typer.Option(help="Address of the console.")] = None,
-    peer_listen: Annotated[str | None, typer.Option(help="Address for peers.")] = None,
-    parity: Annotated[str | None, typer.Option(help="Parity shards of a stripe.")] = None,
+    node: Annotated[
+        str | None, typer.Option(help="This node's host:port, as listed in the volumes.")
+    ] = None,
+    s3_listen: Annotated[str | None, typer.Option(help="Listen address of the S3 API.")] = None,
+    console_listen: Annotated[
+        str | None, typer.Option(help="Listen address of the console.")
+    ] = None,
+    peer_listen: Annotated[str | None, typer.Option(help="Listen address for other nodes.")] = None,
+    parity: Annotated[str | None, typer.Option(help="Parity shards per stripe.")] = None,
     durability: Annotated[str | None, typer.Option(help="strict or relaxed.")] = None,
-    workers: Annotated[str | None, typer.Option(help="Processes that serve clients.")] = None,
+    workers: Annotated[
+        str | None, typer.Option(help="Number of processes that serve clients.")
+    ] = None,
     log_level: Annotated[str | None, typer.Option(help="debug, info, warning, error.")] = None,
     config: Annotated[str | None, typer.Option(help="Configuration file (TOML).")] = None,
 ) -> None:
-    """Run one node until it is told to stop. Flags go before HOLDFAST_ variables, these before the file."""
+    """Run one node. Flags override HOLDFAST_ environment variables, which override the configuration file."""
     flags = {
         "volumes": volumes,
         "node": node,
@@ -88,8 +94,8 @@ def serve(
         "config": config,
     }
     settings = load(flags)
-    gc.disable()  # nothing that a start makes is garbage; freeze_gc looks again
-    from node.app import process  # the whole node: others start without it
+    gc.disable()  # start-up creates no garbage; the node enables collection again afterwards
+    from node.app import process  # imported late, so that other commands start quickly
 
     process.serve(settings, process.nursery_of(settings))
 
@@ -98,7 +104,7 @@ def show_config(
     context: typer.Context,
     config: Annotated[str | None, typer.Option(help="Configuration file (TOML).")] = None,
 ) -> None:
-    """Show the effective values with their origin, secrets hidden, and what is wrong with them."""
+    """Show the effective settings, their origin and any errors. Secrets are hidden."""
     if context.invoked_subcommand:
         return
     resolved = resolve({"config": config}, environment())
@@ -118,18 +124,21 @@ def show_config(
 
 
 def plan(
-    nodes: Annotated[int, typer.Option(min=1, help="Nodes of the cluster.")] = 4,
-    drives: Annotated[int, typer.Option(min=1, help="Drives of each node.")] = 4,
+    nodes: Annotated[int, typer.Option(min=1, help="Number of nodes.")] = 4,
+    drives: Annotated[int, typer.Option(min=1, help="Number of drives per node.")] = 4,
     parity: Annotated[int | None, typer.Option(min=0, help="Show this parity only.")] = None,
     drive_size: Annotated[
         str, typer.Option(help="Size of a drive: 4TB is decimal, 4TiB is binary.")
     ] = "1TiB",
-    sites: Annotated[int, typer.Option(min=1, help="Sites that the nodes are spread over.")] = 1,
+    sites: Annotated[
+        int, typer.Option(min=1, help="Number of sites that the nodes are spread over.")
+    ] = 1,
     volumes: Annotated[
-        str | None, typer.Option(help="Take nodes, drives and sites from these.")
+        str | None,
+        typer.Option(help="Derive nodes, drives and sites from this HOLDFAST_VOLUMES value."),
     ] = None,
 ) -> None:
-    """Show capacity and tolerance of a geometry, for each parity it may have."""
+    """Show the usable capacity and fault tolerance of a topology for each possible parity."""
     try:
         places = even_sites(nodes, sites)
         if volumes is not None:
@@ -149,9 +158,9 @@ def plan(
         f"{_many(nodes, 'node')} with {_many(drives, 'drive')} of {drive}: "
         f"{_many(default.sets, 'erasure set')} of {_many(n, 'drive')}, {_size(raw)} raw"
     )
-    heads = ["stripe", "usable", "reads survive", "writes survive", ""]
+    heads = ["stripe", "usable", "reads tolerate", "writes tolerate", ""]
     if places:
-        heads.insert(-1, "without a site")
+        heads.insert(-1, "after a site failure")
     shown = table(*heads)
     for row in rows:
         m = row.geometry.m
@@ -168,7 +177,9 @@ def plan(
     for line in _without_sites(losses(chosen_one.geometry, drives, places)):
         typer.echo(line)
     if not all(loss.writable for loss in losses(default.geometry, drives, places)):
-        typer.echo("Three sites of equal size could spare any one of them, for writes as well.")
+        typer.echo(
+            "With three sites of equal size, both reads and writes would tolerate the failure of any one site."
+        )
 
 
 def version() -> None:
@@ -177,16 +188,16 @@ def version() -> None:
 
 
 def show_version(wanted: bool) -> None:
-    """For the option `--version`, which is what most programs have."""
+    """Implements the `--version` option."""
     if wanted:
         version()
         raise typer.Exit
 
 
 def healthcheck(
-    path: Annotated[str, typer.Option(help="What to ask for.")] = "/health/live",
+    path: Annotated[str, typer.Option(help="Path to request.")] = "/health/live",
 ) -> None:
-    """Ask the node on this machine whether it lives; for containers. Exit code 0 when it does."""
+    """Check the health of the node on this machine, for use in containers. Exits with code 0 if it is healthy."""
     resolved = resolve({}, environment())
     try:
         host, port = parse_listen(resolved.values["s3_listen"].text or "")
@@ -196,7 +207,7 @@ def healthcheck(
     scheme = "https" if resolved.values["tls_certificate"].text else "http"
     endpoint = f"{scheme}://{join_address(local, port)}"
     status = get_status(endpoint, path)
-    typer.echo(f"{endpoint}{path}: {status or 'no answer'}")
+    typer.echo(f"{endpoint}{path}: {status or 'no response'}")
     raise typer.Exit(0 if status == 200 else 1)
 
 
@@ -204,54 +215,54 @@ def export(
     what: Annotated[
         Shipped,
         typer.Argument(
-            help="alerts: rules for Prometheus. dashboard: for Grafana. constraints: for pip, the versions "
-            "that were tested together."
+            help="alerts: Prometheus rules. dashboard: Grafana dashboard. constraints: tested "
+            "dependency versions for pip."
         ),
     ],
 ) -> None:
-    """Print a file that comes with the program."""
+    """Print a bundled file: alert rules, dashboard or pip constraints."""
     typer.echo((_SHIPPED / _FILES[what]).read_bytes(), nl=False)
 
 
 def even_sites(nodes: int, sites: int) -> tuple[str, ...]:
-    """The site of each node, where nodes that follow each other share one; none for a single site."""
+    """Assigns consecutive nodes to sites of equal size. Returns an empty tuple for a single site."""
     if sites > nodes:
-        raise ConfigError(f"{sites} sites need as many nodes, and there are {nodes}")
+        raise ConfigError(f"{sites} sites need at least {sites} nodes, but there are {nodes}")
     if sites == 1:
         return ()
     return tuple(f"site{node * sites // nodes + 1}" for node in range(nodes))
 
 
 def _worst(found: tuple[SiteLoss, ...]) -> str:
-    """What goes on whichever site is dark."""
+    """Returns the operations that remain available after the failure of any one site."""
     if all(loss.writable for loss in found):
         return "reads, writes"
     return "reads" if all(loss.readable for loss in found) else "nothing"
 
 
 def _without_sites(found: tuple[SiteLoss, ...]) -> list[str]:
-    """One line for all sites that are missed alike."""
+    """Describes the effect of each site's failure, with one line for sites that have the same effect."""
     alike: dict[tuple[str, int], list[str]] = {}
     for loss in found:
         outcome = (
-            "reads and writes go on"
+            "reads and writes continue"
             if loss.writable
-            else "reads go on, writes wait for its return"
+            else "reads continue, writes fail until it returns"
             if loss.readable
-            else "neither reads nor writes go on"
+            else "reads and writes fail"
         )
         alike.setdefault((outcome, loss.drives), []).append(loss.site)
     return [
-        f"without {' or '.join(names)} ({_many(drives, 'drive')} of a set): {outcome}"
+        f"without {' or '.join(names)} ({_many(drives, 'drive')} per erasure set): {outcome}"
         for (outcome, drives), names in alike.items()
     ]
 
 
 def _shape_of(volumes: str) -> tuple[int, int, tuple[str, ...]]:
-    """Nodes, drives of each, and the site of each."""
+    """Returns the number of nodes, the drives per node and each node's site."""
     listed = parse_volumes(volumes)
     if listed[-1].pool:
-        raise ConfigError("plan one pool at a time: leave the others and the + out")
+        raise ConfigError("plan one pool at a time: omit the other pools and the +")
     names = node_names(listed)
     problems: list[str] = []
     check_pool(listed, None, problems)

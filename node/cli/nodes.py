@@ -1,7 +1,7 @@
-"""`holdfast node`: restart and stop nodes, one after the other, and give a dead one's place to another.
+"""`holdfast node`: restarts, stops and replaces nodes.
 
-What may go when is judged by the nodes themselves; these commands only ask, wait and tell. So nothing is to be undone
-where one is interrupted, and two of them at once do not hurt.
+The nodes decide when it is safe to stop; these commands only send requests and wait. An interrupted command
+therefore needs no cleanup, and concurrent commands are safe.
 """
 
 from __future__ import annotations
@@ -15,19 +15,24 @@ import typer
 from node.cli.asking import ConsoleOption, Endpoint, ask
 from node.cli.client import RequestFailed
 from node.errors import ConfigError
-from node.limits import NODE_LOOK_S, NODE_RETURN_S, REPAIR_SEEN_S, REPAIR_TURN_S
+from node.limits import NODE_LOOK_S, NODE_RETURN_S, REPAIR_RUN_S, REPAIR_SEEN_S
 from node.runtime.system import SystemClock
 
-NODE_STOP_S = 15.0  # the same of `holdfast node stop`
+NODE_STOP_S = 15.0
 
 Force = Annotated[
-    bool, typer.Option("--force", help="Even if the cluster cannot be written to without it.")
+    bool,
+    typer.Option(
+        "--force", help="Proceed even if the cluster cannot accept writes without the node."
+    ),
 ]
 
 
 def node_app() -> typer.Typer:
     app = typer.Typer(
-        no_args_is_help=True, help="Nodes of the cluster.", pretty_exceptions_enable=False
+        no_args_is_help=True,
+        help="Restart, stop and replace nodes.",
+        pretty_exceptions_enable=False,
     )
     for name, command in (("restart", _restart), ("stop", _stop), ("replace", _replace)):
         app.command(name=name)(command)
@@ -36,14 +41,15 @@ def node_app() -> typer.Typer:
 
 def _restart(
     names: Annotated[
-        list[str] | None, typer.Argument(metavar="[NAME]...", help="As in `holdfast status`.")
+        list[str] | None,
+        typer.Argument(metavar="[NAME]...", help="Node names, as shown by `holdfast status`."),
     ] = None,
-    every: Annotated[bool, typer.Option("--all", help="Every node of the cluster.")] = False,
+    every: Annotated[bool, typer.Option("--all", help="Restart every node.")] = False,
     force: Force = False,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Restart nodes one after the other, each when the last one takes writes and the cluster can spare it."""
+    """Restart nodes one at a time. Each waits until the previous node accepts writes and repair has caught up."""
     if bool(names) is every:
         raise ConfigError("name the nodes to restart, or use --all")
     rolling = Rolling(endpoint, console, force=force)
@@ -51,33 +57,31 @@ def _restart(
 
 
 def _stop(
-    name: Annotated[str, typer.Argument(help="As in `holdfast status`.")],
+    name: Annotated[str, typer.Argument(help="Node name, as shown by `holdfast status`.")],
     force: Force = False,
     wait: Annotated[
-        bool, typer.Option("--wait", help="Until the cluster can spare it, as `restart` does.")
+        bool, typer.Option("--wait", help="Wait until it is safe to stop the node.")
     ] = False,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Stop a node: its requests end first. What supervises it may start it again."""
+    """Stop a node after its requests have finished. Its service manager may start it again."""
     Rolling(endpoint, console, force=force).stop(name, patient=wait)
 
 
 def _replace(
-    old: Annotated[str, typer.Argument(metavar="OLD", help="The dead node, host:port.")],
-    new: Annotated[str, typer.Argument(metavar="NEW", help="Listed in its place, host:port.")],
+    old: Annotated[str, typer.Argument(metavar="OLD", help="The failed node, as host:port.")],
+    new: Annotated[str, typer.Argument(metavar="NEW", help="The replacement node, as host:port.")],
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Give the place of a dead node to a new one; repair fills its drives."""
+    """Replace a failed node with a new one, and rebuild its drives."""
     ask("POST", "/nodes/replace", {"old": old, "new": new}, endpoint=endpoint, console=console)
-    typer.echo(
-        f"{new} has the place of {old}; `holdfast status` shows its drives, and repair fills them"
-    )
+    typer.echo(f"{new} has replaced {old}. Its drives are being rebuilt; see `holdfast status`")
 
 
 class Rolling:
-    """Asks one node of the cluster for all of it."""
+    """Stops and restarts nodes safely, through the admin API of one node."""
 
     def __init__(self, endpoint: str | None, console: str | None, *, force: bool) -> None:
         self._endpoint = endpoint
@@ -86,12 +90,12 @@ class Rolling:
         self._clock = SystemClock()
 
     def every_node(self) -> list[str]:
-        """The one that is asked comes last: it tells of the others."""
+        """Returns all node names. The contacted node comes last, because it reports on the others."""
         cluster = self._ask("GET", "/cluster")
         return sorted((node["name"] for node in cluster["nodes"]), key=cluster["node"].__eq__)
 
     def restart(self, names: list[str]) -> None:
-        """RequestFailed says what is left to do."""
+        """Restarts the nodes in order. Raises RequestFailed with the command that restarts the remaining nodes."""
         for number, name in enumerate(names):
             try:
                 if number:
@@ -102,28 +106,33 @@ class Rolling:
                 if len(names) == 1:
                     raise
                 raise RequestFailed(
-                    f"{error}\n{number} of {len(names)} nodes were restarted. When the cluster is well again, go on "
-                    f"with: holdfast node restart {' '.join(names[number:])}"
+                    f"{error}\n{number} of {len(names)} nodes were restarted. When the "
+                    "cluster is healthy again, continue with: holdfast node restart "
+                    f"{' '.join(names[number:])}"
                 ) from error
 
     def stop(self, name: str, *, patient: bool = False) -> None:
-        """Returns when it does not answer any more, or answers anew."""
+        """Returns when the node no longer responds or has been restarted."""
         if patient:
             self._until_repaired()
         before = self._order("stop", name, patient=patient)
 
         def running() -> str:
             try:
-                return "its requests end" if self._standing(name)["incarnation"] == before else ""
+                return (
+                    "node is finishing its requests"
+                    if self._standing(name)["incarnation"] == before
+                    else ""
+                )
             except RequestFailed:
                 return ""
 
-        self._until(running, NODE_STOP_S, f"{name} still answers")
-        typer.echo(f"{name}: has stopped")
+        self._until(running, NODE_STOP_S, f"{name} is still running")
+        typer.echo(f"{name}: stopped")
 
     # ---- steps -------------------------------------------------------------------------------------
     def _order(self, action: str, name: str, *, patient: bool) -> int:
-        """-> the incarnation that ends. `patient`: a node that cannot be spared now may be in a while."""
+        """Requests a stop or restart and returns the current incarnation. With `wait`, retries while that is unsafe."""
         incarnation = 0
 
         def refused() -> str:
@@ -137,8 +146,8 @@ class Rolling:
                 return str(error)
             return ""
 
-        self._until(refused, NODE_RETURN_S, f"{name} cannot be spared")
-        typer.echo(f"{name}: {action}")
+        self._until(refused, NODE_RETURN_S, f"{name} cannot be stopped safely")
+        typer.echo(f"{name}: {action} requested")
         return incarnation
 
     def _until_back(self, name: str, before: int) -> None:
@@ -148,19 +157,19 @@ class Rolling:
             try:
                 now = self._standing(name)
             except RequestFailed:
-                return "it does not answer yet"
+                return "node is not responding yet"
             if now["incarnation"] == before:
-                return "its requests end"
+                return "node is finishing its requests"
             return "; ".join(now["hindrances"])
 
-        self._until(missing, NODE_RETURN_S, f"{name} does not take writes")
-        typer.echo(f"{name}: takes writes again after {self._clock.monotonic() - began:.1f} s")
+        self._until(missing, NODE_RETURN_S, f"{name} does not accept writes")
+        typer.echo(f"{name}: accepts writes again after {self._clock.monotonic() - began:.1f} s")
 
     def _until_repaired(self) -> None:
-        """What was written while a node was away lacks its shards: the next must not go before they are there.
+        """Waits until repair has restored the shards that the previous node missed while it was offline.
 
-        Under load there is always something in the queue. Then it is enough that nothing is as old as the last node's
-        return, by the word of a round of repair that began since.
+        Under load the repair queue is never empty. It is then enough that a repair run which began after the node's
+        return found no entry older than that return.
         """
         if self._force:
             return
@@ -169,27 +178,27 @@ class Rolling:
         def missing() -> str:
             since_s = self._clock.monotonic() - back
             if since_s < REPAIR_SEEN_S:
-                return "drives say what they lack"
+                return "collecting repair status from the drives"
             repair = self._ask("GET", "/heal")
-            if not repair["queue"] or repair["oldest_s"] + REPAIR_TURN_S < since_s:
+            if not repair["queue"] or repair["oldest_s"] + REPAIR_RUN_S < since_s:
                 return ""
-            return "repair is paused" if repair["paused"] else "repair brings what it missed"
+            return "repair is paused" if repair["paused"] else "repair is restoring missed writes"
 
-        self._until(missing, NODE_RETURN_S, "objects still lack shards")
+        self._until(missing, NODE_RETURN_S, "objects are still degraded")
 
     def _until(self, missing: Callable[[], str], bound_s: float, failure: str) -> None:
-        """Asks what is `missing` until nothing is, and tells each new answer; RequestFailed after `bound_s`."""
+        """Polls `missing` until it returns "", and prints each new reason. Raises RequestFailed on timeout."""
         end = self._clock.monotonic() + bound_s
         told = ""
         while reason := missing():
             if self._clock.monotonic() >= end:
                 raise RequestFailed(f"{failure} after {bound_s:.0f} s: {reason}")
             if reason != told:
-                typer.echo(f"  waits: {reason}")
+                typer.echo(f"  waiting: {reason}")
             told = reason
             asyncio.run(self._clock.sleep(NODE_LOOK_S))
 
-    # ---- asking ------------------------------------------------------------------------------------
+    # ---- requests ----
     def _standing(self, name: str) -> Any:
         return self._ask("GET", "/nodes/standing", query=(("node", name),))
 

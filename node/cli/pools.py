@@ -1,4 +1,4 @@
-"""`holdfast pool`: how a cluster grows and shrinks."""
+"""`holdfast pool`: expands and shrinks a cluster by adding, draining and removing pools."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json
 from node.cli.screen import screen, table
 from node.cli.status import age, amount
 
-Number = Annotated[int, typer.Argument(help="As `holdfast pool list` shows it.")]
+Number = Annotated[int, typer.Argument(help="Pool number, as shown by `holdfast pool list`.")]
 
 _STEPS = {
     "starting": "the nodes of the new pool are starting",
-    "moving": "objects move to their new pools",
+    "moving": "objects are moving to their new pools",
 }
 
 
 def pool_app() -> typer.Typer:
     app = typer.Typer(
         no_args_is_help=True,
-        help="Pools of nodes: grow and shrink the cluster while it serves.",
+        help="Add, drain and remove pools of nodes without downtime.",
         pretty_exceptions_enable=False,
     )
     for name, command in (("list", _list), ("add", _add), ("drain", _drain), ("remove", _remove)):
@@ -36,7 +36,7 @@ def pool_app() -> typer.Typer:
 def _list(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """List pools with their room and their share of the objects, and how far a change is."""
+    """List pools with their free space, share of objects and rebalancing progress."""
     answer = ask("GET", "/pools", endpoint=endpoint, console=console)
     if as_json:
         print_json(answer)
@@ -47,15 +47,18 @@ def _list(
 def _add(
     parity: Annotated[
         int | None,
-        typer.Option(help="Parity shards of its stripes; else the default of its shape."),
+        typer.Option(help="Parity shards per stripe. The default depends on the pool's topology."),
     ] = None,
     weaker: Annotated[
-        bool, typer.Option("--weaker", help="Even if the cluster survives less with it than now.")
+        bool,
+        typer.Option(
+            "--weaker", help="Add the pool even if it lowers the cluster's fault tolerance."
+        ),
     ] = False,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Take in the new pool of HOLDFAST_VOLUMES. Its share of the objects moves there while all is served."""
+    """Add the new pool in HOLDFAST_VOLUMES. Its share of the objects moves to it in the background."""
     before = ask("GET", "/pools", endpoint=endpoint, console=console)
     _compare(before.get("pools", []), parity, weaker=weaker)
     answer = ask("POST", "/pools", {"parity": parity}, endpoint=endpoint, console=console)
@@ -63,19 +66,19 @@ def _add(
 
 
 def _compare(pools: list[dict[str, Any]], parity: int | None, *, weaker: bool) -> None:
-    """Says what the cluster survives with the first listed pool; ends the command where that is less than now."""
+    """Prints the fault tolerance with the new pool. Exits if that is lower than now, unless `weaker` is set."""
     holding = [_shape(pool) for pool in pools if pool["state"] not in ("listed", "empty")]
     listed = next((pool for pool in pools if pool["state"] == "listed"), None)
     if listed is None or not holding:
-        return  # the node says what is missing
+        return  # the node reports the error
     try:
         now, then = survival(holding), survival((*holding, _shape(listed, parity)))
     except ErasureError as error:
         raise typer.BadParameter(str(error)) from error
     if not then.is_less_than(now):
-        typer.echo(f"The cluster survives: {then}.")
+        typer.echo(f"The cluster tolerates: {then}.")
         return
-    typer.echo(f"Now the cluster survives: {now}.\nWith the new pool: {then}.")
+    typer.echo(f"The cluster now tolerates: {now}.\nWith the new pool: {then}.")
     if not weaker:
         typer.echo(
             "Nothing was changed. Give the pool more nodes or more parity, or add it with --weaker.",
@@ -92,7 +95,10 @@ def _shape(pool: dict[str, Any], parity: int | None = None) -> tuple[int, int, i
 def _drain(
     number: Number,
     force: Annotated[
-        bool, typer.Option("--force", help="Even if the other pools seem to lack room.")
+        bool,
+        typer.Option(
+            "--force", help="Drain even if the other pools appear to have too little free space."
+        ),
     ] = False,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
@@ -104,16 +110,14 @@ def _drain(
 
 
 def _remove(number: Number, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
-    """Take a drained, empty pool out of the cluster; then its nodes may be stopped for good."""
+    """Remove a drained pool from the cluster. Its nodes can then be shut down permanently."""
     ask("DELETE", f"/pools/{number}", endpoint=endpoint, console=console)
-    typer.echo(
-        f"pool {number} is out of the cluster: stop its nodes, and take them out of HOLDFAST_VOLUMES"
-    )
+    typer.echo(f"removed pool {number}; stop its nodes and remove them from HOLDFAST_VOLUMES")
 
 
 def print_pools(answer: dict[str, Any], console: Console) -> None:
-    """`answer` of GET /admin/v1/pools."""
-    shown = table("pool", "state", "share", "free", "of", "drives", "parity", "nodes")
+    """Prints a response of GET /admin/v1/pools."""
+    shown = table("pool", "state", "share", "free", "total", "drives", "parity", "nodes")
     for pool in answer.get("pools", []):
         nodes = pool.get("nodes", [])
         shown.add_row(
@@ -129,14 +133,14 @@ def print_pools(answer: dict[str, Any], console: Console) -> None:
     console.print(shown)
     if any(pool.get("state") == "listed" for pool in answer.get("pools", [])):
         console.print(
-            "a listed pool holds nothing yet: `holdfast pool add` takes it in", markup=False
+            "a listed pool is not in use yet; run `holdfast pool add` to add it", markup=False
         )
     if answer.get("change"):
         console.print(
             f"{_STEPS.get(answer['change'], answer['change'])}{_progress(answer.get('move'))}"
         )
     for reason in answer.get("awaited", []):
-        console.print(f"  waits: {reason}", markup=False)
+        console.print(f"  waiting: {reason}", markup=False)
 
 
 def _progress(move: dict[str, Any] | None) -> str:
@@ -146,6 +150,6 @@ def _progress(move: dict[str, Any] | None) -> str:
     eta = f", about {age(move['eta_s'])}" if left and move.get("eta_s") is not None else ""
     problem = f" ({move['problem']})" if move.get("problem") else ""
     return (
-        f": {move.get('moved', 0)} moved ({amount(move.get('bytes'))}), at most {left} keys left to look at"
-        f"{eta}{problem}"
+        f": {move.get('moved', 0)} moved ({amount(move.get('bytes'))}), at most {left} keys "
+        f"left to scan{eta}{problem}"
     )

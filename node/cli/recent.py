@@ -1,4 +1,4 @@
-"""`holdfast logs` and `holdfast trace`: what a node logged and answered last."""
+"""`holdfast logs` and `holdfast trace`: show a node's recent log lines and S3 requests."""
 
 from __future__ import annotations
 
@@ -15,14 +15,16 @@ from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json, ro
 from node.limits import FOLLOW_INTERVAL_S
 from node.runtime.system import SystemClock
 
-FOLLOW_MOST_S = 3600.0  # and for how long
+FOLLOW_MOST_S = 3600.0
 
 NodeOption = Annotated[
-    str, typer.Option("--node", help="Another node than the one that is asked: node3:9002.")
+    str, typer.Option("--node", help="Show another node than the endpoint's, such as node3:9002.")
 ]
-Follow = Annotated[bool, typer.Option("--follow", help="Go on with what comes, for an hour.")]
+Follow = Annotated[
+    bool, typer.Option("--follow", help="Keep printing new entries, for up to one hour.")
+]
 
-_FIRST = ("timestamp", "level", "logger", "event", "node")  # what all lines have
+_FIRST = ("timestamp", "level", "logger", "event", "node")  # fields that every line has
 
 
 class Level(enum.StrEnum):
@@ -33,14 +35,14 @@ class Level(enum.StrEnum):
 
 
 def logs(
-    level: Annotated[Level, typer.Option(help="The lowest to show.")] = Level.DEBUG,
+    level: Annotated[Level, typer.Option(help="Lowest level to show.")] = Level.DEBUG,
     node: NodeOption = "",
     follow: Follow = False,
     as_json: AsJson = False,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Show the last log lines of a node."""
+    """Show a node's recent log lines."""
 
     def show(answer: Any) -> None:
         for line in rows_of(answer, "lines"):
@@ -55,15 +57,15 @@ def logs(
 
 
 def trace(
-    failed: Annotated[bool, typer.Option("--failed", help="Those that failed.")] = False,
-    slow: Annotated[bool, typer.Option("--slow", help="Those that were slow.")] = False,
+    failed: Annotated[bool, typer.Option("--failed", help="Show failed requests.")] = False,
+    slow: Annotated[bool, typer.Option("--slow", help="Show slow requests.")] = False,
     node: NodeOption = "",
     follow: Follow = False,
     as_json: AsJson = False,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Show the last S3 requests of a node: end, status, seconds, operation, bucket, error, client, id."""
+    """Show a node's recent S3 requests: end time, status, duration, operation, bucket, error, client and ID."""
 
     def show(answer: Any) -> None:
         for row in rows_of(answer, "requests"):
@@ -89,7 +91,7 @@ def _pages(
     endpoint: str | None,
     console: str | None,
 ) -> Iterator[Any]:
-    """The last page; with `follow` those that come after it and hold something, until FOLLOW_MOST_S are over."""
+    """Yields the latest page and, with `follow`, each later non-empty page until FOLLOW_TIMEOUT_S has passed."""
     clock = SystemClock()
     until = clock.monotonic() + FOLLOW_MOST_S
     answer = ask("GET", path, endpoint=endpoint, console=console, query=query)
@@ -103,6 +105,6 @@ def _pages(
 
 
 def _word(value: Any) -> str:
-    """One word; what is none, or would steer the terminal, as JSON."""
+    """Formats a value as one word. Uses JSON if it is empty or contains spaces or control characters."""
     text = value if isinstance(value, str) else json.dumps(value)
     return text if text and " " not in text and text.isprintable() else json.dumps(value)

@@ -1,4 +1,4 @@
-"""`holdfast replication`: what waits for a bucket's other endpoints, and having everything sent."""
+"""`holdfast replication`: shows a bucket's replication backlog and starts a resync."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from node.cli.screen import screen
 from node.cli.status import age
 from node.runtime.system import SystemClock
 
-RESYNC_POLL_S = 2.0  # how often a command asks how far a resync is
-RESYNC_PATIENCE_S = 60.0  # with one that makes no progress
+RESYNC_POLL_S = 2.0
+RESYNC_PATIENCE_S = 60.0  # the command stops following a resync that is blocked for this long
 
 
 def replication_app() -> typer.Typer:
     app = typer.Typer(
-        help="Replication of buckets to other S3 endpoints.",
+        help="Monitor and resync bucket replication to remote targets.",
         pretty_exceptions_enable=False,
         no_args_is_help=True,
     )
@@ -35,16 +35,16 @@ def _path(bucket: str) -> str:
 def _status(
     bucket: str, as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """Show how many versions of a bucket wait for each destination, why, and how far a resync is."""
+    """Show the pending versions for each destination, any error, and the progress of a resync."""
     _show(ask("GET", _path(bucket), endpoint=endpoint, console=console), as_json)
 
 
 def _resync(
     bucket: str, as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """Have all versions sent that the rules want and that are not there: older than the rules, or failed.
+    """Queue all versions that match the rules but are not replicated, such as older or failed versions.
 
-    On a terminal it shows the progress. Interrupted, the resync goes on: `replication status` shows it.
+    Shows progress on a terminal. The resync continues if you interrupt this command; see `replication status`.
     """
     answer = ask("POST", f"{_path(bucket)}/resync", endpoint=endpoint, console=console)
     terminal = screen()
@@ -59,7 +59,7 @@ def _resync(
                 if not answer.get("problem"):
                     well_at = clock.monotonic()
                 elif clock.monotonic() - well_at > RESYNC_PATIENCE_S:
-                    break  # it goes on when the other endpoint does
+                    break  # the resync continues when the remote target recovers
     _show(answer, as_json)
 
 
@@ -70,7 +70,7 @@ def _waiting(answer: dict[str, Any]) -> int:
 def _progress(answer: dict[str, Any]) -> str:
     resync, problem = answer["resync"], answer.get("problem")
     return (
-        f"{resync['seen']:,} versions looked at, {resync['lined_up']:,} lined up, {_waiting(answer):,} wait"
+        f"{resync['seen']:,} versions scanned, {resync['lined_up']:,} queued, {_waiting(answer):,} pending"
         + (f": {problem}" if problem else "")
     )
 
@@ -81,15 +81,15 @@ def _show(answer: dict[str, Any], as_json: bool) -> None:
         return
     terminal = screen()
     for row in answer["destinations"]:
-        oldest = f", the oldest for {age(row['oldest_s'])}" if row["waiting"] else ""
-        terminal.print(f"{row['name']}: {row['waiting']:,} versions wait{oldest}", markup=False)
+        oldest = f", oldest {age(row['oldest_s'])}" if row["waiting"] else ""
+        terminal.print(f"{row['name']}: {row['waiting']:,} versions pending{oldest}", markup=False)
     if answer.get("problem"):
-        terminal.print(f"waits: {answer['problem']}", markup=False)
+        terminal.print(f"blocked: {answer['problem']}", markup=False)
     resync = answer["resync"]
     if resync["begun_s"]:
-        what = "resync" if resync["everything"] else "daily look for what is pending"
-        state = "finished" if resync["finished_s"] else "under way"
+        what = "resync" if resync["everything"] else "daily scan for pending versions"
+        state = "finished" if resync["finished_s"] else "in progress"
         terminal.print(
-            f"{what} {state}: {resync['seen']:,} versions looked at, {resync['lined_up']:,} lined up",
+            f"{what} {state}: {resync['seen']:,} versions scanned, {resync['lined_up']:,} queued",
             markup=False,
         )

@@ -1,4 +1,4 @@
-"""`holdfast encryption rewrap` and `usage`: passes over all objects under one master key in Vault."""
+"""`holdfast encryption rewrap` and `usage`: rewrap or count the objects encrypted under a Vault master key."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What commands print on: a terminal, whatever it can show, or a pipe that a program reads."""
+"""Output helpers for terminals and pipes."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ import sys
 from rich.console import Console
 from rich.table import Column, Table
 
-_PIPE_COLUMNS = 10_000  # wider than any row: each stays one line
+_PIPE_COLUMNS = 10_000  # wider than any row, so that rows are never wrapped
 
 
 def screen() -> Console:
-    """Names of users, buckets and files are printed as they are: nothing in them is markup or an emoji."""
+    """Returns a console that prints names literally, without interpreting markup or emoji codes."""
     return Console(
         soft_wrap=True,
         highlight=False,
@@ -23,12 +23,12 @@ def screen() -> Console:
 
 
 def table(*heads: str) -> Table:
-    """Columns without lines around them. What is too long for a terminal is folded, never cut: its end matters."""
+    """Returns a borderless table that wraps long cells instead of truncating them."""
     return Table(*(Column(head, overflow="fold") for head in heads), box=None, pad_edge=False)
 
 
 def use_known_characters() -> None:
-    """A terminal that is not Unicode gets what it lacks as \\xe9 or \\u2026, and no command fails on it."""
+    """Makes a non-Unicode terminal print unsupported characters as escape sequences instead of failing."""
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper) and not stream.encoding.lower().startswith("utf"):
             stream.reconfigure(errors="backslashreplace")

@@ -1,4 +1,4 @@
-"""`holdfast heal scrub`: every byte on every drive is read now, and held against its checksums."""
+"""`holdfast heal scrub`: verifies the checksums of all data on all drives."""
 
 from __future__ import annotations
 
@@ -16,17 +16,18 @@ from node.cli.screen import screen, table
 from node.cli.status import amount
 from node.runtime.system import SystemClock
 
-SCRUB_FOLLOW_S = 1.0  # how often `holdfast heal scrub` asks how far it is,
-SCRUB_PATIENCE_S = 120.0  # and for how long nothing more may be read before it gives up
+SCRUB_FOLLOW_S = 1.0
+SCRUB_PATIENCE_S = 120.0  # the command gives up on a scrub that makes no progress for this long
 EXIT_FAULTS = 1
 
 
 def scrub(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
-    """Read everything on every drive now, and repair what is wrong.
+    """Verify the checksums of all data on every drive now, and repair any corruption.
 
-    Exit code 0 when nothing was, 1 when something was. Interrupted, the reading goes on; `status` shows how far it is.
+    Exits with code 1 if errors were found. The scrub continues if you interrupt this command; see `holdfast
+    status`.
     """
     before = ask("POST", "/heal/scrub", endpoint=endpoint, console=console)
     answer = _follow(before, endpoint, console)
@@ -39,7 +40,7 @@ def scrub(
 
 
 def _follow(before: dict[str, Any], endpoint: str | None, console: str | None) -> dict[str, Any]:
-    """Polls until each drive has ended a pass that began later than `before`, with a bar for each on a terminal."""
+    """Polls until each drive has finished a scrub newer than `before`. Shows progress bars on a terminal."""
     clock = SystemClock()
     ended = {drive["drive"]: drive.get("finished_s") for drive in before["drives"]}
     moved_at, seen = clock.monotonic(), 0
@@ -71,13 +72,13 @@ def _follow(before: dict[str, Any], endpoint: str | None, console: str | None) -
                 moved_at, seen = clock.monotonic(), done
             if clock.monotonic() - moved_at > SCRUB_PATIENCE_S:
                 raise RequestFailed(
-                    f"nothing more is read of {', '.join(left)}: see `holdfast status`"
+                    f"the scrub is not making progress on {', '.join(left)}; see `holdfast status`"
                 )
             asyncio.run(clock.sleep(SCRUB_FOLLOW_S))
 
 
 def _show(answer: dict[str, Any], faults: int) -> None:
-    shown = table("drive", "keys", "read", "faults")
+    shown = table("drive", "keys", "read", "errors")
     unread = [drive["drive"] for drive in answer["drives"] if not drive.get("online")]
     for drive in answer["drives"]:
         shown.add_row(
@@ -90,9 +91,9 @@ def _show(answer: dict[str, Any], faults: int) -> None:
     terminal.print(shown)
     if faults:
         terminal.print(
-            f"{faults} faults were found; they are repaired: `holdfast heal` shows how far that is"
+            f"{faults} errors found and queued for repair; run `holdfast heal` to see the progress"
         )
     else:
-        terminal.print("every byte that was read is right")
+        terminal.print("no errors found")
     for drive in unread:
-        terminal.print(f"  not read, since it does not serve: {drive}", markup=False)
+        terminal.print(f"  skipped because it is offline: {drive}", markup=False)

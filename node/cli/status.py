@@ -1,4 +1,4 @@
-"""`holdfast status`: the cluster as one node sees it, as tables."""
+"""Prints the tables of `holdfast status`, and formats durations and sizes."""
 
 from __future__ import annotations
 
@@ -10,43 +10,44 @@ from rich.text import Text
 
 from node.cli.screen import table
 
-_GOOD = frozenset({"up", "online", "closed"})
-_BAD = frozenset({"dead", "open", "offline", "condemned", "hung", "foreign", "wrong", "corrupt"})
+_BAD = frozenset({"offline", "condemned", "hung", "foreign", "wrong", "corrupt"})
+# Display names of the admin API's node and drive states.
+_STATES = {"up": "online", "dead": "offline", "filling": "rebuilding", "forgotten": "rolled back"}
 
 
 def print_status(answer: dict[str, Any], console: Console) -> None:
-    """`answer` of GET /admin/v1/cluster; members that are missing are left out."""
+    """Prints a response of GET /admin/v1/cluster. Missing fields are skipped."""
     _print_head(answer, console)
     nodes = answer.get("nodes", [])
     _print_nodes(nodes, console)
     _print_drives(nodes, console)
     _print_sets(answer.get("sets", []), console)
     if holds := answer.get("holds"):
-        console.print(f"holds {holds['objects']:,} objects, {amount(holds['size_bytes'])}")
+        console.print(f"usage: {holds['objects']:,} objects, {amount(holds['size_bytes'])}")
     repair = answer.get("repair")
     if repair:
         console.print(
-            f"repair: {repair.get('queue', 0)} queued, {repair.get('undecided', 0)} writes undecided"
+            f"repair: {repair.get('queue', 0)} queued, {repair.get('undecided', 0)} in-doubt writes"
             + (f", oldest {age(repair['oldest_s'])}" if repair.get("oldest_s") else "")
         )
     _print_lifecycle(answer.get("lifecycle") or {}, console)
 
 
 def _print_lifecycle(lifecycle: dict[str, Any], console: Console) -> None:
-    """Nothing while no bucket has rules."""
+    """Prints lifecycle progress, or nothing if no bucket has rules."""
     bucket, problem = lifecycle.get("bucket"), lifecycle.get("problem")
     if not (bucket or problem or lifecycle.get("finished_s")):
         return
     console.print(
         f"lifecycle: {lifecycle.get('expired', 0)} expired, {lifecycle.get('protected', 0)} protected"
         + (
-            f", {cold:,} objects at other endpoints"
+            f", {cold:,} objects in cold storage"
             if (cold := lifecycle.get("cold_objects", 0))
             else ""
         )
         + (f" ({amount(lifecycle.get('cold_bytes', 0))})" if cold else "")
-        + (f", now in {bucket}" if bucket else "")
-        + (f", waits: {problem}" if problem else ""),
+        + (f", scanning {bucket}" if bucket else "")
+        + (f", blocked: {problem}" if problem else ""),
         markup=False,
     )
 
@@ -54,7 +55,11 @@ def _print_lifecycle(lifecycle: dict[str, Any], console: Console) -> None:
 def _print_head(answer: dict[str, Any], console: Console) -> None:
     writes, reads = answer.get("write_ready"), answer.get("ready")
     state = (
-        "reads and writes" if writes else "reads only, writes are refused" if reads else "not ready"
+        "ready for reads and writes"
+        if writes
+        else "read-only, writes are rejected"
+        if reads
+        else "not ready"
     )
     console.print(
         f"cluster {answer.get('cluster_id', '?')} as seen by {answer.get('node', '?')}: {state}"
@@ -88,7 +93,7 @@ def _print_nodes(nodes: list[dict[str, Any]], console: Console) -> None:
 
 
 def _print_drives(nodes: list[dict[str, Any]], console: Console) -> None:
-    shown = table("drive", "set", "state", "free", "of", "last scrub")
+    shown = table("drive", "set", "state", "free", "total", "last scrub")
     for node in nodes:
         for drive in node.get("drives", []):
             shown.add_row(
@@ -112,24 +117,26 @@ def _print_drives(nodes: list[dict[str, Any]], console: Console) -> None:
 
 
 def _remedy(drive: str) -> str:
-    """For an empty directory where a drive should be."""
+    """Returns the advice for an empty directory where a drive is expected."""
     return (
-        f"  ! {drive} is empty: mount the drive, or take it in as a new one with "
+        f"  ! {drive} is empty: mount the drive, or accept the directory as a new drive with "
         f"`holdfast drive accept {drive}`"
     )
 
 
 def _scrub(drive: dict[str, Any]) -> str:
     faults = drive.get("scrub_faults", 0)
-    found = f", {faults} faults" if faults else ""
+    found = f", {faults} errors" if faults else ""
     if drive.get("scrubbing"):
-        return f"under way{found}"
+        return f"in progress{found}"
     since = age(drive.get("scrub_age_s"))
     return f"{since} ago{found}" if since else ""
 
 
 def _print_sets(sets: list[dict[str, Any]], console: Console) -> None:
-    shown = table("set", "online", "stripe", "reads spare", "writes spare", "margin")
+    shown = table(
+        "set", "online", "stripe", "read tolerance", "write tolerance", "write redundancy"
+    )
     for row in sets:
         k, n = row.get("k", 0), row.get("n", 0)
         shown.add_row(
@@ -146,18 +153,18 @@ def _print_sets(sets: list[dict[str, Any]], console: Console) -> None:
 
 
 def _state(state: str) -> Text:
-    low = state.lower()
-    return Text(low, style="green" if low in _GOOD else "red" if low in _BAD else "yellow")
+    name = _STATES.get(state.lower(), state.lower())
+    return Text(name, style="green" if name == "online" else "red" if name in _BAD else "yellow")
 
 
 def _breakers(breakers: dict[str, str]) -> Text:
-    """Only those that are not closed: a healthy line is short."""
+    """Lists only the circuit breakers that are not closed, to keep a healthy row short."""
     other = [f"{name} {state}" for name, state in sorted(breakers.items()) if state != "closed"]
     return Text(", ".join(other), style="red") if other else Text("closed" if breakers else "")
 
 
 def age(seconds: float | None) -> str:
-    """In the largest unit that has two of them."""
+    """Formats a duration in the largest unit that gives a value of at least 2."""
     if seconds is None:
         return ""
     for unit, length in (("d", 86400), ("h", 3600), ("min", 60)):
@@ -167,7 +174,7 @@ def age(seconds: float | None) -> str:
 
 
 def amount(count: int | None) -> str:
-    """Bytes with a unit."""
+    """Formats a byte count with a binary unit."""
     if count is None:
         return ""
     value, unit = float(count), "B"

@@ -1,4 +1,4 @@
-"""`holdfast support`: what a bug report needs, of every node, in one file."""
+"""`holdfast support`: collects diagnostics from every node into one archive."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from node.cli.client import RequestFailed
 from node.errors import ConfigError
 from node.runtime.system import SystemClock
 
-# Of the node that is asked.
+# Cluster-wide reports, which the contacted node provides.
 _OF_THE_CLUSTER = {
     "cluster.json": "/cluster",
     "repair.json": "/heal",
@@ -28,15 +28,15 @@ _OF_THE_CLUSTER = {
 
 def support(
     file: Annotated[
-        Path | None, typer.Argument(help="Where to write it; else holdfast-support-TIME.tar.gz.")
+        Path | None, typer.Argument(help="Output file. Default: holdfast-support-TIME.tar.gz.")
     ] = None,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Write what a bug report needs into one file: settings, health, metrics, logs, requests and drives of every node.
+    """Write a support bundle with the settings, health, metrics, logs, requests and drives of every node.
 
-    It has no secrets, but the names of nodes, buckets and users, and addresses of clients. Exit code 1 where a node
-    did not answer.
+    The bundle contains no secrets, but it does contain node, bucket and user names and client addresses. Exits with
+    code 1 if a node did not respond.
     """
     now_s = SystemClock().now()
     time = datetime.fromtimestamp(now_s, UTC).strftime("%Y%m%dT%H%M%SZ")
@@ -55,7 +55,7 @@ def support(
     for each, path in _OF_THE_CLUSTER.items():
         if (answer := get(each, path)) is not None:
             files[each] = json.dumps(answer, indent=2)
-        elif each == "cluster.json":  # and so will the others
+        elif each == "cluster.json":  # the other requests would fail too
             raise RequestFailed(problems[each])
     try:
         locks = ask_all("/locks", "locks", "resource", endpoint=endpoint, console=console)
@@ -76,7 +76,7 @@ def support(
 
 
 def _write(path: Path, files: dict[str, str], now_s: float) -> None:
-    """For its owner alone: names of customers may be in it."""
+    """Writes the archive with owner-only permissions, because it may contain customer names."""
     opener: Callable[[str, int], int] = lambda name, flags: os.open(name, flags, 0o600)  # noqa: E731
     try:
         with (
@@ -89,4 +89,4 @@ def _write(path: Path, files: dict[str, str], now_s: float) -> None:
                 member.size, member.mtime, member.mode = len(data), int(now_s), 0o600
                 archive.addfile(member, io.BytesIO(data))
     except OSError as error:
-        raise ConfigError(f"{path} cannot be written: {error.strerror}") from error
+        raise ConfigError(f"cannot write {path}: {error.strerror}") from error

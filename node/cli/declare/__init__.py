@@ -1,1 +1,1 @@
-"""`holdfast config apply` and `export`: a cluster's identities and buckets as one file."""
+"""Declarative configuration: applies and exports a cluster's identities and buckets as one TOML file."""

@@ -1,4 +1,4 @@
-"""Settings of buckets as S3 gives and takes them, and as tables of a file: the same names, element by element."""
+"""Reads and writes bucket settings through S3, and converts between their XML documents and TOML tables."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Table = dict[str, Any]
 
 _NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
 _POLICY = "policy"
-# The name in a file, that in the address, and the root of the document; what others need comes first.
+# (name in the file, S3 subresource, XML root element). A setting comes after the settings that it depends on.
 _SETTINGS = (
     ("versioning", "versioning", "VersioningConfiguration"),
     ("object_lock", "object-lock", "ObjectLockConfiguration"),
@@ -36,12 +36,12 @@ _SETTINGS = (
 )
 SETTINGS = tuple(name for name, *_ in _SETTINGS)
 _ADDRESSES = {name: (address, root) for name, address, root in _SETTINGS}
-# What a bucket has that nobody has set: it need not be in a file.
+# Default values, which a file may omit.
 _USUAL: Mapping[str, Table] = {
     "request_payment": {"Payer": "BucketOwner"},
     "ownership": {"Rule": [{"ObjectOwnership": "BucketOwnerEnforced"}]},
 }
-# Elements that may come more than once: lists also where there is one.
+# Repeatable elements. They become lists even if they occur only once.
 _SEVERAL = (
     "Rule", "CORSRule", "RoutingRule", "Tag", "QueueConfiguration", "TopicConfiguration", "Event", "FilterRule",
     "AllowedMethod", "AllowedOrigin", "AllowedHeader", "ExposeHeader",
@@ -49,7 +49,7 @@ _SEVERAL = (
 
 
 class Buckets:
-    """The buckets of whoever asks, by S3's own operations."""
+    """Manages the caller's buckets and their settings through the S3 API."""
 
     def __init__(self, access: Access) -> None:
         self._access = access
@@ -69,7 +69,7 @@ class Buckets:
         self._ask("PUT", _path(bucket))
 
     def get(self, bucket: str, setting: str) -> Table:
-        """Empty where nothing is set."""
+        """Returns a setting as a table, which is empty if the setting is unset or has its default value."""
         address, root = _ADDRESSES[setting]
         try:
             answer = self._ask("GET", _path(bucket), ((address, ""),))
@@ -81,7 +81,7 @@ class Buckets:
         return {} if same(found, _USUAL.get(setting, {})) else found
 
     def put(self, bucket: str, setting: str, table: Table) -> None:
-        """An empty one takes the setting away."""
+        """Saves a setting. An empty table removes it."""
         address, root = _ADDRESSES[setting]
         method = "PUT"
         if not root:
@@ -106,7 +106,7 @@ class Buckets:
             reason = f"{said.findtext('{*}Code')}: {said.findtext('{*}Message')}"
         except ParseError:
             reason = ""
-        raise RequestFailed(f"{endpoint} answered {status} {reason}".strip(), status)
+        raise RequestFailed(f"{endpoint} returned {status} {reason}".strip(), status)
 
 
 def _path(bucket: str) -> str:
@@ -115,7 +115,7 @@ def _path(bucket: str) -> str:
 
 # ---- XML and tables ------------------------------------------------------------------------------------
 def element_of(name: str, table: Table) -> Element:
-    """The document that a table stands for."""
+    """Converts a table to an XML document with the root element `name`."""
     root = Element(name, {"xmlns": _NAMESPACE})
     _fill(root, table)
     return root
@@ -131,7 +131,7 @@ def _fill(parent: Element, value: Any) -> None:
 
 
 def table_of(element: Element) -> Table:
-    """What stands inside a document."""
+    """Converts the children of an XML element to a table."""
     found: Table = {}
     for child in element:
         name = child.tag.rpartition("}")[2]
@@ -155,7 +155,7 @@ def _value(text: str) -> Any:
 
 
 def same(one: Any, other: Any) -> bool:
-    """Whether both say the same: 1 and "1" do, a list of one and that one, and an empty element and an empty text."""
+    """Returns whether two values produce the same XML, such as 1 and "1", [x] and x, or {} and ""."""
     return bool(_plain(one) == _plain(other))
 
 

@@ -1,7 +1,6 @@
-"""The file that says what a cluster shall have: policies, users with their keys, and buckets with their settings.
+"""Parses and validates the TOML file that declares a cluster's policies, users, access keys and buckets.
 
-TOML. What it names is made so; what it does not name stays as it is, and nothing is ever deleted but settings that it
-gives as empty.
+Anything that the file omits is left unchanged. Nothing is deleted, except settings that the file declares empty.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ _TOML_TYPES = {
 
 
 class Key(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """An access key. One that is not there yet needs its secret, or the name of a file that holds it."""
+    """An access key. A new key needs `secret` or `secret_file`."""
 
     id: str
     secret: str = ""
@@ -42,7 +41,7 @@ class Key(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
 
 
 class User(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """`policies`: all that are attached to him; left out, they stay as they are."""
+    """A user. `policies` is the complete list of attached policies; None leaves them unchanged."""
 
     enabled: bool = True
     policies: list[str] | None = None
@@ -50,7 +49,7 @@ class User(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
 
 
 class Limits(msgspec.Struct, omit_defaults=True):
-    """The members of a bucket's table beside those of S3. None: as it is."""
+    """A bucket's quota. None leaves a limit unchanged."""
 
     quota: str | int | None = None
     max_objects: int | None = None
@@ -61,7 +60,7 @@ class Limits(msgspec.Struct, omit_defaults=True):
 
 
 class Bucket(msgspec.Struct):
-    """`settings`: by their names in node.cli.declare.bucket_documents, in its order."""
+    """A bucket. `settings` uses the names and the order of `bucket_settings.SETTINGS`."""
 
     limits: Limits
     settings: dict[str, Table]
@@ -74,21 +73,21 @@ class Declared(msgspec.Struct):
 
 
 def read(path: Path) -> Declared:
-    """ConfigError says where it is wrong, and what to do."""
+    """Reads the file, or standard input for "-". Raises ConfigError with the location of the problem."""
     try:
         text = text_files.read_input() if str(path) == "-" else text_files.read(path)
         tables = tomllib.loads(text)
         if not tables:
-            raise ValueError("it is empty, as a failed export leaves it")
+            raise ValueError("the file is empty; the export that wrote it may have failed")
         return declared(tables)
     except OSError as error:
-        raise ConfigError(f"{path} cannot be read: {error.strerror}") from error
+        raise ConfigError(f"cannot read {path}: {error.strerror}") from error
     except ValueError as error:
         raise ConfigError(f"{path}: {error}") from error
 
 
 def declared(tables: Table) -> Declared:
-    """ValueError names the table that is wrong."""
+    """Validates the parsed TOML. Raises ValueError with the name of the invalid table."""
     _refuse_unknown("the file", tables, Declared.__struct_fields__)
     given = {name: _tables(name, tables.get(name, {})) for name in Declared.__struct_fields__}
     return Declared(
@@ -143,15 +142,15 @@ def _refuse_unknown(where: str, table: Table, known: Iterable[str]) -> None:
     for name in table:
         if name not in known:
             near = difflib.get_close_matches(name, known, n=1, cutoff=0.0)[0]
-            raise ValueError(f"{where} has {name!r}, which is unknown: did you mean {near}?")
+            raise ValueError(f"{where} has the unknown key {name!r}; did you mean {near}?")
 
 
 def secret_of(key: Key, beside: Path) -> str:
-    """The secret that a file gives for a key; "" for none. A path counts from the file's own folder."""
+    """Returns the key's secret, or "" if the file gives none. `secret_file` is relative to the configuration file."""
     if not key.secret_file:
         return key.secret
     path = beside.parent / key.secret_file
     try:
         return text_files.read(path).strip("\n")
     except (OSError, ValueError) as error:
-        raise ConfigError(f"the secret of {key.id}: {path} cannot be read: {error}") from error
+        raise ConfigError(f"cannot read the secret of {key.id} from {path}: {error}") from error

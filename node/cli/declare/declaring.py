@@ -1,7 +1,7 @@
-"""`holdfast config apply` and `holdfast config export`: what a cluster has, from a file and into one.
+"""Implements `holdfast config apply` and `holdfast config export`.
 
-Each step is a request that any client could send: IAM's and S3's own operations judge it. What is there already is no
-step, so the same file twice changes nothing the second time, and a run that was interrupted is repeated.
+Each step is an ordinary request, which the cluster validates and authorizes. Steps are generated only for
+differences, so applying a file is idempotent and an interrupted run can be repeated.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Step:
 
 
 class Cluster:
-    """What there is, asked for once, and the requests that change it."""
+    """A snapshot of the cluster's policies, users and quotas, with the clients that change them."""
 
     def __init__(self, access: Access, endpoint: str | None, console: str | None) -> None:
         self.access = access
@@ -47,7 +47,7 @@ class Cluster:
         self.limits = {each["name"]: each for each in rows("/buckets", "buckets", "name")}
 
     def keys_of(self, user: str) -> dict[str, bool]:
-        """Whether each is switched on."""
+        """Returns whether each of the user's access keys is enabled."""
         rows = self.ask("GET", f"/users/{_part(user)}/keys")["keys"]
         return {each["access_key"]: each["enabled"] for each in rows}
 
@@ -58,12 +58,12 @@ def _part(text: str) -> str:
 
 # ---- apply -----------------------------------------------------------------------------------------------
 def apply(
-    file: Annotated[Path, typer.Argument(help='TOML; "-": from standard input.')],
+    file: Annotated[Path, typer.Argument(help='TOML file, or "-" for standard input.')],
     dry_run: DryRun = False,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Make users, keys, policies and buckets as a file has them. What it does not name stays as it is."""
+    """Create or update the users, keys, policies and buckets in a file. Everything else is left unchanged."""
     wanted = read(file)
     cluster = Cluster(_access(endpoint, console), endpoint, console)
     steps = list(steps_for(wanted, cluster, file))
@@ -72,24 +72,22 @@ def apply(
             try:
                 step.do()
             except RequestFailed as error:
-                left = (
-                    f"{number} of {len(steps)} steps were taken; mend it and apply the file again"
-                )
+                left = f"{number} of {len(steps)} steps were applied; fix the error and apply the file again"
                 raise RequestFailed(f"{step.said}: {error}\n{left}", error.status) from error
         typer.echo(step.said)
     if not steps:
-        typer.echo("Everything is so already.")
+        typer.echo("No changes are needed.")
     elif dry_run:
-        typer.echo(f"Nothing was changed: these are the {len(steps)} steps that would be taken.")
+        typer.echo(f"Dry run: nothing was changed. These {len(steps)} steps would be applied.")
 
 
 def steps_for(wanted: Declared, cluster: Cluster, file: Path) -> Iterator[Step]:
-    """In an order in which each finds what it needs. ConfigError where the file lacks something."""
+    """Yields the necessary steps in dependency order. Raises ConfigError if a new key has no secret."""
     for name, document in wanted.policies.items():
         there = cluster.policies.get(name)
         if there is None or there["document"] != document:
             body = {"name": name, "document": document}
-            verb = "change" if there else "make"
+            verb = "update" if there else "create"
             yield Step(f"{verb} policy {name}", partial(cluster.ask, "POST", "/policies", body))
     for name, user in wanted.users.items():
         yield from _steps_for_user(name, user, cluster, file)
@@ -101,24 +99,25 @@ def steps_for(wanted: Declared, cluster: Cluster, file: Path) -> Iterator[Step]:
 def _steps_for_user(name: str, user: User, cluster: Cluster, file: Path) -> Iterator[Step]:
     there, path = cluster.users.get(name), f"/users/{_part(name)}"
     if there is None:
-        yield Step(f"make user {name}", partial(cluster.ask, "POST", "/users", {"name": name}))
+        yield Step(f"create user {name}", partial(cluster.ask, "POST", "/users", {"name": name}))
     keys = cluster.keys_of(name) if there else {}
     for key in user.keys:
         if key.id not in keys:
             secret = secret_of(key, file)
             if not secret:
                 raise ConfigError(
-                    f"{file}: the access key {key.id} of {name} is not there, and the file has no secret for it: give "
-                    "`secret` or `secret_file`. `holdfast config export --with-keys` writes those of a cluster"
+                    f"{file}: the access key {key.id} of {name} does not exist, and the file "
+                    "has no secret for it. Set `secret` or `secret_file`, or export the "
+                    "secrets with `holdfast config export --with-keys`"
                 )
             body = {"access_key": key.id, "secret_key": secret}
             yield Step(
-                f"make access key {key.id} of {name}",
+                f"create access key {key.id} of {name}",
                 partial(cluster.ask, "POST", f"{path}/keys", body),
             )
         if keys.get(key.id, True) is not key.enabled:
             yield Step(
-                f"switch access key {key.id} of {name} {'on' if key.enabled else 'off'}",
+                f"{'enable' if key.enabled else 'disable'} access key {key.id} of {name}",
                 partial(
                     cluster.ask, "PATCH", f"{path}/keys/{_part(key.id)}", {"enabled": key.enabled}
                 ),
@@ -127,17 +126,17 @@ def _steps_for_user(name: str, user: User, cluster: Cluster, file: Path) -> Iter
     for policy in user.policies or ():
         if policy not in has:
             yield Step(
-                f"give {name} the policy {policy}",
+                f"attach policy {policy} to {name}",
                 partial(cluster.ask, "PUT", f"{path}/policies/{_part(policy)}"),
             )
     for policy in sorted(has - set(user.policies)) if user.policies is not None else ():
         yield Step(
-            f"take the policy {policy} from {name}",
+            f"detach policy {policy} from {name}",
             partial(cluster.ask, "DELETE", f"{path}/policies/{_part(policy)}"),
         )
     if (there or {"enabled": True})["enabled"] is not user.enabled:
         yield Step(
-            f"switch user {name} {'on' if user.enabled else 'off'}",
+            f"{'enable' if user.enabled else 'disable'} user {name}",
             partial(cluster.ask, "PATCH", path, {"enabled": user.enabled}),
         )
 
@@ -146,7 +145,7 @@ def _steps_for_bucket(
     name: str, bucket: Bucket, cluster: Cluster, is_there: bool
 ) -> Iterator[Step]:
     if not is_there:
-        yield Step(f"make bucket {name}", partial(cluster.buckets.create, name))
+        yield Step(f"create bucket {name}", partial(cluster.buckets.create, name))
     for setting, table in bucket.settings.items():
         if not same(table, cluster.buckets.get(name, setting) if is_there else {}):
             yield Step(
@@ -168,7 +167,7 @@ def _steps_for_bucket(
 # ---- export ----------------------------------------------------------------------------------------------
 def export(
     with_keys: Annotated[
-        bool, typer.Option("--with-keys", help="With the secrets of access keys: keep it safe.")
+        bool, typer.Option("--with-keys", help="Include secret keys. Store the output securely.")
     ] = False,
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
@@ -211,11 +210,12 @@ def _bucket(cluster: Cluster, name: str) -> Table:
 
 
 def _secrets(access: Access) -> dict[str, str]:
-    """Of every access key, for whoever could make himself one of each user: what `mc admin cluster iam export` gets."""
-    of_no_region = replace(access, region="")  # as the clients of that API sign
+    """Returns the secret of every access key, using the API and permissions of `mc admin cluster iam export`."""
+    # Clients of the MinIO admin API sign without a region.
+    of_no_region = replace(access, region="")
     status, answer = send_signed(of_no_region, access.s3, "GET", "/minio/admin/v3/export-iam")
     if status >= 300:
-        raise RequestFailed(f"{access.s3} answered {status}: {answer.decode(errors='replace')}")
+        raise RequestFailed(f"{access.s3} returned {status}: {answer.decode(errors='replace')}")
     with zipfile.ZipFile(BytesIO(answer)) as archive:
         users, keys = (
             msgspec.json.decode(archive.read(f"iam-assets/{name}.json"))
