@@ -40,8 +40,8 @@ from node.admin_api.models import (
 )
 from node.http.asgi import Receive, Scope
 from node.identity.callers import Authenticated, Caller, Credential
-from node.identity.code_flow import CodeFlow
-from node.identity.uses import KeyUses
+from node.identity.key_usage import KeyUsageTracker
+from node.identity.openid_login import CodeFlow
 from node.model.bucket_import import ImportOptions
 from node.model.buckets import BucketInfo, BucketUsage
 from node.model.listings import Listing
@@ -209,7 +209,7 @@ class ClusterDirectory(Protocol):
 class Identity(Protocol):
     """The part of node.identity.service.Identity that the console sees."""
 
-    uses: KeyUses
+    uses: KeyUsageTracker
 
     @property
     def changes(self) -> ClusterChanges: ...

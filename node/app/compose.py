@@ -41,8 +41,8 @@ from node.guard.guard import Guard
 from node.guard.memory import divide
 from node.iam_api.api import QueryApi
 from node.iam_api.inside import Inside
-from node.identity.code_flow import CodeFlow
-from node.identity.openid import Issuers
+from node.identity.openid import TokenVerifier
+from node.identity.openid_login import CodeFlow
 from node.limits import (
     DRAIN_S,
     DRIVE_BULK_GROUPS,
@@ -220,7 +220,7 @@ class Node:
         self.trace: Ring[TracedRequest] = Ring(RECENT_REQUESTS)
         self.history = History(self.metrics, self.clock)
         self.alerts = Alerts(settings.node, self.metrics, self.clock)
-        self.issuers = Issuers(machine.fetch, self.guard, self.clock)
+        self.issuers = TokenVerifier(machine.fetch, self.guard, self.clock)
         self._madmin = LateConsole(self._make_madmin, self.cpu)
         self.s3 = self._s3_app()
         self.console = LateConsole(self.make_console, self.cpu)

@@ -38,16 +38,16 @@ from node.cluster.rollback_check import RollbackCheck
 from node.cluster.topology import Topology
 from node.drives.boot import DriveProbe
 from node.errors import ClientError, TargetFailed
-from node.identity.copies import DriveCopies
+from node.identity.drive_copies import DriveCopies
 from node.identity.kms.client import TransitClient
 from node.identity.kms.keys import VaultKeys
-from node.identity.kms.token import TokenKeeper
+from node.identity.kms.token import TokenRenewer
 from node.identity.master_keys import MasterKeys
-from node.identity.ports import Spread
+from node.identity.ports import Broadcaster
 from node.identity.replica import VERSION_NAME
 from node.identity.service import Identity, create_identity
 from node.limits import (
-    IDENTITY_CATCH_UP_S,
+    IDENTITY_CATCH_UP_TIMEOUT_S,
     LAST_WORDS_S,
     LOCK_ATTEMPT_S,
     LOCK_LATE_S,
@@ -159,7 +159,7 @@ class Engine:
     identity: Identity
     started = False
     vault_keys: VaultKeys | None = None
-    vault_token: TokenKeeper | None = None
+    vault_token: TokenRenewer | None = None
 
     def __init__(self, node: Host, topology: Topology) -> None:
         self._node = node
@@ -522,7 +522,7 @@ class Engine:
     def _copies(self) -> DriveCopies:
         return DriveCopies(self._node.gate, self._node.clock)
 
-    def _spread(self) -> Spread:
+    def _spread(self) -> Broadcaster:
         node = self._node
         peers = PeerBroadcast(node.peers, node.membership)
         if node.tell_of_identities is None:
@@ -611,7 +611,7 @@ class Engine:
     async def _on_identity(self, _context: object, payload: bytes) -> bytes:
         answer = await self.identity.handle_spread(payload)
         if self._node.tell_of_identities is not None:
-            deadline = self._node.clock.monotonic() + IDENTITY_CATCH_UP_S
+            deadline = self._node.clock.monotonic() + IDENTITY_CATCH_UP_TIMEOUT_S
             await self._node.tell_of_identities(payload, deadline)
         return answer
 
@@ -639,7 +639,7 @@ class Engine:
         client = TransitClient(
             settings.vault, settings.vault_token_file, request, node.cpu, clock, metrics
         )
-        self.vault_token = TokenKeeper(client, clock, metrics, get_logger("holdfast.vault"))
+        self.vault_token = TokenRenewer(client, clock, metrics, get_logger("holdfast.vault"))
         self.vault_keys = VaultKeys(inside, client, self.cluster.supports, clock, node.rng)
         return self.vault_keys
 

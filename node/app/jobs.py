@@ -12,7 +12,7 @@ from node.limits import (
     COLLECT_INTERVAL_S,
     EVENTS_INTERVAL_S,
     GAUGES_PAUSE_S,
-    KEY_USE_PAUSE_S,
+    KEY_USE_STORE_INTERVAL_S,
     PEER_FACTS_S,
     POOLS_STEP_S,
     REPAIR_INTERVAL_S,
@@ -131,7 +131,7 @@ def jobs(node: Host, engine: Engine, conversion: Conversion) -> tuple[Job, ...]:
         ),
         job("resync", RESYNC_PAUSE_S, engine.resync.run_once, once_serving()),
         job("migrate", MIGRATION_PAUSE_S, engine.migration.worker.run_once),
-        Job("identity_refresh", KEY_USE_PAUSE_S, conversion.run_once, conversion.is_due),
+        Job("identity_refresh", KEY_USE_STORE_INTERVAL_S, conversion.run_once, conversion.is_due),
         *jobs_of_clients(engine),
     )
 
@@ -143,7 +143,7 @@ def jobs_of_clients(engine: Engine) -> tuple[Job, ...]:
         job("access_log", ACCESS_LOG_LOOK_S, engine.objects.access_log.deliver),
         Job(
             "key_uses",
-            KEY_USE_PAUSE_S,
+            KEY_USE_STORE_INTERVAL_S,
             lambda deadline: engine.identity.store_uses(deadline=deadline),
             engine.identity.uses.is_due,
         ),

@@ -42,7 +42,7 @@ from node.config.settings import Settings
 from node.drives.format import Format, decode_format
 from node.errors import ConfigError, TargetFailed
 from node.iam_api.api import QueryApi
-from node.identity.copies import DriveCopies
+from node.identity.drive_copies import DriveCopies
 from node.identity.replica import announced
 from node.limits import (
     ARCHIVE_BYTES,

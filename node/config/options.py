@@ -53,7 +53,7 @@ class OpenIdLogin:
     client: str
     secret: Secret | None  # public clients have none
     roles: tuple[str, ...]
-    scopes: tuple[str, ...] = ()  # empty: the defaults of node.identity.code_flow
+    scopes: tuple[str, ...] = ()  # empty: the defaults of node.identity.openid_login
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

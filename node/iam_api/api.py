@@ -26,8 +26,8 @@ from node.iam_api import answers, errors, judging, parameters
 from node.iam_api.actions import ACTIONS, VERSIONS
 from node.iam_api.errors import Refused
 from node.iam_api.shapes import Action, Call
-from node.identity.callers import NOBODY, Caller, Scope
-from node.identity.openid import Issuers
+from node.identity.callers import ANONYMOUS_CALLER, Caller, SigningScope
+from node.identity.openid import TokenVerifier
 from node.identity.service import Identity
 from node.observe import audit
 from node.observe.log import get_logger
@@ -68,7 +68,7 @@ class QueryApi:
     def __init__(
         self,
         identity: Identity,
-        issuers: Issuers,
+        issuers: TokenVerifier,
         guard: Guard,
         metrics: Metrics,
         clock: Clock,
@@ -161,7 +161,7 @@ class QueryApi:
         form, body = await self._form(scope, receive)
         row = _row(form)
         asked.name, asked.service = row.name, row.service
-        caller = NOBODY
+        caller = ANONYMOUS_CALLER
         if row.signed:
             caller = await self._authenticate(scope, row, body, until)
         directory = await self._identity.directory(deadline=until)
@@ -189,7 +189,7 @@ class QueryApi:
         found = await self._identity.authenticate(
             parts,
             deadline=until,
-            scope=Scope(services=(row.service,), regions=_REGIONS),
+            scope=SigningScope(services=(row.service,), regions=_REGIONS),
             payload_sha256=digest,
         )
         if found.auth.kind is not AuthKind.HEADER:

@@ -16,9 +16,9 @@ from node.iam_api import answers, judging
 from node.iam_api.actions import ACTIONS
 from node.iam_api.handlers import users
 from node.iam_api.shapes import Action, Call
-from node.identity.callers import NOBODY, Caller, Credential
-from node.identity.code_flow import CodeFlow
-from node.identity.openid import Issuers
+from node.identity.callers import ANONYMOUS_CALLER, Caller, Credential
+from node.identity.openid import TokenVerifier
+from node.identity.openid_login import CodeFlow
 from node.identity.service import Identity
 from node.runtime.ports import Clock
 
@@ -59,7 +59,7 @@ class Inside:
     def __init__(
         self,
         identity: Identity,
-        issuers: Issuers,
+        issuers: TokenVerifier,
         clock: Clock,
         trusted_proxies: tuple[str, ...],
         logins: CodeFlow | None = None,
@@ -117,7 +117,7 @@ class Inside:
     ) -> tuple[Credential, str]:
         """As STS gives a role to whoever a token of OpenID Connect proves, for as long as the role allows; with
         the session's token."""
-        call = await self._call(scope, NOBODY, deadline)
+        call = await self._call(scope, ANONYMOUS_CALLER, deadline)
         found = call.identities.role_index.get(role)
         given = {
             "RoleArn": _arn(call.identities, "role", role),

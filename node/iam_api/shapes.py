@@ -10,7 +10,7 @@ from iam.model import Directory, PrincipalKind, Tags
 from node.iam_api.answers import Element
 from node.iam_api.errors import Refused
 from node.identity.callers import Caller
-from node.identity.openid import Issuers
+from node.identity.openid import TokenVerifier
 from node.identity.service import Identity
 
 
@@ -21,7 +21,7 @@ class Call:
     caller: Caller
     given: Mapping[str, Any]
     identity: Identity
-    issuers: Issuers
+    issuers: TokenVerifier
     directory: Directory  # of the cluster
     deadline: float
     now_s: float

@@ -31,7 +31,7 @@ class Caller:
         return self.principal.speaks_for_owner
 
 
-NOBODY = Caller(access_key="", name="", anonymous=True)
+ANONYMOUS_CALLER = Caller(access_key="", name="", anonymous=True)
 
 
 class Authenticated(msgspec.Struct, frozen=True, kw_only=True):
@@ -52,11 +52,11 @@ class Credential:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Scope:
+class SigningScope:
     """The services, and the regions other than the cluster's own, that a signature may be scoped to."""
 
     services: tuple[str, ...]
     regions: frozenset[str] = frozenset()
 
 
-S3 = Scope(services=("s3",))
+S3 = SigningScope(services=("s3",))

@@ -15,14 +15,14 @@ from iam.secrets import (
     access_key_id,
     secret_key,
 )
-from node.identity.replica import Replica
+from node.identity.replica import DirectoryReplica
 from node.runtime.ports import Clock, Rng
 
 
-class Changes:
+class DirectoryChanges:
     """Each method returns once a quorum has applied the change. See `DirectoryReplica.change` for errors."""
 
-    def __init__(self, root_key: str, replica: Replica, clock: Clock, rng: Rng) -> None:
+    def __init__(self, root_key: str, replica: DirectoryReplica, clock: Clock, rng: Rng) -> None:
         self.root_key = root_key
         self._replica = replica
         self._clock = clock

@@ -18,20 +18,22 @@ from node.guard.policy import ADMIN
 from node.model.encryption import VAULT_PREFIX
 from node.runtime.ports import Clock, Rng
 
-OWN = "holdfast"  # created when the first object requests encryption without naming a key
+DEFAULT_KEY_NAME = (
+    "holdfast"  # created when the first object requests encryption without naming a key
+)
 
 
-class Making(Protocol):
+class MasterKeyCreator(Protocol):
     """The part of `DirectoryChanges` that creates master keys."""
 
     def create_master_key(self, name: str, *, deadline: float) -> Awaitable[MasterKey]: ...
 
 
-class Directories(Protocol):
+class DirectorySource(Protocol):
     """The part of `Identity` that reads and changes the directory."""
 
     @property
-    def changes(self) -> Making: ...
+    def changes(self) -> MasterKeyCreator: ...
 
     def directory(self, *, deadline: float) -> Awaitable[Directory]: ...
 
@@ -39,19 +41,19 @@ class Directories(Protocol):
 class MasterKeys:
     """Implements `KeyRing` with the master keys in the IAM directory."""
 
-    def __init__(self, identity: Callable[[], Directories], clock: Clock, rng: Rng) -> None:
+    def __init__(self, identity: Callable[[], DirectorySource], clock: Clock, rng: Rng) -> None:
         self._identity = identity
         self._clock = clock
         self._rng = rng
 
     async def wrap(self, key_id: str, key: bytes, context: str) -> tuple[str, bytes]:
-        name = key_id or OWN
+        name = key_id or DEFAULT_KEY_NAME
         master = await self._find(name)
         if master is None:
             if key_id:
                 raise _unknown(key_id)
             master = await self._identity().changes.create_master_key(
-                OWN, deadline=self._deadline()
+                DEFAULT_KEY_NAME, deadline=self._deadline()
             )
         version = len(master.versions) - 1
         nonce = self._rng.bytes(NONCE_BYTES)

@@ -29,7 +29,7 @@ from node.guard.guard import Guard
 from node.guard.policy import ADMIN
 from node.runtime.ports import Clock
 
-OPENID_ISSUERS = 1000  # issuers whose keys are cached
+MAX_CACHED_ISSUERS = 1000  # issuers whose keys are cached
 OPENID_SKEW_S = 60.0  # how far an issuer's clock may be ahead
 
 # Asymmetric algorithms only: with a shared secret, every client could issue tokens.
@@ -43,7 +43,7 @@ _UNCHECKED: Options = {  # checked here instead, because the library would use t
     "verify_sub": False,
     "verify_jti": False,
 }
-_UNPROVED: Options = {**_UNCHECKED, "verify_signature": False}
+_NO_VERIFICATION: Options = {**_UNCHECKED, "verify_signature": False}
 
 Claims: TypeAlias = dict[str, str | tuple[str, ...]]
 
@@ -82,7 +82,7 @@ class _Keys:
     reading: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
-class Issuers:
+class TokenVerifier:
     def __init__(self, fetch: Fetch, guard: Guard, clock: Clock) -> None:
         self._fetch = fetch
         self._guard = guard
@@ -95,7 +95,7 @@ class Issuers:
         """Verifies a token. Raises AuthError: InvalidIdentityToken, ExpiredTokenException or IDPCommunicationError."""
         try:
             header = jwt.get_unverified_header(token)
-            claimed = jwt.decode(token, options=_UNPROVED)
+            claimed = jwt.decode(token, options=_NO_VERIFICATION)
         except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
             raise _invalid("it is not a JSON Web Token") from None
         issuer = claimed.get("iss")
@@ -128,13 +128,13 @@ class Issuers:
 
     # ---- keys -----------------------------------------------------------------------------------------
     async def _key(self, issuer: str, key_id: str, deadline: float) -> jwt.PyJWK:
-        if len(self._keys) >= OPENID_ISSUERS:
+        if len(self._keys) >= MAX_CACHED_ISSUERS:
             self._keys.clear()
         keys = self._keys.setdefault(issuer, _Keys())
         now = self._clock.monotonic()
-        if now - keys.read_at > limits.OPENID_KEYS_S or _find(keys, key_id) is None:
+        if now - keys.read_at > limits.OPENID_KEYS_TTL_S or _find(keys, key_id) is None:
             async with keys.reading:
-                if self._clock.monotonic() - keys.tried_at > limits.OPENID_KEYS_SPACING_S:
+                if self._clock.monotonic() - keys.tried_at > limits.OPENID_KEYS_MIN_INTERVAL_S:
                     await self._read(issuer, keys, deadline)
         found = _find(keys, key_id)
         if found is None:

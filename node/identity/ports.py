@@ -28,7 +28,7 @@ class Documents(Protocol):
         ...
 
 
-class Spread(Protocol):
+class Broadcaster(Protocol):
     """Notifies the other nodes of a change: sends `announcement(version)` and checks responses with `applied`."""
 
     async def spread(self, version: int, *, needed: int, deadline: float) -> int:
@@ -38,7 +38,7 @@ class Spread(Protocol):
         ...
 
 
-class Copies(Protocol):
+class LocalCopies(Protocol):
     """Copies of the encrypted directory on this node's drives, used when the node starts without a quorum."""
 
     async def read(self) -> tuple[bytes, ...]:

@@ -38,8 +38,8 @@ from node.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES
 from node.errors import DeadlineExceeded, HoldfastError, OutcomeUnknown, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN, JOBS
-from node.identity.ports import Copies, Document, Documents, Metrics, Spread
-from node.identity.sealed_directory import DOCUMENT, Opened, Vault
+from node.identity.directory_encryption import DOCUMENT, DecryptedDirectory, DirectoryCipher
+from node.identity.ports import Broadcaster, Document, Documents, LocalCopies, Metrics
 from node.runtime.ports import Clock, Rng
 from node.runtime.scheduling import aligned_delay
 
@@ -52,7 +52,7 @@ class IdentityUnreadable(Unavailable):
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class DirectorySnapshot:
     """One version of the directory. `version` is the document's version, or 0 if none is stored yet."""
 
     directory: Directory
@@ -60,16 +60,16 @@ class Known:
     data_key: bytes | None = field(repr=False)
 
 
-class Replica:
+class DirectoryReplica:
     """This node's in-memory replica of the IAM directory."""
 
     def __init__(
         self,
         nodes: int,
         documents: Documents,
-        copies: Copies,
-        spread: Spread,
-        vault: Vault,
+        copies: LocalCopies,
+        spread: Broadcaster,
+        vault: DirectoryCipher,
         guard: Guard,
         clock: Clock,
         rng: Rng,
@@ -92,9 +92,11 @@ class Replica:
         self._highest_seen = highest_seen
         self._below = below
         self._log = structlog.get_logger("holdfast.identity")
-        self._known: Known | None = None
+        self._known: DirectorySnapshot | None = None
         self._verified = False  # whether `known` came from a quorum read
-        self._own: tuple[int, Opened] | None = None  # the copy on the local drives at start-up
+        self._own: tuple[int, DecryptedDirectory] | None = (
+            None  # the copy on the local drives at start-up
+        )
         self._to_keep: tuple[int, bytes] | None = None  # the copy to write to the local drives
         self._rewrap = False
         self._problem = ""
@@ -127,7 +129,7 @@ class Replica:
 
     # ---- reading --------------------------------------------------------------------------------------
     @property
-    def known(self) -> Known | None:
+    def known(self) -> DirectorySnapshot | None:
         """The current snapshot, however old, or None before the first one is loaded."""
         return self._known
 
@@ -148,7 +150,7 @@ class Replica:
             self._behind_since = now
         return now - self._behind_since
 
-    async def current(self, *, deadline: float) -> Known:
+    async def current(self, *, deadline: float) -> DirectorySnapshot:
         """Returns a snapshot at least as new as any peer has announced. Raises Unavailable otherwise."""
         wanted = self._highest_seen()
         try:
@@ -159,7 +161,7 @@ class Replica:
                 raise
             return known
 
-    async def at_least(self, version: int, *, deadline: float) -> Known:
+    async def at_least(self, version: int, *, deadline: float) -> DirectorySnapshot:
         known = self._known
         if known is not None and known.version >= version:
             return known
@@ -168,7 +170,7 @@ class Replica:
             raise Unavailable(f"identities are at version {found.version}, {version} was announced")
         return found
 
-    async def newest(self, *, deadline: float) -> Known:
+    async def newest(self, *, deadline: float) -> DirectorySnapshot:
         """Returns a snapshot from a read that began after this call."""
         since = self._clock.monotonic()
         while self._fresh_at < since:
@@ -207,7 +209,7 @@ class Replica:
 
     async def _read(self) -> Unavailable | None:
         """Performs one shared read. Returns its error, or None on success."""
-        pause_s = self._begun + limits.IDENTITY_READ_SPACING_S - self._clock.monotonic()
+        pause_s = self._begun + limits.IDENTITY_READ_MIN_INTERVAL_S - self._clock.monotonic()
         if pause_s > 0:
             await self._clock.sleep(pause_s)
         begun = self._begun = self._clock.monotonic()
@@ -244,7 +246,7 @@ class Replica:
         if document is None:
             if not self._verified:
                 self._verified = True
-                self._apply(Known(Directory(), 0, None))
+                self._apply(DirectorySnapshot(Directory(), 0, None))
             return
         if not self._is_news(document):
             return
@@ -259,10 +261,10 @@ class Replica:
         self._problem = ""
         self._rewrap = opened.rewrap
         self._verified = True
-        self._apply(Known(opened.directory, document.version, opened.data_key))
+        self._apply(DirectorySnapshot(opened.directory, document.version, opened.data_key))
         self._keep(document.version, document.data, opened.data_key)
 
-    def _apply(self, known: Known) -> None:
+    def _apply(self, known: DirectorySnapshot) -> None:
         self._known = known
         self._publish(VERSION_NAME, known.version)
         self._metrics.identity_version(known.version)
@@ -280,7 +282,7 @@ class Replica:
                 continue
             if self._own is None or version > self._own[0]:
                 self._own = version, opened
-        await asyncio.wait({first}, timeout=limits.IDENTITY_QUORUM_FIRST_S)
+        await asyncio.wait({first}, timeout=limits.IDENTITY_STARTUP_QUORUM_TIMEOUT_S)
         self._fall_back()
 
     def _fall_back(self) -> None:
@@ -288,7 +290,7 @@ class Replica:
             return
         version, opened = self._own
         self._rewrap = opened.rewrap
-        self._apply(Known(opened.directory, version, opened.data_key))
+        self._apply(DirectorySnapshot(opened.directory, version, opened.data_key))
         self._log.warning("no quorum for IAM directory; using local copy", version=version)
 
     def _keep(self, version: int, document: bytes, data_key: bytes) -> None:
@@ -309,7 +311,7 @@ class Replica:
         answered_at = self._clock.monotonic()
         while True:
             self._read_soon()
-            pause_s = limits.IDENTITY_REFRESH_S * self._rng.uniform(0.9, 1.1)
+            pause_s = limits.IDENTITY_REFRESH_INTERVAL_S * self._rng.uniform(0.9, 1.1)
             await self._clock.sleep(aligned_delay(self._clock.monotonic(), pause_s))
             answered_at = max(answered_at, self._fresh_at)
             if self._clock.monotonic() - answered_at >= _READ.attempt_s:
@@ -322,7 +324,7 @@ class Replica:
 
     async def _wrap_anew(self) -> None:
         """Rewrites the document after a change of the cluster secret, wrapping the data key with the new secret."""
-        deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_S
+        deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S
         await self._replace(lambda directory: directory, deadline, rewrap=True)
         self._log.info("IAM directory rewrapped with current cluster secret")
 
@@ -371,7 +373,7 @@ class Replica:
                     continue
                 self._rewrap = False
                 if written.version > self._version():
-                    self._apply(Known(directory, written.version, data_key))
+                    self._apply(DirectorySnapshot(directory, written.version, data_key))
                     self._keep(written.version, data, data_key)
                 break
             else:
@@ -393,7 +395,7 @@ class Replica:
 
     async def _spread_to_quorum(self, version: int, deadline: float) -> None:
         others_needed = self.nodes // 2
-        until = min(deadline, self._clock.monotonic() + limits.IDENTITY_CATCH_UP_S)
+        until = min(deadline, self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S)
         applied = await self._spread.spread(version, needed=others_needed, deadline=until)
         if applied < others_needed:
             raise OutcomeUnknown(
@@ -408,7 +410,7 @@ class Replica:
     async def handle_announcement(self, payload: bytes) -> bytes:
         """Applies a change that a peer announced, and responds with this node's version."""
         version = announced(payload)
-        deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_S
+        deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S
         found = await self.at_least(version, deadline=deadline)
         return announcement(found.version)
 

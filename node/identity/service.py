@@ -22,15 +22,22 @@ from node.config.feature_levels import MINIO_POLICIES
 from node.config.options import Secret
 from node.config.settings import Settings
 from node.guard.guard import Guard
-from node.identity.callers import NOBODY, S3, Authenticated, Caller, Credential, Scope
-from node.identity.changes import Changes
-from node.identity.ports import Copies, Documents, Metrics, Spread
-from node.identity.replica import Known, Replica
-from node.identity.sealed_directory import Keks, Vault, derive_keks
-from node.identity.second_factors import SecondFactors
+from node.identity.callers import (
+    ANONYMOUS_CALLER,
+    S3,
+    Authenticated,
+    Caller,
+    Credential,
+    SigningScope,
+)
+from node.identity.changes import DirectoryChanges
+from node.identity.directory_encryption import DirectoryCipher, Keks, derive_keks
+from node.identity.key_usage import KeyUsageTracker
+from node.identity.mfa_verifier import MfaVerifier
+from node.identity.ports import Broadcaster, Documents, LocalCopies, Metrics
+from node.identity.replica import DirectoryReplica, DirectorySnapshot
 from node.identity.service_roles import ServiceRoles
 from node.identity.sessions import Sessions
-from node.identity.uses import KeyUses
 from node.runtime.ports import Clock, Cpu, Rng
 
 
@@ -42,11 +49,11 @@ class Identity:
         root_user: str,
         root_password: str,
         region: str,
-        replica: Replica,
+        replica: DirectoryReplica,
         keks: Keks,
         clock: Clock,
         rng: Rng,
-        uses: KeyUses,
+        uses: KeyUsageTracker,
     ) -> None:
         caller = Caller(access_key=root_user, name=root_user, is_root=True, principal=ROOT)
         self._root = Credential(caller, root_password)
@@ -57,9 +64,9 @@ class Identity:
         self._rng = rng
         self.uses = uses
         self._callers: dict[str, Credential] = {}
-        self._callers_of: Known | None = None
-        self.changes = Changes(root_user, replica, clock, rng)
-        self.second_factors = SecondFactors(replica, clock)
+        self._callers_of: DirectorySnapshot | None = None
+        self.changes = DirectoryChanges(root_user, replica, clock, rng)
+        self.second_factors = MfaVerifier(replica, clock)
         self.service_roles = ServiceRoles(replica)
         self.sessions = Sessions(
             self.session_keys("temporary credentials"), self.credential, replica, clock, rng
@@ -86,7 +93,7 @@ class Identity:
         parts: RequestParts,
         *,
         deadline: float,
-        scope: Scope = S3,
+        scope: SigningScope = S3,
         payload_sha256: str = "",
     ) -> Authenticated:
         """Verifies a request's signature. Raises AuthError, or Unavailable if the directory cannot be read.
@@ -96,7 +103,7 @@ class Identity:
         auth = sigv4.parse(parts)
         if not auth.signed:
             # A POST form also counts as anonymous until its handler has read the policy in the body.
-            return Authenticated(caller=NOBODY, verification=None, auth=auth)
+            return Authenticated(caller=ANONYMOUS_CALLER, verification=None, auth=auth)
         credential = await self._claimed(auth, deadline)
         region = auth.region if auth.region in scope.regions else self._region
         service = auth.service if auth.service in scope.services else scope.services[0]
@@ -118,7 +125,7 @@ class Identity:
         """Authenticates a POST form upload. Returns the caller and the form's policy, or None if it has none."""
         auth = sigv4.parse_post_form(fields)
         if not auth.access_key:
-            return Authenticated(caller=NOBODY, verification=None, auth=auth), None
+            return Authenticated(caller=ANONYMOUS_CALLER, verification=None, auth=auth), None
         credential = await self._claimed(auth, deadline)
         policy = sigv4.verify_post_policy(
             fields, credential.secret, self._clock.now(), region=self._region
@@ -179,7 +186,7 @@ class Identity:
         directory = await self.directory(deadline=deadline)
         await self.uses.store(directory.taken_keys, deadline=deadline)
 
-    def _find(self, known: Known, access_key: str) -> Credential | None:
+    def _find(self, known: DirectorySnapshot, access_key: str) -> Credential | None:
         if self._callers_of is not known:
             self._callers, self._callers_of = {}, known
         found = self._callers.get(access_key)
@@ -333,8 +340,8 @@ async def create_identity(
     nodes: int,
     *,
     documents: Documents,
-    copies: Copies,
-    spread: Spread,
+    copies: LocalCopies,
+    spread: Broadcaster,
     guard: Guard,
     clock: Clock,
     rng: Rng,
@@ -364,12 +371,12 @@ async def create_identity(
         cpu,
         known_keks,
     )
-    replica = Replica(
+    replica = DirectoryReplica(
         nodes,
         documents,
         copies,
         spread,
-        Vault(keks, cluster_id, rng),
+        DirectoryCipher(keks, cluster_id, rng),
         guard,
         clock,
         rng,
@@ -378,7 +385,7 @@ async def create_identity(
         highest_seen,
         below,
     )
-    uses = KeyUses(documents, clock)
+    uses = KeyUsageTracker(documents, clock)
     return Identity(
         settings.root_user, root_password, settings.region, replica, keks, clock, rng, uses
     )

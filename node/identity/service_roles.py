@@ -8,14 +8,14 @@ from iam.evaluate import Decision, Request, evaluate
 from iam.model import Directory, Principal, PrincipalKind
 from iam.session import Session
 from node.identity.callers import Caller
-from node.identity.replica import Replica
+from node.identity.replica import DirectoryReplica
 from node.identity.sessions import assumed_arn
 
 S3 = "s3.amazonaws.com"  # the service principal in trust policies and iam:PassedToService
 
 
 class ServiceRoles:
-    def __init__(self, replica: Replica) -> None:
+    def __init__(self, replica: DirectoryReplica) -> None:
         self._replica = replica
 
     async def find(self, arn: str, *, deadline: float) -> str:
@@ -25,20 +25,20 @@ class ServiceRoles:
         if not identifier:  # another node may have just created it
             known = await self._replica.newest(deadline=deadline)
             identifier = ids.role_id(known.directory, arn)
-        if identifier and _taken_on(known.directory, identifier) is None:
+        if identifier and _service_principal(known.directory, identifier) is None:
             raise AuthError("AccessDenied", f"The role {arn} does not trust {S3}")
         return identifier
 
     async def take_on(self, identifier: str, *, deadline: float) -> Caller | None:
         """Returns a caller for S3 in the role, or None if the role was deleted or no longer trusts S3."""
         known = await self._replica.current(deadline=deadline)
-        principal = _taken_on(known.directory, identifier)
+        principal = _service_principal(known.directory, identifier)
         if principal is None:
             return None
         return Caller(access_key="", name=principal.name, principal=principal)
 
 
-def _taken_on(directory: Directory, identifier: str) -> Principal | None:
+def _service_principal(directory: Directory, identifier: str) -> Principal | None:
     found = ids.role_by_id(directory, identifier)
     if found is None:
         return None

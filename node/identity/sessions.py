@@ -25,10 +25,10 @@ from iam.secrets import (
 )
 from iam.session import Session, open_session, proof_of, seal_session
 from node.identity.callers import Caller, Credential
-from node.identity.replica import Replica
+from node.identity.replica import DirectoryReplica
 from node.runtime.ports import Clock, Rng
 
-SESSIONS_REMEMBERED = 1024  # decrypted tokens that are cached
+SESSION_CACHE_SIZE = 1024  # decrypted tokens that are cached
 
 
 class FindCredential(Protocol):
@@ -42,7 +42,7 @@ class Sessions:
         self,
         keys: tuple[bytes, ...],
         find: FindCredential,
-        replica: Replica,
+        replica: DirectoryReplica,
         clock: Clock,
         rng: Rng,
     ) -> None:
@@ -137,7 +137,7 @@ class Sessions:
         if session is None:
             session = open_session(token, self._keys)
             if session is not None:
-                if len(self._opened) >= SESSIONS_REMEMBERED:
+                if len(self._opened) >= SESSION_CACHE_SIZE:
                     self._opened.clear()
                 self._opened[token] = session
         return session

@@ -21,7 +21,7 @@ from node.guard.guard import Guard
 from node.guard.policy import ADMIN
 from node.http.asgi import STALLED, Receive, Send, bounded
 from node.http.asgi import Scope as Connection
-from node.identity.callers import Scope
+from node.identity.callers import SigningScope
 from node.identity.service import Identity
 from node.minio_admin import errors
 from node.minio_admin.door import PREFIX
@@ -35,7 +35,7 @@ from node.runtime.ports import Clock, Rng
 from node.s3.errors import retry_headers
 
 _POLICY = ADMIN["query"]
-_SCOPE = Scope(services=("s3",), regions=frozenset({""}))
+_SCOPE = SigningScope(services=("s3",), regions=frozenset({""}))
 _UNKNOWN = "Unknown"
 
 

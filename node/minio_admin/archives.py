@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from node.identity import exports, importing
+from node.identity import archive_import, minio_archive
 from node.minio_admin.shapes import Call
 
 _ADDED = {
@@ -23,7 +23,7 @@ async def export(call: Call) -> bytes:
         allowed.need("iam:CreateAccessKey", UserName=user.name)
     for policy in allowed.directory.policies:
         allowed.need("iam:GetPolicyVersion", PolicyName=policy.name)
-    return exports.written(allowed.directory)
+    return minio_archive.write(allowed.directory)
 
 
 async def take_in(call: Call) -> None:
@@ -41,7 +41,9 @@ async def take_in_and_tell(call: Call) -> Any:
     return {"skipped": {}, "removed": {}, "added": added, "failed": {}}
 
 
-async def _take_in(call: Call) -> importing.Import:
+async def _take_in(call: Call) -> archive_import.ImportResult:
     """What would be left out is named in the refusal: the protocol has no way to ask first."""
     allowed = await call.identities("iam:ListUsers")
-    return await importing.take_in(allowed, call.body, root="", partial=False, dry_run=False)
+    return await archive_import.import_archive(
+        allowed, call.body, root="", partial=False, dry_run=False
+    )

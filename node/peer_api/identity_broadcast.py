@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 
 from node.cluster.membership import Membership
 from node.errors import HoldfastError
-from node.identity.ports import Spread
+from node.identity.ports import Broadcaster
 from node.identity.replica import announcement, applied
 from node.quorum.fan_out import FanOut
 from node.rpc.client import Peers
@@ -15,7 +15,7 @@ from node.rpc.methods import Method
 
 
 class PeerBroadcast:
-    """node.identity.ports.Spread over Method.IDENTITY."""
+    """node.identity.ports.Broadcaster over Method.IDENTITY."""
 
     def __init__(self, peers: Peers, membership: Membership) -> None:
         self._peers = peers
@@ -37,7 +37,9 @@ class PeerBroadcast:
 class PeerAndWorkerBroadcast:
     """The same, and the other processes of this node, who apply it meanwhile: `tell(announcement, deadline)`."""
 
-    def __init__(self, peers: Spread, tell: Callable[[bytes, float], Awaitable[object]]) -> None:
+    def __init__(
+        self, peers: Broadcaster, tell: Callable[[bytes, float], Awaitable[object]]
+    ) -> None:
         self._peers = peers
         self._tell = tell
 

@@ -19,7 +19,7 @@ from node.config.settings import Settings
 from node.drives.gate import DriveGate
 from node.guard.guard import Guard
 from node.identity.kms.keys import VaultKeys
-from node.identity.kms.token import TokenKeeper
+from node.identity.kms.token import TokenRenewer
 from node.identity.service import Identity
 from node.object_jobs.delivery import Delivery
 from node.object_jobs.inventory import InventoryJob
@@ -65,7 +65,7 @@ class Engine(Protocol):
     parts: Parts
     objects: Objects
     vault_keys: VaultKeys | None
-    vault_token: TokenKeeper | None
+    vault_token: TokenRenewer | None
     pause: PauseSwitch
     usages: UsageReader
     walks: ReplicationScans

@@ -126,7 +126,7 @@ class Asker:
 
 @pytest.fixture
 async def asker(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Asker]:
-    monkeypatch.setattr(limits, "IDENTITY_READ_SPACING_S", 0.0)
+    monkeypatch.setattr(limits, "IDENTITY_READ_MIN_INTERVAL_S", 0.0)
     world = QueryWorld()
     world.documents.delay_s = 0.0
     found = Asker(world)

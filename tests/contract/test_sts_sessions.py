@@ -187,7 +187,7 @@ def test_a_code_opens_what_a_key_alone_does_not(ahead: QueryWorld, iam: Any) -> 
     ahead.shifted.ahead_s += 90.0
     right = code(6)
     other = f"{(int(right) + 500_000) % 1_000_000:06}"
-    for _ in range(limits.MFA_FAILURES):
+    for _ in range(limits.MAX_MFA_FAILURES):
         assert code_of(sts.get_session_token, **serial, TokenCode=other) == refused
     assert code_of(sts.get_session_token, **serial, TokenCode=right) == refused
 
@@ -453,8 +453,8 @@ def test_new_keys_of_an_issuer_are_noticed_and_its_silence_costs_nothing(
     sts = world.client("sts")
     asked = {"RoleArn": web_role, "RoleSessionName": "build"}
     issuer.keys["next"] = rsa.generate_private_key(public_exponent=65537, key_size=2048)
-    monkeypatch.setattr(limits, "OPENID_KEYS_SPACING_S", -1.0)
+    monkeypatch.setattr(limits, "OPENID_KEYS_MIN_INTERVAL_S", -1.0)
     sts.assume_role_with_web_identity(**asked, WebIdentityToken=issuer.token(kid="next"))
     issuer.broken = True
-    monkeypatch.setattr(limits, "OPENID_KEYS_S", -1.0)
+    monkeypatch.setattr(limits, "OPENID_KEYS_TTL_S", -1.0)
     sts.assume_role_with_web_identity(**asked, WebIdentityToken=issuer.token())

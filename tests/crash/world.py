@@ -9,11 +9,11 @@ from collections.abc import Callable
 from typing import Any
 
 from node.errors import Unavailable
-from node.identity.copies import DriveCopies
-from node.identity.replica import Replica
-from node.identity.sealed_directory import Keks, Vault
+from node.identity.directory_encryption import DirectoryCipher, Keks
+from node.identity.drive_copies import DriveCopies
+from node.identity.key_usage import KeyUsageTracker
+from node.identity.replica import DirectoryReplica
 from node.identity.service import Identity
-from node.identity.uses import KeyUses
 from node.limits import DRIVE_STAGED_KEEP_S
 from node.peer_api.identity_broadcast import PeerBroadcast
 from tests.crash.drive import CrashDrive
@@ -115,12 +115,12 @@ class CrashNode(FakeNode):
                 default=0,
             )
 
-        replica = Replica(
+        replica = DirectoryReplica(
             len(world.names),
             self.engine.documents,
             DriveCopies(self.gate, self.clock),
             PeerBroadcast(self.peers, self.membership),
-            Vault(_KEKS, world.cluster_id, self.rng),
+            DirectoryCipher(_KEKS, world.cluster_id, self.rng),
             self.guard,
             self.clock,
             self.rng,
@@ -136,7 +136,7 @@ class CrashNode(FakeNode):
             _KEKS,
             self.clock,
             self.rng,
-            KeyUses(self.engine.documents, self.clock),
+            KeyUsageTracker(self.engine.documents, self.clock),
         )
         self.engine.identity.start()
 

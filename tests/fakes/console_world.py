@@ -17,7 +17,7 @@ from node.console.app import create_console
 from node.errors import CodedError
 from node.guard.guard import Guard
 from node.iam_api.inside import Inside
-from node.identity.openid import Issuers
+from node.identity.openid import TokenVerifier
 from node.runtime.http import fetch
 from node.s3.app import create_app
 from tests.fakes.memory_store import MemoryStore
@@ -337,7 +337,7 @@ class Console:
         self.logged: list[dict[str, Any]] = []
         self.guard = Guard(self.clock, SeededRng())
         identity, proxies = self.identities.identity(number), FakeSettings.trusted_proxies
-        issuers = Issuers(fetch, self.guard, self.clock)
+        issuers = TokenVerifier(fetch, self.guard, self.clock)
         self.s3 = create_app(
             self.store,
             identity,

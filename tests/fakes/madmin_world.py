@@ -11,7 +11,7 @@ import httpx
 from iam.sigv4 import encode_pairs, sign_headers
 from node.guard.guard import Guard
 from node.iam_api.inside import Inside
-from node.identity.openid import Issuers
+from node.identity.openid import TokenVerifier
 from node.minio_admin.api import MadminApi
 from node.minio_admin.door import PREFIX, Door
 from node.minio_admin.sealing import Sealer, seal, unseal
@@ -50,7 +50,10 @@ class Madmin(Console):
         identity = self.identities.identity(1)
         guard = Guard(self.clock, SeededRng())
         judge = Inside(
-            identity, Issuers(fetch, guard, self.clock), self.clock, FakeSettings.trusted_proxies
+            identity,
+            TokenVerifier(fetch, guard, self.clock),
+            self.clock,
+            FakeSettings.trusted_proxies,
         )
         services = Services(
             store=self.store,

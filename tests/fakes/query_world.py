@@ -9,11 +9,11 @@ from botocore.config import Config
 
 from node.guard.guard import Guard
 from node.iam_api.api import QueryApi
-from node.identity.openid import Issuers
-from node.identity.replica import Replica
-from node.identity.sealed_directory import Vault
+from node.identity.directory_encryption import DirectoryCipher
+from node.identity.key_usage import KeyUsageTracker
+from node.identity.openid import TokenVerifier
+from node.identity.replica import DirectoryReplica
 from node.identity.service import Identity
-from node.identity.uses import KeyUses
 from node.runtime.http import fetch
 from node.runtime.system import SystemClock, SystemRng
 from tests.fakes.s3_world import ROOT, ROOT_SECRET, FakeSettings, World
@@ -32,7 +32,7 @@ class ShiftedClock(SystemClock):
 
 
 class Alone:
-    """node.identity.ports.Spread of a node without others."""
+    """node.identity.ports.Broadcaster of a node without others."""
 
     async def spread(self, version: int, *, needed: int, deadline: float) -> int:
         return 0
@@ -44,12 +44,12 @@ class QueryWorld(World):
         self.documents = Store()
         self.old: list[str] = []  # nodes of an older program
         guard = Guard(clock, rng)
-        self.replica = replica = Replica(
+        self.replica = replica = DirectoryReplica(
             1,
             self.documents,
             Drives(),
             Alone(),
-            Vault(KEKS, CLUSTER_ID, rng),
+            DirectoryCipher(KEKS, CLUSTER_ID, rng),
             guard,
             clock,
             rng,
@@ -58,13 +58,13 @@ class QueryWorld(World):
             lambda: 0,
             lambda level: tuple(self.old),
         )
-        uses = KeyUses(self.documents, clock)
+        uses = KeyUsageTracker(self.documents, clock)
         self.identities = Identity(ROOT, ROOT_SECRET, REGION, replica, KEKS, clock, rng, uses)
         super().__init__(settings, identity=self.identities)
         self.shifted = clock
         self.app.query = QueryApi(
             self.identities,
-            Issuers(fetch, guard, clock),
+            TokenVerifier(fetch, guard, clock),
             guard,
             self.metrics,
             clock,

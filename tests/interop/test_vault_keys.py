@@ -12,8 +12,13 @@ import structlog
 from node.errors import CodedError, DataCorrupt, VaultUnavailable
 from node.identity.kms.client import TransitClient
 from node.identity.kms.keys import VaultKeys
-from node.identity.kms.token import TokenKeeper
-from node.limits import TRANSIT_KEY_S, TRANSIT_REDIRECTS, TRANSIT_REST_S, VAULT_TOKEN_CHECK_S
+from node.identity.kms.token import TokenRenewer
+from node.limits import (
+    MAX_TRANSIT_REDIRECTS,
+    TRANSIT_BACKOFF_S,
+    TRANSIT_KEY_LIFETIME_S,
+    VAULT_TOKEN_CHECK_INTERVAL_S,
+)
 from node.observe.metrics import Metrics
 from node.runtime.http import HttpClient, trust_store
 from node.runtime.system import SystemClock, SystemRng, ThreadCpu
@@ -51,7 +56,7 @@ class Process:
             engine, str(vault.token_file), send, ThreadCpu(), self.clock, self.metrics
         )
         self.keys = VaultKeys(PlainRing(), client, lambda _: True, self.clock, SystemRng())
-        self.keeper = TokenKeeper(client, self.clock, self.metrics, structlog.get_logger())
+        self.keeper = TokenRenewer(client, self.clock, self.metrics, structlog.get_logger())
 
     async def write(self, name, context=""):
         """Wraps KEY as a PUT does."""
@@ -62,7 +67,7 @@ class Process:
         return await self.keys.unwrap(f"vault/{name}", wrapped, context)
 
     async def check_token(self):
-        self.clock.time += VAULT_TOKEN_CHECK_S
+        self.clock.time += VAULT_TOKEN_CHECK_INTERVAL_S
         await self.keeper.run_once()
         return self.keeper.notice
 
@@ -240,7 +245,7 @@ async def test_requests_do_not_pile_up_behind_a_frozen_vault(single):
     finally:
         single.process.send_signal(signal.SIGCONT)
     assert len(node.asked) == 1
-    node.clock.time += TRANSIT_REST_S
+    node.clock.time += TRANSIT_BACKOFF_S
     assert await node.read(name, await node.write(name)) == KEY
 
 
@@ -249,7 +254,7 @@ async def test_data_keys_change_and_their_cache_is_bounded(vault, monkeypatch):
     name, node, written = vault.new_key(), Process(vault), []
     for _ in range(3):
         written.append(await node.write(name))
-        node.clock.time += TRANSIT_KEY_S
+        node.clock.time += TRANSIT_KEY_LIFETIME_S
     node.asked.clear()
     assert [await node.read(name, each) for each in written[1:]] == [KEY] * 2 and not node.asked
     assert await node.read(name, written[0]) == KEY and len(node.asked) == 1
@@ -275,7 +280,7 @@ async def test_redirects_are_bounded_and_never_leave_tls(vault):
     circle = redirected_to(vault.standby)
     with pytest.raises(VaultUnavailable, match="redirected more than"):
         await circle.write("any")
-    assert len(circle.asked) == 1 + TRANSIT_REDIRECTS
+    assert len(circle.asked) == 1 + MAX_TRANSIT_REDIRECTS
     plain = redirected_to(vault.url.replace("https:", "http:"))
     with pytest.raises(VaultUnavailable, match="without TLS"):
         await plain.write("any")

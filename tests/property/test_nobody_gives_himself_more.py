@@ -35,7 +35,7 @@ from iam.model import (
 from iam.signer import sign_headers
 from node.guard.guard import Guard
 from node.iam_api.api import QueryApi
-from node.identity.openid import Issuers
+from node.identity.openid import TokenVerifier
 from node.runtime.http import fetch
 from tests.fakes.s3_world import FakeMetrics
 from tests.fakes.virtual_time import SeededRng, run_virtual
@@ -256,7 +256,7 @@ async def story(having: tuple[set[int], ...], bounded: bool, steps: list[Step]) 
     directory, shared = start(having, bounded)
     await world.node(1).replica.change(lambda _: directory, deadline=world.by(5))
     guard = Guard(world.clock, rng)
-    issuers = Issuers(fetch, guard, world.clock)
+    issuers = TokenVerifier(fetch, guard, world.clock)
     face = QueryApi(identity, issuers, guard, FakeMetrics(), world.clock, rng)
     for who, call in steps:
         before = await identity.directory(deadline=world.by(5))

@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 from node.guard.policy import ADMIN
 from node.iam_api.actions import ACTIONS
 from node.iam_api.shapes import Action
-from node.limits import KEY_USE_PAUSE_S
+from node.limits import KEY_USE_STORE_INTERVAL_S
 from tests.sim.client import Answer, Client
 from tests.sim.silence import Silence, ports
 from tests.sim.world import World, simulate
@@ -108,7 +108,9 @@ def test_the_last_use_of_a_key_outlives_the_power_off_of_every_node() -> None:
             for name in ("AccessKeyId", "SecretAccessKey")
         )
         await post(world, 2, "GetCallerIdentity", Client(world, key, secret))
-        await asyncio.sleep(1.2 * KEY_USE_PAUSE_S + 5.0)  # the longest pause between two turns
+        await asyncio.sleep(
+            1.2 * KEY_USE_STORE_INTERVAL_S + 5.0
+        )  # the longest pause between two turns
         for number in world.boxes:
             world.power_off(number)
         for number in world.boxes:

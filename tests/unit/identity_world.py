@@ -11,10 +11,10 @@ from iam.sigv4 import RequestParts, sign_headers
 from node.buckets.documents import Document, DocumentConflict
 from node.errors import HoldfastError, QuorumLost
 from node.guard.guard import Guard
-from node.identity.replica import Replica, announcement, applied
-from node.identity.sealed_directory import Keks, Vault
+from node.identity.directory_encryption import DirectoryCipher, Keks
+from node.identity.key_usage import KeyUsageTracker
+from node.identity.replica import DirectoryReplica, announcement, applied
 from node.identity.service import Identity
-from node.identity.uses import KeyUses
 from node.runtime.ports import Clock
 from tests.fakes.virtual_time import LoopClock, SeededRng
 
@@ -63,7 +63,7 @@ class Store:
 
 
 class Drives:
-    """A node's drives, as node.identity.ports.Copies: what was kept is there after a restart."""
+    """A node's drives, as node.identity.ports.LocalCopies: what was kept is there after a restart."""
 
     def __init__(self) -> None:
         self.data = b""
@@ -108,12 +108,12 @@ class Node:
         self.published = 0
         self.drives = world.drives.setdefault(name, Drives())
         clock, rng = world.clock, SeededRng(len(world.nodes) + 1)
-        self.replica = Replica(
+        self.replica = DirectoryReplica(
             len(world.names),
             world.store,
             self.drives,
             self,
-            Vault(keks, CLUSTER_ID, rng),
+            DirectoryCipher(keks, CLUSTER_ID, rng),
             Guard(clock, rng),
             clock,
             rng,
@@ -122,7 +122,7 @@ class Node:
             self.highest_seen,
             lambda level: tuple(world.old),
         )
-        uses = KeyUses(world.store, clock)
+        uses = KeyUsageTracker(world.store, clock)
         self.identity = Identity(ROOT_USER, password, REGION, self.replica, keks, clock, rng, uses)
 
     def publish(self, name: str, version: int) -> None:
@@ -138,7 +138,7 @@ class Node:
         return self.world.names_off(self.name)
 
     async def spread(self, version: int, *, needed: int, deadline: float) -> int:
-        """node.identity.ports.Spread over direct calls."""
+        """node.identity.ports.Broadcaster over direct calls."""
         done = 0
         for node in self.world.nodes.values():
             if node is self or node.name in self.away or node.name in self.world.deaf:

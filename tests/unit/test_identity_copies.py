@@ -13,7 +13,7 @@ from iam.model import Directory, KeyStatus
 from node import limits
 from node.buckets.documents import Document
 from node.errors import Unavailable
-from node.identity.sealed_directory import DOCUMENT, Keks, Vault
+from node.identity.directory_encryption import DOCUMENT, DirectoryCipher, Keks
 from tests.fakes.virtual_time import SeededRng, run_virtual
 from tests.unit.identity_world import CLUSTER_ID, KEKS, World
 
@@ -33,7 +33,7 @@ async def _name(world: World, key: tuple[str, str], number: int = 1) -> str:
 
 async def _power_off(world: World) -> None:
     """Every node's process ends; what is on the drives stays."""
-    await asyncio.sleep(limits.IDENTITY_REFRESH_S * 2)
+    await asyncio.sleep(limits.IDENTITY_REFRESH_INTERVAL_S * 2)
     for name in world.names:
         await world.nodes[name].identity.close()
         world.restart(name)
@@ -70,7 +70,7 @@ def test_a_quorum_that_never_answers_holds_nobody_up_for_long() -> None:
         key = await _with_users(world)
         world.store.hanging = True
         world.identity().start()
-        await asyncio.sleep(limits.IDENTITY_QUORUM_FIRST_S + 0.1)
+        await asyncio.sleep(limits.IDENTITY_STARTUP_QUORUM_TIMEOUT_S + 0.1)
         assert await _name(world, key) == "ann"
 
     _in_world(story)
@@ -165,7 +165,7 @@ def test_a_copy_that_rotted_or_is_another_clusters_is_not_used() -> None:
 
 
 def test_the_copys_version_is_under_its_mac() -> None:
-    vault = Vault(KEKS, CLUSTER_ID, SeededRng())
+    vault = DirectoryCipher(KEKS, CLUSTER_ID, SeededRng())
     key = vault.new_data_key()
     document = vault.seal(Directory(), key)
     copy = vault.seal_copy(document, 7, key)

@@ -21,7 +21,7 @@ from iam.foreign_policies import bucket_policy, translated
 from iam.imports import Plan, plan
 from iam.model import AccessKey, Directory, KeyStatus, Role
 from node import limits
-from node.identity import exports
+from node.identity import minio_archive
 from node.model.archives import InvalidArchive
 from tests.fakes.console_world import Console
 from tests.fakes.foreign_archives import (
@@ -42,7 +42,7 @@ CONFLICT = "exists here with another secret"
 def planned(
     archive: dict[str, Any] | None = None, directory: Directory | None = None, root: str = ""
 ) -> Plan:
-    export, strange = exports.read(iam_archive(archive))
+    export, strange = minio_archive.read(iam_archive(archive))
     assert strange == ()
     return plan(directory or Directory(), export, root=root, root_key="root-key", now_s=7.0)
 
@@ -383,7 +383,7 @@ def test_our_own_archive_comes_back_as_it_went() -> None:
     )
     whole = policies.attach(planned(archive).directory, "admin", user="carla")
     assert whole.key_index["LESS"][1].status is KeyStatus.INACTIVE
-    export, strange = exports.read(exports.written(whole))
+    export, strange = minio_archive.read(minio_archive.write(whole))
     again = plan(Directory(), export, root="", root_key="", now_s=7.0)
     assert (strange, again.lost, again.conflicts) == ((), (), ())
     assert {*again.directory.users} == {*whole.users}
@@ -399,7 +399,7 @@ def test_files_that_people_packed_again_are_read() -> None:
     for name, value in identities().items():
         text = json.dumps(value, indent=2).replace("\n", "\r\n")
         files[f"my-iam-info\\iam-assets\\{name}.json"] = text.encode("utf-8-sig")
-    assert exports.read(packed(files)) == exports.read(iam_archive())
+    assert minio_archive.read(packed(files)) == minio_archive.read(iam_archive())
 
 
 @pytest.mark.parametrize(
@@ -416,7 +416,7 @@ def test_files_that_people_packed_again_are_read() -> None:
 )
 def test_an_archive_that_is_none_is_refused_by_what_is_wrong(archive: bytes, said: str) -> None:
     with pytest.raises(InvalidArchive, match=said):
-        exports.read(archive)
+        minio_archive.read(archive)
 
 
 def test_a_small_archive_that_is_large_inside_is_refused_while_it_is_read(
@@ -426,13 +426,13 @@ def test_a_small_archive_that_is_large_inside_is_refused_while_it_is_read(
     bomb = packed({"iam-assets/users.json": b" " * (limits.MIB + 1)})
     assert len(bomb) < 10_000
     with pytest.raises(InvalidArchive, match="more than 1 MiB"):
-        exports.read(bomb)
+        minio_archive.read(bomb)
 
 
 def test_files_of_another_version_are_named() -> None:
     found = identities() | {"robots": {}}
     del found["svcaccts"]
-    _, strange = exports.read(iam_archive(found))
+    _, strange = minio_archive.read(iam_archive(found))
     assert [line.partition(",")[0] for line in strange] == [
         "iam-assets/robots.json",
         "svcaccts.json",

@@ -13,8 +13,8 @@ from iam.model import KeyStatus
 from iam.sigv4 import RequestParts
 from node import limits
 from node.errors import DeadlineExceeded, OutcomeUnknown, QuorumLost, Unavailable
+from node.identity.directory_encryption import DOCUMENT, Keks
 from node.identity.replica import IdentityUnreadable
-from node.identity.sealed_directory import DOCUMENT, Keks
 from node.identity.service import Caller
 from tests.fakes.virtual_time import run_virtual
 from tests.unit.identity_world import KEKS, ROOT_PASSWORD, ROOT_USER, World
@@ -336,7 +336,7 @@ def test_unknown_keys_cause_no_storm_of_reads() -> None:
 
         await asyncio.gather(*(guess(number) for number in range(1000)))
         took_s = world.clock.monotonic() - begun
-        assert world.store.reads - before <= took_s / limits.IDENTITY_READ_SPACING_S + 2
+        assert world.store.reads - before <= took_s / limits.IDENTITY_READ_MIN_INTERVAL_S + 2
 
     _in_world(story)
 
@@ -360,7 +360,7 @@ def test_the_refresh_learns_what_nobody_told() -> None:
         await asyncio.sleep(1)
         world.dark = {world.names[3]}
         await world.identity(1).changes.create_user("ann", deadline=world.by(5))
-        await asyncio.sleep(2 * limits.IDENTITY_REFRESH_S)
+        await asyncio.sleep(2 * limits.IDENTITY_REFRESH_INTERVAL_S)
         known = node.replica.known
         assert known is not None and "ann" in known.directory.user_index
         assert node.seen.version == known.version and node.seen.lag_s == 0

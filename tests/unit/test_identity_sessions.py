@@ -17,7 +17,7 @@ from iam.sigv4 import RequestParts, sign_headers
 from node import limits
 from node.errors import Unavailable
 from node.identity.callers import Caller
-from node.identity.sealed_directory import Keks
+from node.identity.directory_encryption import Keks
 from tests.fakes.virtual_time import run_virtual
 from tests.unit.identity_world import KEKS, REGION, ROOT_PASSWORD, ROOT_USER, World
 
@@ -65,12 +65,12 @@ def test_a_session_works_on_every_node_after_restarts_and_without_a_quorum() -> 
         given = await session_of(world, await world.new_key("ann"))
         for number in (1, 2, 3, 4):
             assert (await caller_of(world, given, number)).name == "ann"
-        await asyncio.sleep(limits.IDENTITY_REFRESH_S * 2)
+        await asyncio.sleep(limits.IDENTITY_REFRESH_INTERVAL_S * 2)
         for name in world.names:  # the power of all of them
             await world.nodes[name].identity.close()
             world.restart(name).identity.start()
         world.store.reachable = False
-        await asyncio.sleep(limits.IDENTITY_QUORUM_FIRST_S + 1)
+        await asyncio.sleep(limits.IDENTITY_STARTUP_QUORUM_TIMEOUT_S + 1)
         assert (await caller_of(world, given, 3)).name == "ann"
 
     in_world(story)
@@ -165,11 +165,11 @@ def test_a_code_is_taken_once_in_the_whole_cluster() -> None:
         assert sorted(map(str, found))[1:] == [str(WrongCode)] * 3, found
         await world.clock.sleep(mfa.STEP_S)
         world.store.reachable = False
-        for _ in range(limits.MFA_FAILURES + 1):
+        for _ in range(limits.MAX_MFA_FAILURES + 1):
             assert issubclass(await prove(1, code(2)), Unavailable)  # type: ignore[arg-type]
         world.store.reachable = True
         assert isinstance(await prove(1, code(2)), float)
-        for _ in range(limits.MFA_FAILURES):
+        for _ in range(limits.MAX_MFA_FAILURES):
             assert await prove(1, "x") is WrongCode
         await world.clock.sleep(mfa.STEP_S)
         assert await prove(1, code(3)) is WrongCode, "though it is the right one"

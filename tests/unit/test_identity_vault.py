@@ -7,7 +7,7 @@ import pytest
 from iam import directory as directories
 from iam.errors import CorruptDirectory, SealBroken, WrongSecret
 from iam.model import Directory
-from node.identity.sealed_directory import Keks, Vault, derive_keks
+from node.identity.directory_encryption import DirectoryCipher, Keks, derive_keks
 from tests.fakes.virtual_time import SeededRng
 from tests.unit.identity_world import CLUSTER_ID
 
@@ -16,11 +16,11 @@ DATA_KEY = b"d" * 32
 DIRECTORY = directories.add_user(Directory(), "ann", now_s=1.0)
 
 
-def _vault(*own: bytes, first: bytes = b"", cluster: bytes = CLUSTER_ID) -> Vault:
+def _vault(*own: bytes, first: bytes = b"", cluster: bytes = CLUSTER_ID) -> DirectoryCipher:
     async def derive() -> bytes:
         return first
 
-    return Vault(Keks(own=own, first=derive if first else None), cluster, SeededRng())
+    return DirectoryCipher(Keks(own=own, first=derive if first else None), cluster, SeededRng())
 
 
 async def test_opens_by_any_of_its_secrets() -> None:

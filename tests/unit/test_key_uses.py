@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from node.errors import QuorumLost
-from node.identity.uses import Use
-from node.limits import KEY_USE_GRAIN_S, KEY_USE_NOTED_S
+from node.identity.key_usage import KeyUse
+from node.limits import KEY_USE_RECORD_INTERVAL_S, KEY_USE_RESOLUTION_S
 from tests.fakes.virtual_time import run_virtual
 from tests.unit.identity_world import REGION, ROOT_PASSWORD, ROOT_USER, World
 
@@ -27,7 +27,7 @@ async def use(world: World, key: tuple[str, str], node: int = 1) -> None:
     await world.identity(node).authenticate(world.request(*key), deadline=world.by(5))
 
 
-async def seen(world: World, key: tuple[str, str], node: int) -> Use | None:
+async def seen(world: World, key: tuple[str, str], node: int) -> KeyUse | None:
     return (await world.identity(node).uses.known(deadline=world.by(5))).get(key[0])
 
 
@@ -52,12 +52,12 @@ def test_a_use_is_known_at_every_node_and_after_every_restart() -> None:
         key, other = await world.new_key("anna"), await world.new_key("otto")
         began = int(world.clock.now())
         await use(world, key, node=2)
-        assert await seen(world, key, 2) == Use(began, "s3", REGION)
+        assert await seen(world, key, 2) == KeyUse(began, "s3", REGION)
         await store(world, 1, 2)
         for name in world.names:
             world.restart(name)
         for node in (1, 2, 3, 4):
-            assert await seen(world, key, node) == Use(began, "s3", REGION)
+            assert await seen(world, key, node) == KeyUse(began, "s3", REGION)
             assert await seen(world, other, node) is None
 
     in_world(story)
@@ -66,14 +66,14 @@ def test_a_use_is_known_at_every_node_and_after_every_restart() -> None:
 def test_a_busy_key_costs_a_write_in_a_quarter_of_an_hour_whichever_nodes_it_asks() -> None:
     async def story(world: World) -> None:
         key = await world.new_key("anna")
-        for _ in range(4 * KEY_USE_GRAIN_S // KEY_USE_NOTED_S):
+        for _ in range(4 * KEY_USE_RESOLUTION_S // KEY_USE_RECORD_INTERVAL_S):
             for node in (1, 2, 3, 4):
                 await use(world, key, node)
             await store(world, 1, 2, 3, 4)
-            await asyncio.sleep(KEY_USE_NOTED_S)
+            await asyncio.sleep(KEY_USE_RECORD_INTERVAL_S)
         assert 4 <= versions(world) <= 5
         found = await seen(world, key, 3)
-        assert found is not None and world.clock.now() - found.at_s <= KEY_USE_NOTED_S + 1
+        assert found is not None and world.clock.now() - found.at_s <= KEY_USE_RECORD_INTERVAL_S + 1
 
     in_world(story)
 

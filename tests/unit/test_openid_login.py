@@ -13,8 +13,8 @@ import pytest
 from node.config.options import BY_NAME, OpenIdLogin
 from node.console.app import create_console
 from node.iam_api.inside import Inside
-from node.identity.code_flow import CodeFlow
-from node.identity.openid import Issuers
+from node.identity.openid import TokenVerifier
+from node.identity.openid_login import CodeFlow
 from node.runtime.http import HttpClient, fetch
 from tests.fakes.console_world import Console, FakeSettings
 from tests.fakes.issuer import Issuer
@@ -36,7 +36,7 @@ async def console(issuer: Issuer) -> Console:
     issuer.broken = False
     proxies, settings = FakeSettings.trusted_proxies, FakeSettings()
     identity = found.identities.identity()
-    issuers = Issuers(fetch, found.guard, found.clock)
+    issuers = TokenVerifier(fetch, found.guard, found.clock)
     name = issuer.url.partition("://")[2]
     logins = BY_NAME["openid_logins"].parse(f"work=http://ci@{name}?role=staff")
     flow = CodeFlow(logins, issuers, HttpClient().send, found.guard, found.clock, SeededRng(7))

@@ -21,7 +21,7 @@ from node.admin_api import models
 from node.admin_api.access import Access
 from node.admin_api.ports import Allowed
 from node.admin_api.services import Services, deadline_of
-from node.identity import importing
+from node.identity import archive_import
 
 
 def add_identity_routes(router: APIRouter, services: Services, access: Access) -> None:
@@ -255,7 +255,7 @@ def _add_import(router: APIRouter, access: Access) -> None:
         `root`: the name of the root there. `partial`: also where something has no counterpart here.
         """
         allowed = await access.identities(request, "iam:ListUsers")
-        found = await importing.take_in(
+        found = await archive_import.import_archive(
             allowed, await request.body(), root=root, partial=partial, dry_run=dry_run
         )
         return _imported(found)
@@ -265,10 +265,10 @@ def _add_import(router: APIRouter, access: Access) -> None:
         """Replace the policies of an archive (the body) that an earlier version imported with other rights."""
         allowed = await access.identities(request, "iam:ListUsers")
         archive = await request.body()
-        return _imported(await importing.correct(allowed, archive, root=root, dry_run=dry_run))
+        return _imported(await archive_import.correct(allowed, archive, root=root, dry_run=dry_run))
 
 
-def _imported(found: importing.Import) -> models.Import:
+def _imported(found: archive_import.ImportResult) -> models.Import:
     return models.Import(
         done=tuple(deed.said for deed in found.deeds),
         lost=found.lost,

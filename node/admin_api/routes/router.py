@@ -59,7 +59,7 @@ def cluster_facts(services: Services) -> models.Cluster:
     if facts.ready:  # before that there is no identity to ask
         if identity.problem:
             notices.append(identity.problem)
-        if identity.lag_s > limits.IDENTITY_CATCH_UP_S:
+        if identity.lag_s > limits.IDENTITY_CATCH_UP_TIMEOUT_S:
             notices.append(f"identities are {identity.lag_s:.0f} s behind: only the root gets in")
     return facts.model_copy(update={"notices": tuple(notices)})
 

@@ -1,4 +1,4 @@
-"""Logging in by the OpenID Connect issuers that HOLDFAST_OPENID_LOGINS names (node.identity.code_flow).
+"""Logging in by the OpenID Connect issuers that HOLDFAST_OPENID_LOGINS names (node.identity.openid_login).
 
 The issuer sends the browser back here with a code; what a role then gives the person is decided by STS. The cookie of
 the session is for this site alone, so the browser is led on by a page of ours, not by the issuer's redirect.
@@ -20,7 +20,7 @@ from node.admin_api.services import Services, deadline_of
 from node.console.pages.frame import PageRouter, Pages, is_ours
 from node.errors import ClientError, CodedError, Unavailable
 from node.identity.callers import Credential
-from node.identity.code_flow import PURPOSE, CodeFlow, Proof
+from node.identity.openid_login import PURPOSE, CodeFlow, LoginResult
 
 _PATH = "/login/openid"
 _COOKIE = "holdfast_login"
@@ -64,7 +64,7 @@ def add_openid_pages(router: PageRouter, pages: Pages) -> None:
 
 async def _proved(
     request: Request, services: Services, access: Access, flow: CodeFlow, name: str
-) -> Proof:
+) -> LoginResult:
     """Attempts count as those with access keys do: each asks the issuer something."""
     now = services.clock.monotonic()
     source = access.source(request)
@@ -86,7 +86,7 @@ async def _proved(
     return proof
 
 
-async def _role(request: Request, services: Services, proof: Proof) -> tuple[Credential, str]:
+async def _role(request: Request, services: Services, proof: LoginResult) -> tuple[Credential, str]:
     """The first of the login's roles that lets the person in."""
     name = _session_name(proof.name)
     for role in proof.roles:
@@ -127,7 +127,7 @@ def _keep(request: Request, response: Response, access: Access, ticket: str) -> 
     response.set_cookie(
         _cookie(request, access),
         ticket,
-        max_age=int(limits.OPENID_LOGIN_S) if ticket else 0,
+        max_age=int(limits.OPENID_LOGIN_TIMEOUT_S) if ticket else 0,
         httponly=True,
         samesite="lax",
         secure=access.scheme(request) == "https",

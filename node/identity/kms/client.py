@@ -15,14 +15,14 @@ import msgspec
 from iam.secrets import KEY_BYTES
 from node.config import text_files
 from node.errors import CodedError, DataCorrupt, HoldfastError, Unavailable, VaultUnavailable
-from node.limits import KIB, TRANSIT_REDIRECTS, TRANSIT_REST_S
+from node.limits import KIB, MAX_TRANSIT_REDIRECTS, TRANSIT_BACKOFF_S
 from node.model.encryption import VAULT_PREFIX
 from node.runtime.http import HttpResponse
 from node.runtime.ports import Clock, Cpu
 
-TRANSIT_ANSWER_S = 3.0
-TRANSIT_ANSWER_BYTES = 64 * KIB
-TRANSIT_AT_ONCE = 8
+TRANSIT_TIMEOUT_S = 3.0
+MAX_TRANSIT_RESPONSE_BYTES = 64 * KIB
+TRANSIT_CONCURRENCY = 8
 T = TypeVar("T")
 
 # Vault's own pattern for key names, so no name leads to another path of its API.
@@ -122,7 +122,7 @@ class TransitClient:
         self._cpu = cpu
         self._clock = clock
         self._observer = observer
-        self._slots = asyncio.Semaphore(TRANSIT_AT_ONCE)
+        self._slots = asyncio.Semaphore(TRANSIT_CONCURRENCY)
         self._silent_until = float("-inf")
 
     # ---- keys ------------------------------------------------------------------------------------------
@@ -215,15 +215,15 @@ class TransitClient:
         """Sends a request. After a timeout, requests fail immediately for TRANSIT_BACKOFF_S so that they do not
         pile up.
         """
-        silent = VaultUnavailable(f"Vault did not respond within {TRANSIT_ANSWER_S:g} s")
+        silent = VaultUnavailable(f"Vault did not respond within {TRANSIT_TIMEOUT_S:g} s")
         async with self._slots:
             if self._clock.monotonic() < self._silent_until:
                 raise silent
             try:
-                async with asyncio.timeout(TRANSIT_ANSWER_S):
+                async with asyncio.timeout(TRANSIT_TIMEOUT_S):
                     answer = await self._follow(method, url, body)
             except TimeoutError:
-                self._silent_until = self._clock.monotonic() + TRANSIT_REST_S
+                self._silent_until = self._clock.monotonic() + TRANSIT_BACKOFF_S
                 raise silent from None
         try:
             document = msgspec.json.decode(answer.body or b"{}", type=_Document)
@@ -237,17 +237,17 @@ class TransitClient:
         """Follows the redirects with which a standby points to the active server."""
         headers = {"x-vault-token": await self.token(), "x-vault-request": "true"}
         data = b"" if body is None else msgspec.json.encode(body)
-        for _ in range(1 + TRANSIT_REDIRECTS):
+        for _ in range(1 + MAX_TRANSIT_REDIRECTS):
             try:
                 answer = await self._request(
-                    method, url, headers, data, max_bytes=TRANSIT_ANSWER_BYTES
+                    method, url, headers, data, max_bytes=MAX_TRANSIT_RESPONSE_BYTES
                 )
             except Unavailable as error:
                 raise VaultUnavailable(f"Vault {error}") from None
             if answer.status not in (307, 308):
                 return answer
             url = _redirected(url, answer.headers.get("location", ""))
-        raise VaultUnavailable(f"Vault redirected more than {TRANSIT_REDIRECTS} times")
+        raise VaultUnavailable(f"Vault redirected more than {MAX_TRANSIT_REDIRECTS} times")
 
 
 def _redirected(url: str, location: str) -> str:

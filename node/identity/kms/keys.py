@@ -1,7 +1,7 @@
 """Wraps the keys of objects with master keys that stay in Vault.
 
 An object's key is wrapped by a data key, and the data key by the transit key; the record holds both results. A
-process uses one data key for TRANSIT_KEY_S and caches the data keys that it has seen, so reads rarely need Vault.
+process uses one data key for TRANSIT_KEY_LIFETIME_S and caches the data keys that it has seen, so reads rarely need Vault.
 
 Writes always need it. A cached data key says nothing about what Vault will decrypt after a restart: the key may have
 been rotated, withdrawn or deleted since, or the token may lack the permission. So immediately before a commit,
@@ -23,7 +23,7 @@ from iam.secrets import NONCE_BYTES, unwrap_key, wrap_key
 from node.buckets.encryption import KeyRing, require_vault_level
 from node.errors import ClientError, DataCorrupt, HoldfastError, VaultUnavailable
 from node.identity.kms.client import DataKey, TransitClient, version_of
-from node.limits import TRANSIT_KEY_S, TRANSIT_KEYS
+from node.limits import TRANSIT_KEY_CACHE_SIZE, TRANSIT_KEY_LIFETIME_S
 from node.model.encryption import VAULT_PREFIX
 from node.runtime.ports import Clock, Rng
 
@@ -32,7 +32,7 @@ V = TypeVar("V")
 
 
 @dataclass(frozen=True, slots=True)
-class _InUse:
+class _ActiveDataKey:
     key: DataKey
     since: float
 
@@ -66,7 +66,7 @@ class VaultKeys:
         self._plaintexts: OrderedDict[tuple[str, str], bytes] = (
             OrderedDict()
         )  # by name and ciphertext
-        self._in_use: OrderedDict[str, _InUse] = OrderedDict()
+        self._in_use: OrderedDict[str, _ActiveDataKey] = OrderedDict()
         self._confirmations: WeakValueDictionary[str, _Confirmations] = WeakValueDictionary()
         self._decryptions: WeakValueDictionary[tuple[str, str], asyncio.Lock] = (
             WeakValueDictionary()
@@ -150,19 +150,19 @@ class VaultKeys:
 
     async def _confirm(self, name: str) -> DataKey:
         # Generating a key is the only way to learn the newest version that needs no further permission.
-        chosen = _InUse(await self._client.generate(name), self._clock.monotonic())
+        chosen = _ActiveDataKey(await self._client.generate(name), self._clock.monotonic())
         in_use = self._in_use.get(name)
         if (
             in_use is not None
             and version_of(in_use.key.ciphertext) == version_of(chosen.key.ciphertext)
-            and chosen.since - in_use.since < TRANSIT_KEY_S
+            and chosen.since - in_use.since < TRANSIT_KEY_LIFETIME_S
         ):
             chosen = in_use
         try:
             await self._check(name, chosen.key)
         except ClientError:
             # The transit key was created again, or its version was withdrawn between the two requests.
-            chosen = _InUse(await self._client.generate(name), self._clock.monotonic())
+            chosen = _ActiveDataKey(await self._client.generate(name), self._clock.monotonic())
             await self._check(name, chosen.key)
         _cache(self._in_use, name, chosen)
         return chosen.key
@@ -181,8 +181,8 @@ def _split(wrapped: bytes) -> tuple[str, bytes]:
 
 
 def _cache(entries: OrderedDict[K, V], name: K, value: V) -> None:
-    """Evicts the least recently used entry above TRANSIT_KEYS."""
+    """Evicts the least recently used entry above TRANSIT_KEY_CACHE_SIZE."""
     entries[name] = value
     entries.move_to_end(name)
-    if len(entries) > TRANSIT_KEYS:
+    if len(entries) > TRANSIT_KEY_CACHE_SIZE:
         entries.popitem(last=False)

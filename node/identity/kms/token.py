@@ -10,12 +10,12 @@ from typing import Protocol
 
 from node.errors import VaultUnavailable
 from node.identity.kms.client import Denied, Lease, TokenRejected, TransitClient
-from node.limits import TRANSIT_REST_S, VAULT_TOKEN_CHECK_S
+from node.limits import TRANSIT_BACKOFF_S, VAULT_TOKEN_CHECK_INTERVAL_S
 from node.observe.log import Log
 from node.runtime.ports import Clock
 
-VAULT_TOKEN_WARN_LEAST_S = 600.0  # bounds on how long before its expiry a token is reported
-VAULT_TOKEN_WARN_MOST_S = 7 * 86_400.0
+MIN_VAULT_TOKEN_WARN_S = 600.0  # bounds on how long before its expiry a token is reported
+MAX_VAULT_TOKEN_WARN_S = 7 * 86_400.0
 _RENEW_BELOW = 2 / 3  # of the token's lifetime
 _WARN_BELOW = 1 / 4
 _CHECKS_PER_LIFETIME = 6
@@ -25,7 +25,7 @@ class Observer(Protocol):
     def vault_state(self, *, unavailable: bool, expiring: bool, expiry_s: float) -> None: ...
 
 
-class TokenKeeper:
+class TokenRenewer:
     """Checks and renews the Vault token. `notice` is the warning for `holdfast status` and the console, or empty."""
 
     def __init__(self, client: TransitClient, clock: Clock, observer: Observer, log: Log) -> None:
@@ -74,8 +74,8 @@ class TokenKeeper:
                     "Vault denies auth/token/lookup-self, so the node cannot renew its token or warn before "
                     "it expires: add that path to the policy, or replace the token if it has expired",
                 )
-                return VAULT_TOKEN_CHECK_S
-            return TRANSIT_REST_S
+                return VAULT_TOKEN_CHECK_INTERVAL_S
+            return TRANSIT_BACKOFF_S
         self._expiry_s = self._clock.now() + lease.ttl if lease.expire_time else 0.0
         if _is_expiring(lease):
             self._report(
@@ -86,7 +86,9 @@ class TokenKeeper:
             )
         else:
             self._report("", "")
-        return min(VAULT_TOKEN_CHECK_S, lease.creation_ttl / _CHECKS_PER_LIFETIME or float("inf"))
+        return min(
+            VAULT_TOKEN_CHECK_INTERVAL_S, lease.creation_ttl / _CHECKS_PER_LIFETIME or float("inf")
+        )
 
     def _report_unavailable(self, error: VaultUnavailable) -> None:
         notice = f"objects under Vault keys cannot be written, and reads may fail: {error}"
@@ -114,8 +116,8 @@ def _is_expiring(lease: Lease) -> bool:
     """Returns whether the token ends soon. One that is still due after its renewal has reached its maximum TTL."""
     if not lease.expire_time or (lease.renewable and not _is_due_for_renewal(lease)):
         return False
-    warn_s = max(lease.creation_ttl * _WARN_BELOW, VAULT_TOKEN_WARN_LEAST_S)
-    return lease.ttl < min(warn_s, VAULT_TOKEN_WARN_MOST_S)
+    warn_s = max(lease.creation_ttl * _WARN_BELOW, MIN_VAULT_TOKEN_WARN_S)
+    return lease.ttl < min(warn_s, MAX_VAULT_TOKEN_WARN_S)
 
 
 def _duration(seconds: int) -> str:

@@ -27,7 +27,7 @@ from node.config.options import OpenIdLogin
 from node.errors import CodedError, HoldfastError, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
-from node.identity.openid import Issuers, address_in, email_is_unverified
+from node.identity.openid import TokenVerifier, address_in, email_is_unverified
 from node.runtime.http import HttpResponse
 from node.runtime.ports import Clock, Rng
 
@@ -51,7 +51,7 @@ class _Ticket(msgspec.Struct, frozen=True, array_like=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Begun:
+class LoginRedirect:
     """The issuer's URL to redirect the browser to, and the ticket that the browser stores until it returns."""
 
     address: str
@@ -59,7 +59,7 @@ class Begun:
 
 
 @dataclass(frozen=True, slots=True)
-class Proof:
+class LoginResult:
     """The ID token that the issuer returned for this login. STS verifies its signature.
 
     `name` is the issuer's name for the user and becomes the session name. `then` is the value passed to `begin`.
@@ -75,7 +75,7 @@ class CodeFlow:
     def __init__(
         self,
         logins: Mapping[str, OpenIdLogin],
-        issuers: Issuers,
+        issuers: TokenVerifier,
         send: Send,
         guard: Guard,
         clock: Clock,
@@ -96,11 +96,11 @@ class CodeFlow:
 
     async def begin(
         self, name: str, back: str, then: str, keys: Sequence[bytes], *, deadline: float
-    ) -> Begun:
+    ) -> LoginRedirect:
         """Starts a login. `back` is the redirect URI, and `then` the page to open afterwards."""
         login = self._login(name)
         there = await self._configuration(login.issuer, deadline)
-        expires_s = int(self._clock.now() + limits.OPENID_LOGIN_S)
+        expires_s = int(self._clock.now() + limits.OPENID_LOGIN_TIMEOUT_S)
         ticket = msgspec.msgpack.encode(_Ticket(name, expires_s, self._rng.bytes(16), then))
         challenge = hashlib.sha256(_mac(keys[0], b"verifier", ticket).encode()).digest()
         question = {
@@ -115,7 +115,7 @@ class CodeFlow:
         }
         address = address_in(there, login.issuer, "authorization_endpoint")
         joined = "&" if "?" in address else "?"
-        return Begun(f"{address}{joined}{urlencode(question)}", _base64(ticket))
+        return LoginRedirect(f"{address}{joined}{urlencode(question)}", _base64(ticket))
 
     async def end(
         self,
@@ -126,11 +126,11 @@ class CodeFlow:
         keys: Sequence[bytes],
         *,
         deadline: float,
-    ) -> Proof:
+    ) -> LoginResult:
         """Finishes a login from the callback's query parameters (`given`). Raises CodedError if it is invalid."""
         login, claimed = self._login(name), _read(ticket)
         state = given.get("state", "").encode()
-        key = next((k for k in keys if _is(state, _mac(k, b"state", claimed[0]))), None)
+        key = next((k for k in keys if _equal(state, _mac(k, b"state", claimed[0]))), None)
         if key is None or claimed[1].login != name:
             raise _refused("it was not started in this browser")
         if self._clock.now() >= claimed[1].expires_s:
@@ -142,7 +142,7 @@ class CodeFlow:
             raise _refused(f"{name} returned an error: {said[:300]}")
         token = await self._redeem(login, given["code"], back, key, claimed[0], deadline)
         claims = _claims(token)
-        if not _is(str(claims.get("nonce", "")).encode(), _mac(key, b"nonce", claimed[0])):
+        if not _equal(str(claims.get("nonce", "")).encode(), _mac(key, b"nonce", claimed[0])):
             raise _refused("the token belongs to another login")
         audience = claims.get("aud")
         if login.client not in (audience if isinstance(audience, list) else [audience]):
@@ -153,7 +153,7 @@ class CodeFlow:
             raise _refused("the token comes from another issuer")
         email = None if email_is_unverified(claims) else claims.get("email")
         who = email or claims.get("preferred_username") or claims.get("sub")
-        return Proof(token, str(who), login.roles, claimed[1].then)
+        return LoginResult(token, str(who), login.roles, claimed[1].then)
 
     # ---- the issuer -----------------------------------------------------------------------------------
     def _login(self, name: str) -> OpenIdLogin:
@@ -164,7 +164,7 @@ class CodeFlow:
 
     async def _configuration(self, issuer: str, deadline: float) -> dict[str, Any]:
         read_at, found = self._known.get(issuer, (float("-inf"), {}))
-        if self._clock.monotonic() - read_at > limits.OPENID_KEYS_S:
+        if self._clock.monotonic() - read_at > limits.OPENID_KEYS_TTL_S:
             found = await self._ask(lambda: self._issuers.configuration(issuer), deadline)
             self._known[issuer] = self._clock.monotonic(), found
         return found
@@ -240,7 +240,7 @@ def _mac(key: bytes, purpose: bytes, ticket: bytes) -> str:
     return _base64(hmac.digest(key, purpose + b"\0" + ticket, "sha256"))
 
 
-def _is(given: bytes, expected: str) -> bool:
+def _equal(given: bytes, expected: str) -> bool:
     return hmac.compare_digest(given, expected.encode())
 
 

@@ -14,13 +14,13 @@ import msgspec
 
 from node.buckets.documents import DocumentConflict
 from node.identity.ports import Documents
-from node.limits import KEY_USE_GRAIN_S, KEY_USE_NOTED_S
+from node.limits import KEY_USE_RECORD_INTERVAL_S, KEY_USE_RESOLUTION_S
 from node.runtime.ports import Clock
 
 _NAME = "config/iam/uses"
 
 
-class Use(msgspec.Struct, array_like=True, frozen=True):
+class KeyUse(msgspec.Struct, array_like=True, frozen=True):
     """The last use of an access key. `at_s` is Unix time and may be up to KEY_USE_RESOLUTION_S too early."""
 
     at_s: int
@@ -28,33 +28,33 @@ class Use(msgspec.Struct, array_like=True, frozen=True):
     region: str
 
 
-_stored = msgspec.msgpack.Decoder(dict[str, Use])
+_stored = msgspec.msgpack.Decoder(dict[str, KeyUse])
 
 
-class KeyUses:
+class KeyUsageTracker:
     """Records the last use of each access key in the directory, with at most one entry per key in memory."""
 
     def __init__(self, documents: Documents, clock: Clock) -> None:
         self._documents = documents
         self._clock = clock
-        self._here: dict[str, Use] = {}
-        self._there: dict[str, Use] = {}  # the document as this node last read it
+        self._here: dict[str, KeyUse] = {}
+        self._there: dict[str, KeyUse] = {}  # the document as this node last read it
 
     def note(self, access_key: str, service: str, region: str) -> None:
         """Records that a request was correctly signed with the key."""
         now_s = int(self._clock.now())
         last = self._here.get(access_key)
-        if last is None or abs(now_s - last.at_s) >= KEY_USE_NOTED_S:
-            self._here[access_key] = Use(now_s, service, region)
+        if last is None or abs(now_s - last.at_s) >= KEY_USE_RECORD_INTERVAL_S:
+            self._here[access_key] = KeyUse(now_s, service, region)
 
-    async def known(self, *, deadline: float) -> Mapping[str, Use]:
+    async def known(self, *, deadline: float) -> Mapping[str, KeyUse]:
         """Returns the last use of each key that was ever used. Raises Unavailable without a quorum."""
         await self._read(deadline)
         return self._there | self._news(1)
 
     def is_due(self) -> bool:
         """Returns whether this node has seen uses that are missing from its copy of the document."""
-        return bool(self._news(KEY_USE_GRAIN_S))
+        return bool(self._news(KEY_USE_RESOLUTION_S))
 
     async def store(self, keys: Collection[str], *, deadline: float) -> None:
         """Writes new uses to the document, and drops the entries of keys that are not in `keys`."""
@@ -77,9 +77,9 @@ class KeyUses:
         self._there = {} if document is None else _stored.decode(document.data)
         return 0 if document is None else document.version
 
-    def _news(self, older_s: int) -> dict[str, Use]:
+    def _news(self, older_s: int) -> dict[str, KeyUse]:
         """Returns the uses whose stored entry is missing, at least `older_s` older, or dated in the future."""
-        ahead_s = self._clock.now() + KEY_USE_GRAIN_S
+        ahead_s = self._clock.now() + KEY_USE_RESOLUTION_S
         return {
             key: use
             for key, use in self._here.items()

@@ -13,7 +13,7 @@ from node.errors import HoldfastError
 from node.protocol import drive_ops
 from node.runtime.ports import Clock
 
-IDENTITY_COPY_S = 3.0  # timeout for reading or writing one drive's copy
+IDENTITY_COPY_TIMEOUT_S = 3.0  # timeout for reading or writing one drive's copy
 
 
 class DriveCopies:
@@ -50,7 +50,7 @@ class DriveCopies:
     async def _ask(
         self, drive: LocalDrive, verb: drive_ops.DriveOp
     ) -> drive_ops.Reply | HoldfastError:
-        deadline = self._clock.monotonic() + IDENTITY_COPY_S
+        deadline = self._clock.monotonic() + IDENTITY_COPY_TIMEOUT_S
         try:
             return await self._gate.ask(drive.drive_id, verb, deadline=deadline)
         except HoldfastError as error:

@@ -27,7 +27,7 @@ _OF_USERS, _OF_GROUPS, _OF_OTHERS = (
     f"{name}_mappings.json" for name in ("user", "group", "stsuser")
 )
 _FILES = (_POLICIES, _USERS, _GROUPS, _KEYS, _OF_USERS, _OF_GROUPS, _OF_OTHERS)
-_OURS = "holdfast.json"
+_HOLDFAST_MARKER = "holdfast.json"
 _BUCKETS = ("versioning.xml", "object-lock.xml", "quota.json")  # files of a bucket metadata archive
 
 T = TypeVar("T")
@@ -71,7 +71,7 @@ def read(raw: bytes) -> tuple[Export, tuple[str, ...]]:
         folder, _, name = path.rpartition("/")
         if name in files:
             raise InvalidArchive(f"the archive contains {name} in two folders")
-        if name in (*_FILES, _OURS):
+        if name in (*_FILES, _HOLDFAST_MARKER):
             files[name] = text
         elif folder.endswith(FOLDER) or not folder:
             strange.append(f"{path} (unknown file, possibly from a newer version)")
@@ -104,7 +104,7 @@ def read(raw: bytes) -> tuple[Export, tuple[str, ...]]:
         attached={name: _names(of_users[name]) for name in of_users.keys() & users.keys()},
         groups_have={name: _names(of_groups[name]) for name in of_groups.keys() & groups.keys()},
         others=tuple(sorted(others | (of_groups.keys() - groups.keys()))),
-        ours=_OURS in files,
+        ours=_HOLDFAST_MARKER in files,
     )
     return found, tuple(strange)
 
@@ -172,7 +172,7 @@ def _seconds(name: str, when: str | list[int] | None) -> float:
 
 
 # ---- writing ------------------------------------------------------------------------------------------
-def written(directory: Directory) -> bytes:
+def write(directory: Directory) -> bytes:
     """Returns an archive of all users, groups, access keys and policies.
 
     Raises DirectoryError if the format cannot express a restriction, such as a permissions boundary.
@@ -182,7 +182,9 @@ def written(directory: Directory) -> bytes:
     of_groups: dict[str, Any] = {}
     for holders, mapping in ((directory.users, of_users), (directory.groups, of_groups)):
         for holder in holders:
-            attached = dict.fromkeys(_THEIR_NAMES.get(each, each) for each in holder.policies)
+            attached = dict.fromkeys(
+                _MINIO_POLICY_NAMES.get(each, each) for each in holder.policies
+            )
             names = [*attached, *(_add_inline(policies, holder, each) for each in holder.inline)]
             if names:
                 mapping[holder.name] = {"version": 1, "policy": ",".join(names)}
@@ -205,12 +207,12 @@ def written(directory: Directory) -> bytes:
         _OF_USERS: of_users,
         _OF_GROUPS: of_groups,
         _OF_OTHERS: {},
-        _OURS: {"version": 1},
+        _HOLDFAST_MARKER: {"version": 1},
     }
     return pack({f"{FOLDER}/{name}": json.dumps(value) for name, value in texts.items()})
 
 
-_THEIR_NAMES = {"admin": "consoleAdmin", "AdministratorAccess": "consoleAdmin"}
+_MINIO_POLICY_NAMES = {"admin": "consoleAdmin", "AdministratorAccess": "consoleAdmin"}
 
 
 def _add_inline(policies: dict[str, Any], holder: Holder, inline: InlinePolicy) -> str:

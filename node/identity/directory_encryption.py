@@ -36,14 +36,14 @@ FORMAT = 1
 _MAX_WRAPS = 8
 
 
-class _Wrap(msgspec.Struct, frozen=True, array_like=True):
+class _WrappedKey(msgspec.Struct, frozen=True, array_like=True):
     kek_id: bytes
     wrapped: bytes
 
 
 class _Stored(msgspec.Struct, frozen=True, kw_only=True):
     format: int
-    wraps: tuple[_Wrap, ...]
+    wraps: tuple[_WrappedKey, ...]
     sealed: bytes
 
 
@@ -65,7 +65,7 @@ class Keks:
 
 
 @dataclass(frozen=True, slots=True)
-class Opened:
+class DecryptedDirectory:
     """A decrypted directory. `rewrap` is true if it must be rewritten because only an older secret opens it."""
 
     directory: Directory
@@ -104,7 +104,7 @@ def kek_id(kek: bytes) -> bytes:
     return hmac.digest(kek, b"holdfast kek id 1", "sha256")[:8]
 
 
-class Vault:
+class DirectoryCipher:
     """Encrypts and decrypts the IAM directory of one cluster."""
 
     def __init__(self, keks: Keks, cluster_id: bytes, rng: Rng) -> None:
@@ -131,7 +131,7 @@ class Vault:
         with contextlib.suppress(CorruptDirectory):
             await self.prepare(_decode_copy(data).document)
 
-    def open(self, data: bytes, remembered: bytes | None) -> Opened:
+    def open(self, data: bytes, remembered: bytes | None) -> DecryptedDirectory:
         """Decrypts a document. Raises WrongSecret, SealBroken or CorruptDirectory."""
         stored = _decode(data)
         data_key = self._unwrap(stored)
@@ -142,7 +142,9 @@ class Vault:
             raise WrongSecret
         plain = open_sealed(data_key, stored.sealed, self._place)
         current = any(wrap.kek_id == self._current for wrap in stored.wraps)
-        return Opened(roles_by_id(decode_directory(plain)), data_key, mine and not current)
+        return DecryptedDirectory(
+            roles_by_id(decode_directory(plain)), data_key, mine and not current
+        )
 
     def _unwrap(self, stored: _Stored) -> bytes | None:
         for wrap in stored.wraps:
@@ -154,7 +156,7 @@ class Vault:
     def seal(self, directory: Directory, data_key: bytes) -> bytes:
         nonce = self._rng.bytes
         wraps = tuple(
-            _Wrap(
+            _WrappedKey(
                 name,
                 wrap_key(kek, data_key, nonce(NONCE_BYTES), cluster_id=self._cluster_id),
             )
@@ -171,7 +173,7 @@ class Vault:
             _Copy(format=FORMAT, version=version, document=document, mac=mac)
         )
 
-    def open_copy(self, data: bytes) -> tuple[int, Opened]:
+    def open_copy(self, data: bytes) -> tuple[int, DecryptedDirectory]:
         """Returns a local copy's version and contents. Raises WrongSecret, SealBroken or CorruptDirectory."""
         copy = _decode_copy(data)
         opened = self.open(copy.document, None)

@@ -11,12 +11,12 @@ from iam.errors import AuthError
 from iam.imports import Deed, Outdated, Plan, plan
 from iam.model import Directory
 from node.errors import CodedError
-from node.identity import exports
+from node.identity import minio_archive
 
-_TOLD = 20  # problems listed in one error message
+_MAX_LISTED = 20  # problems listed in one error message
 
 
-class Allowed(Protocol):
+class AuthorizedDirectory(Protocol):
     """The identities of the caller's account, with a check of the caller's permissions on them."""
 
     now_s: float
@@ -29,7 +29,7 @@ class Allowed(Protocol):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Import:
+class ImportResult:
     """The steps performed (or planned, in a dry run), the items that cannot be imported, and the conflicts."""
 
     deeds: tuple[Deed, ...]
@@ -38,14 +38,14 @@ class Import:
     differences: tuple[str, ...] = ()
 
 
-async def take_in(
-    allowed: Allowed, archive: bytes, *, root: str, partial: bool, dry_run: bool
-) -> Import:
+async def import_archive(
+    allowed: AuthorizedDirectory, archive: bytes, *, root: str, partial: bool, dry_run: bool
+) -> ImportResult:
     """Imports the archive atomically. Raises InvalidArchive, AuthError, or a CodedError that lists the problems.
 
     `root` is the source server's root user. `partial` skips items that cannot be imported instead of failing.
     """
-    export, strange = exports.read(archive)
+    export, strange = minio_archive.read(archive)
 
     def planned(directory: Directory) -> Plan:
         return plan(directory, export, root=root, root_key=allowed.root_key, now_s=allowed.now_s)
@@ -59,12 +59,14 @@ async def take_in(
             _refuse("these items cannot be imported and would be left out", lost)
         await _apply(allowed, found, planned)
     differences = (*found.surplus, *found.differences)
-    return Import(deeds=found.deeds, lost=lost, conflicts=conflicts, differences=differences)
+    return ImportResult(deeds=found.deeds, lost=lost, conflicts=conflicts, differences=differences)
 
 
-async def correct(allowed: Allowed, archive: bytes, *, root: str, dry_run: bool) -> Import:
+async def correct(
+    allowed: AuthorizedDirectory, archive: bytes, *, root: str, dry_run: bool
+) -> ImportResult:
     """Replaces the policies of the archive that are stored as an earlier version translated them, in one change."""
-    export, _ = exports.read(archive)
+    export, _ = minio_archive.read(archive)
 
     def planned(directory: Directory) -> Plan:
         return correction(directory, export, root=root, now_s=allowed.now_s)
@@ -72,12 +74,12 @@ async def correct(allowed: Allowed, archive: bytes, *, root: str, dry_run: bool)
     found = _permitted(allowed, planned(allowed.directory))
     if not dry_run:
         await _apply(allowed, found, planned)
-    return Import(
+    return ImportResult(
         deeds=found.deeds, lost=(), conflicts=found.conflicts, differences=found.differences
     )
 
 
-def _permitted(allowed: Allowed, found: Plan) -> Plan:
+def _permitted(allowed: AuthorizedDirectory, found: Plan) -> Plan:
     for deed in found.deeds:
         if not allowed.may(deed.action, **deed.given):
             raise AuthError(
@@ -86,7 +88,9 @@ def _permitted(allowed: Allowed, found: Plan) -> Plan:
     return found
 
 
-async def _apply(allowed: Allowed, found: Plan, planned: Callable[[Directory], Plan]) -> None:
+async def _apply(
+    allowed: AuthorizedDirectory, found: Plan, planned: Callable[[Directory], Plan]
+) -> None:
     def modify(directory: Directory) -> Directory:
         again = planned(directory)
         if (again.deeds, again.conflicts) != (found.deeds, found.conflicts):
@@ -109,6 +113,6 @@ def _outdated(found: Outdated) -> str:
 
 def _refuse(why: str, found: tuple[str, ...]) -> None:
     if found:
-        more = f"; and {len(found) - _TOLD} more" if len(found) > _TOLD else ""
-        said = "; ".join(found[:_TOLD])
+        more = f"; and {len(found) - _MAX_LISTED} more" if len(found) > _MAX_LISTED else ""
+        said = "; ".join(found[:_MAX_LISTED])
         raise CodedError("ImportRefused", f"nothing was changed: {why}: {said}{more}")

@@ -5,17 +5,17 @@ from __future__ import annotations
 from iam import accounts, mfa
 from iam.errors import WrongCode
 from node import limits
-from node.identity.replica import Replica
+from node.identity.replica import DirectoryReplica
 from node.runtime.ports import Clock
 
-MFA_PAUSE_S = 300.0  # after MAX_MFA_FAILURES, each node allows one attempt per this interval
-MFA_REMEMBERED = 10_000  # devices whose failures a node counts
+MFA_BACKOFF_S = 300.0  # after MAX_MFA_FAILURES, each node allows one attempt per this interval
+MAX_TRACKED_DEVICES = 10_000  # devices whose failures a node counts
 
 
-class SecondFactors:
+class MfaVerifier:
     """Verifies MFA codes and counts consecutive failures per device."""
 
-    def __init__(self, replica: Replica, clock: Clock) -> None:
+    def __init__(self, replica: DirectoryReplica, clock: Clock) -> None:
         self._replica = replica
         self._clock = clock
         # Consecutive failures, time of the last.
@@ -32,12 +32,12 @@ class SecondFactors:
         known = (await self._replica.current(deadline=deadline)).directory.identities[account]
         there = mfa.device_of(known, device, user)
         count, last_s = self._wrong.get(place, (0, 0.0))
-        if count >= limits.MFA_FAILURES and self._clock.monotonic() < last_s + MFA_PAUSE_S:
+        if count >= limits.MAX_MFA_FAILURES and self._clock.monotonic() < last_s + MFA_BACKOFF_S:
             raise WrongCode(device)
         try:
             mfa.step_of(there, code, now_s)  # a wrong code causes no write
         except WrongCode:
-            if len(self._wrong) >= MFA_REMEMBERED:
+            if len(self._wrong) >= MAX_TRACKED_DEVICES:
                 self._wrong.pop(next(iter(self._wrong)))
             self._wrong[place] = count + 1, self._clock.monotonic()
             raise
