@@ -17,7 +17,7 @@ from typing import Any
 
 from bench.cluster import ClusterFailed, DevCluster, scratch_dir
 from bench.run import CaseFailed, load
-from node.cli.client import Access, AdminClient, RequestFailed, console_of
+from node.cli.client import AdminClient, ClientConfig, RequestFailed, console_of
 from node.config.options import Secret
 
 DARK = 4  # the node that misses the writes
@@ -31,7 +31,7 @@ class Measured:
         self.cluster, self.args = cluster, args
         endpoint = cluster.endpoints[0]
         self.admin = AdminClient(
-            Access(
+            ClientConfig(
                 s3=endpoint,
                 console=console_of(endpoint),
                 user=cluster.access_key,

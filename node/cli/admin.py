@@ -12,14 +12,22 @@ from urllib.parse import quote
 import typer
 
 from iam.actions import doubts_of
-from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, ask_all, print_json, rows_of
+from node.cli.admin_requests import (
+    AsJson,
+    ConsoleOption,
+    Endpoint,
+    call_api,
+    fetch_all_pages,
+    print_json,
+    rows_of,
+)
 from node.cli.buckets import bucket_app
 from node.cli.heal import heal_app
 from node.cli.identities import iam_app
+from node.cli.logs import logs, trace
 from node.cli.migrate import migrate_app
 from node.cli.nodes import node_app
 from node.cli.pools import pool_app
-from node.cli.recent import logs, trace
 from node.cli.replication import replication_app
 from node.cli.rewrap import rewrap, usage
 from node.cli.screen import screen, table
@@ -62,7 +70,7 @@ def status(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """Show the state of nodes, drives and erasure sets. Exits with code 1 if the cluster rejects writes."""
-    answer = ask("GET", "/cluster", endpoint=endpoint, console=console)
+    answer = call_api("GET", "/cluster", endpoint=endpoint, console=console)
     if as_json:
         print_json(answer)
     else:
@@ -75,7 +83,7 @@ def _account_list(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """List all accounts except the default account."""
-    answer = ask("GET", "/accounts", endpoint=endpoint, console=console)
+    answer = call_api("GET", "/accounts", endpoint=endpoint, console=console)
     columns = ("display_name", "account_id", "access_keys")
     _show(answer if as_json else None, columns, rows_of(answer, "accounts"))
 
@@ -84,7 +92,7 @@ def _account_add(
     name: str, as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """Create an account and an access key with full access to it. The secret key is shown only once."""
-    answer = ask("POST", "/accounts", {"name": name}, endpoint=endpoint, console=console)
+    answer = call_api("POST", "/accounts", {"name": name}, endpoint=endpoint, console=console)
     if as_json:
         print_json(answer)
         return
@@ -100,7 +108,7 @@ def _account_add(
 
 def _account_remove(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
     """Remove an account that has no users. Its buckets are kept."""
-    ask("DELETE", f"/accounts/{_part(name)}", endpoint=endpoint, console=console)
+    call_api("DELETE", f"/accounts/{_quote_segment(name)}", endpoint=endpoint, console=console)
     typer.echo(f"removed account {name}")
 
 
@@ -109,20 +117,20 @@ def _user_list(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """List users with their policies and access keys."""
-    rows = ask_all("/users", "users", "name", endpoint=endpoint, console=console)
+    rows = fetch_all_pages("/users", "users", "name", endpoint=endpoint, console=console)
     columns = ("name", "enabled", "policies", "keys")
     _show({"users": rows} if as_json else None, columns, rows)
 
 
 def _user_add(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
     """Create a user. Use `holdfast key create` to add an access key."""
-    ask("POST", "/users", {"name": name}, endpoint=endpoint, console=console)
+    call_api("POST", "/users", {"name": name}, endpoint=endpoint, console=console)
     typer.echo(f"created user {name}")
 
 
 def _user_remove(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
     """Remove a user and its access keys."""
-    ask("DELETE", f"/users/{_part(name)}", endpoint=endpoint, console=console)
+    call_api("DELETE", f"/users/{_quote_segment(name)}", endpoint=endpoint, console=console)
     typer.echo(f"removed user {name}")
 
 
@@ -131,9 +139,15 @@ def _key_list(
     user: str, as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """List a user's access keys and when each was last used (accurate to 15 minutes)."""
-    answer = ask("GET", f"/users/{_part(user)}/keys", endpoint=endpoint, console=console)
+    answer = call_api(
+        "GET", f"/users/{_quote_segment(user)}/keys", endpoint=endpoint, console=console
+    )
     rows = [
-        {**row, "created": _day(row.get("created_s")), "last used": _day(row.get("used_s"))}
+        {
+            **row,
+            "created": _format_time(row.get("created_s")),
+            "last used": _format_time(row.get("used_s")),
+        }
         for row in rows_of(answer, "keys")
     ]
     columns = ("access_key", "enabled", "created", "last used")
@@ -144,7 +158,9 @@ def _key_create(
     user: str, as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """Create an access key for a user. The secret key is shown only once."""
-    answer = ask("POST", f"/users/{_part(user)}/keys", {}, endpoint=endpoint, console=console)
+    answer = call_api(
+        "POST", f"/users/{_quote_segment(user)}/keys", {}, endpoint=endpoint, console=console
+    )
     if as_json:
         print_json(answer)
         return
@@ -155,8 +171,8 @@ def _key_remove(
     user: str, access_key: str, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """Remove an access key of a user."""
-    path = f"/users/{_part(user)}/keys/{_part(access_key)}"
-    ask("DELETE", path, endpoint=endpoint, console=console)
+    path = f"/users/{_quote_segment(user)}/keys/{_quote_segment(access_key)}"
+    call_api("DELETE", path, endpoint=endpoint, console=console)
     typer.echo(f"removed access key {access_key}")
 
 
@@ -165,7 +181,7 @@ def _policy_list(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """List policies."""
-    rows = ask_all("/policies", "policies", "name", endpoint=endpoint, console=console)
+    rows = fetch_all_pages("/policies", "policies", "name", endpoint=endpoint, console=console)
     _show({"policies": rows} if as_json else None, ("name",), rows)
 
 
@@ -179,15 +195,15 @@ def _policy_put(
     except (OSError, ValueError) as error:
         raise ConfigError(f"{document} is not a valid policy document: {error}") from error
     body = {"name": name, "document": content}
-    ask("POST", "/policies", body, endpoint=endpoint, console=console)
+    call_api("POST", "/policies", body, endpoint=endpoint, console=console)
     typer.echo(f"saved policy {name}")
-    for doubt in doubts_of(json.dumps(content)):
-        typer.echo(f"warning: {doubt}", err=True)
+    for warning in doubts_of(json.dumps(content)):
+        typer.echo(f"warning: {warning}", err=True)
 
 
 def _policy_remove(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
     """Remove a policy."""
-    ask("DELETE", f"/policies/{_part(name)}", endpoint=endpoint, console=console)
+    call_api("DELETE", f"/policies/{_quote_segment(name)}", endpoint=endpoint, console=console)
     typer.echo(f"removed policy {name}")
 
 
@@ -195,8 +211,8 @@ def _policy_attach(
     policy: str, user: str, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """Attach a policy to a user."""
-    path = f"/users/{_part(user)}/policies/{_part(policy)}"
-    ask("PUT", path, endpoint=endpoint, console=console)
+    path = f"/users/{_quote_segment(user)}/policies/{_quote_segment(policy)}"
+    call_api("PUT", path, endpoint=endpoint, console=console)
     typer.echo(f"attached policy {policy} to {user}")
 
 
@@ -204,8 +220,8 @@ def _policy_detach(
     policy: str, user: str, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """Detach a policy from a user."""
-    path = f"/users/{_part(user)}/policies/{_part(policy)}"
-    ask("DELETE", path, endpoint=endpoint, console=console)
+    path = f"/users/{_quote_segment(user)}/policies/{_quote_segment(policy)}"
+    call_api("DELETE", path, endpoint=endpoint, console=console)
     typer.echo(f"detached policy {policy} from {user}")
 
 
@@ -214,19 +230,21 @@ def _encryption_list(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """List master keys. Key material is never shown."""
-    answer = ask("GET", "/master-keys", endpoint=endpoint, console=console)
+    answer = call_api("GET", "/master-keys", endpoint=endpoint, console=console)
     _show(answer if as_json else None, ("name", "versions"), rows_of(answer, "master_keys"))
 
 
 def _encryption_create(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
     """Create a named master key for SSE-KMS."""
-    ask("POST", "/master-keys", {"name": name}, endpoint=endpoint, console=console)
+    call_api("POST", "/master-keys", {"name": name}, endpoint=endpoint, console=console)
     typer.echo(f"master key {name} is available")
 
 
 def _encryption_rotate(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
     """Add a new version of a master key for new objects. Existing objects stay readable."""
-    answer = ask("POST", "/master-keys/rotate", {"name": name}, endpoint=endpoint, console=console)
+    answer = call_api(
+        "POST", "/master-keys/rotate", {"name": name}, endpoint=endpoint, console=console
+    )
     typer.echo(f"rotated master key {name}; it now has {answer['versions']} versions")
 
 
@@ -235,7 +253,7 @@ def _locks_list(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """List held locks, oldest first."""
-    rows = ask_all("/locks", "locks", "resource", endpoint=endpoint, console=console)
+    rows = fetch_all_pages("/locks", "locks", "resource", endpoint=endpoint, console=console)
     rows.sort(key=lambda row: -row["age_s"])
     columns = ("resource", "holder", "age_s", "waiters")
     _show({"locks": rows} if as_json else None, columns, rows)
@@ -244,7 +262,7 @@ def _locks_list(
 def _locks_release(resource: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
     """Force the release of a lock. This cannot corrupt data, because commits do not rely on locks."""
     query = (("resource", resource),)
-    ask("DELETE", "/locks", endpoint=endpoint, console=console, query=query)
+    call_api("DELETE", "/locks", endpoint=endpoint, console=console, query=query)
     typer.echo(f"released {resource}")
 
 
@@ -256,7 +274,7 @@ def _drive_accept(
     """Accept an empty directory that is not a mount point as a drive, or accept a rolled-back drive as it is."""
     node, path = split_drive(drive)
     body = {"node": node, "path": path}
-    ask("POST", "/drives/accept", body, endpoint=endpoint, console=console)
+    call_api("POST", "/drives/accept", body, endpoint=endpoint, console=console)
     typer.echo(f"{node} accepted {path}; repair will restore its missing shards")
 
 
@@ -268,7 +286,7 @@ def _drive_rebuild(
     """Rebuild a drive whose catalog is damaged or missing. Its old contents are moved to retired/."""
     node, path = split_drive(drive)
     body = {"node": node, "path": path}
-    ask("POST", "/drives/rebuild", body, endpoint=endpoint, console=console)
+    call_api("POST", "/drives/rebuild", body, endpoint=endpoint, console=console)
     typer.echo(
         f"{node} is rebuilding {path}. The old contents are in {path}/retired. Delete that "
         "directory when `holdfast heal --scan` reports that all objects are healthy, or "
@@ -306,7 +324,7 @@ _DRIVE: Commands = {"accept": _drive_accept, "rebuild": _drive_rebuild}
 
 
 # ---- formatting ----
-def _part(text: str) -> str:
+def _quote_segment(text: str) -> str:
     return quote(text, safe="-_.~")
 
 
@@ -320,7 +338,7 @@ def _show(as_json: Any, columns: tuple[str, ...], rows: list[dict[str, Any]]) ->
     screen().print(shown)
 
 
-def _day(seconds: float | None) -> str:
+def _format_time(seconds: float | None) -> str:
     """Formats a Unix timestamp to the minute."""
     if seconds is None:
         return "never"

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from node.cli import admin, chaos, dev, node_commands
+from node.cli import admin, chaos, dev, local_commands
 from node.cli.examples import add_examples
 
 app = typer.Typer(
@@ -23,7 +23,7 @@ def _options(
         bool,
         typer.Option(
             "--version",
-            callback=node_commands.show_version,
+            callback=local_commands.show_version,
             is_eager=True,
             help="Show the version and exit.",
         ),
@@ -32,7 +32,7 @@ def _options(
     """S3-compatible, erasure-coded storage cluster."""
 
 
-node_commands.register(app)
+local_commands.register(app)
 dev.register(app)
 admin.register(app)
 chaos.register(app)

@@ -9,10 +9,17 @@ from urllib.parse import quote
 import typer
 from rich.text import Text
 
-from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, ask_all, print_json
-from node.cli.moving_in import DryRun, Partial, take_in
+from node.cli.admin_requests import (
+    AsJson,
+    ConsoleOption,
+    Endpoint,
+    call_api,
+    fetch_all_pages,
+    print_json,
+)
+from node.cli.archive_import import DryRun, Partial, import_archive
 from node.cli.screen import screen, table
-from node.cli.status import amount
+from node.cli.status import format_bytes
 from node.config.sizes import parse_size
 from node.errors import ConfigError
 
@@ -33,13 +40,13 @@ def _list(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """List all buckets with their object count, size and quota."""
-    rows = ask_all("/buckets", "buckets", "name", endpoint=endpoint, console=console)
+    rows = fetch_all_pages("/buckets", "buckets", "name", endpoint=endpoint, console=console)
     if as_json:
         print_json({"buckets": rows})
         return
     shown = table("bucket", "objects", "size", "noncurrent versions", "quota")
     for row in rows:
-        shown.add_row(Text(row["name"]), *_holds(row), _limit(row))
+        shown.add_row(Text(row["name"]), *_usage(row), _format_quota(row))
     screen().print(shown)
 
 
@@ -63,10 +70,10 @@ def _quota(
     except ValueError as error:
         raise ConfigError(str(error)) from error
     path = f"/buckets/{quote(bucket, safe='')}/quota"
-    answer = ask("PUT", path, body, endpoint=endpoint, console=console)
-    holds, size_there, _ = _holds(answer)
+    answer = call_api("PUT", path, body, endpoint=endpoint, console=console)
+    holds, size_there, _ = _usage(answer)
     typer.echo(
-        f"quota of {bucket}: {_limit(answer) or 'unlimited'}; current usage: {holds} objects, {size_there}"
+        f"quota of {bucket}: {_format_quota(answer) or 'unlimited'}; current usage: {holds} objects, {size_there}"
     )
 
 
@@ -86,7 +93,7 @@ def _import(
     console: ConsoleOption = None,
 ) -> None:
     """Import buckets and their settings from a MinIO export. Missing buckets are created."""
-    take_in(
+    import_archive(
         "/buckets/import",
         archive,
         (("all_locked", "true"),) if all_locked else (),
@@ -97,20 +104,20 @@ def _import(
     )
 
 
-def _holds(row: dict[str, Any]) -> tuple[str, str, str]:
+def _usage(row: dict[str, Any]) -> tuple[str, str, str]:
     """Formats the object count, size and noncurrent versions. Each is "?" while the drives are still counting."""
     if row.get("objects") is None:
         return "?", "?", "?"
-    older = f"{row['older_versions']:,} ({amount(row['older_bytes'])})"
+    older = f"{row['older_versions']:,} ({format_bytes(row['older_bytes'])})"
     return (
         f"{row['objects']:,}",
-        amount(row["size_bytes"]),
+        format_bytes(row["size_bytes"]),
         older if row["older_versions"] else "",
     )
 
 
-def _limit(row: dict[str, Any]) -> str:
-    limits = [amount(row["quota_bytes"])] if row.get("quota_bytes") else []
+def _format_quota(row: dict[str, Any]) -> str:
+    limits = [format_bytes(row["quota_bytes"])] if row.get("quota_bytes") else []
     if row.get("quota_objects"):
         limits.append(f"{row['quota_objects']:,} objects")
     return ", ".join(limits)

@@ -26,16 +26,16 @@ from node.errors import ConfigError
 app = typer.Typer(help="Inject faults into a test cluster and check its guarantees.")
 
 
-class Against(enum.StrEnum):
+class TestEnvironment(enum.StrEnum):
     DEV = "dev"
     LAB = "lab"
     COMPOSE = "compose"
 
 
-_WORLDS: dict[Against, type[World]] = {
-    Against.DEV: LoopbackWorld,
-    Against.LAB: LabWorld,
-    Against.COMPOSE: Compose,
+_WORLDS: dict[TestEnvironment, type[World]] = {
+    TestEnvironment.DEV: LoopbackWorld,
+    TestEnvironment.LAB: LabWorld,
+    TestEnvironment.COMPOSE: Compose,
 }
 
 
@@ -76,9 +76,9 @@ def run(
         typer.Argument(help="Scenario files, names, or `all` for every supported scenario."),
     ],
     against: Annotated[
-        Against,
+        TestEnvironment,
         typer.Option(help="dev: processes on loopback. lab: the power-off laboratory (root)."),
-    ] = Against.DEV,
+    ] = TestEnvironment.DEV,
     directory: Annotated[
         Path | None,
         typer.Option(
@@ -88,7 +88,7 @@ def run(
     out: Annotated[Path, typer.Option(help="Directory for the results.")] = Path("var/chaos"),
 ) -> None:
     """Run scenarios on a four-node test cluster. Exits with code 1 if a scenario fails."""
-    if directory is not None and against is not Against.DEV:
+    if directory is not None and against is not TestEnvironment.DEV:
         raise ConfigError("--dir refers to a `holdfast dev` cluster; use it with --against dev")
     world_type = _WORLDS[against] if directory is None else RunningDev
     if scenario == ["all"]:
@@ -102,7 +102,7 @@ def run(
             raise ConfigError(
                 f"{name}: {against} does not support {', '.join(unable)}; use --against lab"
             )
-    if against is Against.LAB and (reason := missing()):
+    if against is TestEnvironment.LAB and (reason := missing()):
         raise ConfigError(f"{reason}; --against dev has no such requirement")
     from chaos.report import save  # imported late: only this command needs the templates
 
@@ -112,7 +112,7 @@ def run(
         if some:
             settings = {"extra_env": {"HOLDFAST_WORKERS": "2"}} if workers else {}
             world = _WORLDS[against](**settings) if directory is None else RunningDev(directory)
-            results += _play(world, some)
+            results += _run_scenarios(world, some)
     save(results, out, world_type.claims)
     typer.echo(f"\nresults saved in {out}: report.html, table.md, results.json")
     if len(results) < len(chosen) or not all(result.passed for result in results):
@@ -132,7 +132,7 @@ def _read(names: list[str]) -> list[tuple[str, Scenario]]:
     return made
 
 
-def _play(world: World, chosen: list[tuple[str, Scenario]]) -> list[Result]:
+def _run_scenarios(world: World, chosen: list[tuple[str, Scenario]]) -> list[Result]:
     """Runs the scenarios in order. Stops if the cluster does not recover, since later results would be meaningless."""
     results: list[Result] = []
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # so that `finally` stops the cluster
@@ -154,13 +154,13 @@ def _play(world: World, chosen: list[tuple[str, Scenario]]) -> list[Result]:
                     break
                 finally:
                     results.append(trial.result)
-                    _tell(trial.result)
+                    _print_result(trial.result)
         finally:
             world.down()
     return results
 
 
-def _tell(result: Result) -> None:
+def _print_result(result: Result) -> None:
     for problem in result.problems:
         typer.echo(f"  {problem}")
     typer.secho(

@@ -41,7 +41,7 @@ class NotConnected(RequestFailed):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Access:
+class ClientConfig:
     """The endpoints and credentials that the command line uses to reach a cluster."""
 
     s3: str  # endpoints, "http://host:port"
@@ -52,9 +52,9 @@ class Access:
     ca: str = ""  # PEM file of CAs to trust in addition to the system's
 
 
-def access_from(
+def load_client_config(
     environ: Mapping[str, str], *, endpoint: str | None = None, console: str | None = None
-) -> Access:
+) -> ClientConfig:
     """Reads the endpoint and root credentials from the environment. Raises WrongConfig if any is missing."""
     resolved = resolve({"endpoint": endpoint}, environ)
     problems: list[str] = []
@@ -68,7 +68,7 @@ def access_from(
             problems.append(f"{variable} is not set; set it to the {what} that signs the request")
     if problems:
         raise InvalidConfig(tuple(problems))
-    return Access(
+    return ClientConfig(
         s3=s3,
         console=(console or console_of(s3)).rstrip("/"),
         user=parsed["root_user"],
@@ -97,7 +97,7 @@ def get_status(endpoint: str, path: str, *, timeout_s: float = 2.0) -> int:
 class AdminClient:
     """Sends signed requests to the admin API of one node."""
 
-    def __init__(self, access: Access) -> None:
+    def __init__(self, access: ClientConfig) -> None:
         self._access = access
 
     def request(
@@ -130,7 +130,7 @@ class AdminClient:
                     f"{console} is an S3 endpoint, not the console: pass it as --endpoint, and the console's URL "
                     "as --console if its port is not the next one"
                 )
-            raise RequestFailed(_reason(console, status, answer), status)
+            raise RequestFailed(_error_message(console, status, answer), status)
         if not answer:
             return None
         try:
@@ -139,11 +139,11 @@ class AdminClient:
             raise RequestFailed(f"{console} did not respond with JSON", status) from None
 
 
-def _refuse_console_as_endpoint(access: Access) -> None:
+def _refuse_console_as_endpoint(access: ClientConfig) -> None:
     """Raises RequestFailed if the S3 endpoint is a console, which rejects an unsigned request in JSON."""
     try:
         status, answer = _send(
-            access.s3, "GET", "/admin/v1/cluster", {}, b"", 2.0, _trusted(access.ca)
+            access.s3, "GET", "/admin/v1/cluster", {}, b"", 2.0, _tls_context(access.ca)
         )
     except RequestFailed:
         return
@@ -156,7 +156,7 @@ def _refuse_console_as_endpoint(access: Access) -> None:
 
 
 def send_signed(
-    access: Access,
+    access: ClientConfig,
     endpoint: str,
     method: str,
     path: str,
@@ -173,12 +173,12 @@ def send_signed(
         SystemClock().now(), hashlib.sha256(data).hexdigest(),
     )  # fmt: skip
     target = f"{path}?{encode_pairs(query)}" if query else path
-    context = _trusted(access.ca) if urlsplit(endpoint).scheme == "https" else None
+    context = _tls_context(access.ca) if urlsplit(endpoint).scheme == "https" else None
     return _send(endpoint, method, target, headers, data, TIMEOUT_S, context)
 
 
 @cache
-def _trusted(ca: str) -> ssl.SSLContext:
+def _tls_context(ca: str) -> ssl.SSLContext:
     """Returns a TLS context. It is cached, because creating one takes longer than a request."""
     context = ssl.create_default_context()
     if ca:
@@ -229,17 +229,17 @@ def _send(
         connection.close()
 
 
-def _reason(endpoint: str, status: int, answer: bytes) -> str:
+def _error_message(endpoint: str, status: int, answer: bytes) -> str:
     try:
-        said = json.loads(answer)
+        error_body = json.loads(answer)
     except ValueError:
-        said = {}
-    if not isinstance(said, dict):
-        said = {}
-    detail = said.get("detail")
-    said = detail if isinstance(detail, dict) else said
-    code = said.get("code", "")
-    message = said.get("message") or (detail if isinstance(detail, str) else "")
+        error_body = {}
+    if not isinstance(error_body, dict):
+        error_body = {}
+    detail = error_body.get("detail")
+    error_body = detail if isinstance(detail, dict) else error_body
+    code = error_body.get("code", "")
+    message = error_body.get("message") or (detail if isinstance(detail, str) else "")
     message = _WRONG_CREDENTIALS.get(str(code), message)
     text = ": ".join(str(part) for part in (code, message) if part)
     return f"{endpoint} returned {status}" + (f" {text}" if text else "")

@@ -22,7 +22,7 @@ from rich.table import Table
 
 from chaos.running import HELD, PERMIT
 from node.cli.client import get_status
-from node.cli.node_commands import even_sites
+from node.cli.local_commands import even_sites
 from node.cli.screen import screen
 from node.config.drive_reserve import DriveReserve
 from node.config.settings import InvalidConfig, load, parse_values
@@ -32,15 +32,15 @@ from node.errors import ConfigError
 from node.limits import MIB
 from node.runtime.system import SystemClock
 
-DEV_READY_S = 300.0  # until every node accepts writes
-DEV_STOP_S = 10.0  # between SIGTERM and SIGKILL
+READY_TIMEOUT_S = 300.0  # until every node accepts writes
+STOP_TIMEOUT_S = 10.0  # between SIGTERM and SIGKILL
 # Longest time that `holdfast chaos` can keep a killed node down, in case that command has died.
-DEV_HELD_S = 120.0
+MAX_DOWNTIME_S = 120.0
 _READY = "/health/ready/write"
 _POLL_S = 0.2
-_SAY_S = 5.0
+_PROGRESS_INTERVAL_S = 5.0
 _LOG_LINES = 20
-_PORTS_A_NODE = 10
+_PORTS_PER_NODE = 10
 # -P keeps the working directory off sys.path, where a file such as rich.py would shadow a dependency.
 NODE_COMMAND = (sys.executable, "-P", "-m", "node.cli", "serve")
 _PARENT_DEATH_SIGNAL = 1  # PR_SET_PDEATHSIG of prctl(2)
@@ -58,7 +58,7 @@ IGNORED = {
     "tls_ca": "the nodes speak plain HTTP on 127.0.0.1",
 }
 # Settings that `choose_credentials` handles, or that apply only to commands.
-OWN = ("root_user", "root_password", "cluster_secret", "endpoint")
+NOT_FORWARDED = ("root_user", "root_password", "cluster_secret", "endpoint")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -122,7 +122,7 @@ def dev(
         nodes=nodes, drives=drives, directory=directory, base_port=base_port, credentials=credentials,
         parity=parity, durability=durability, environ=environ, sites=sites,
     )  # fmt: skip
-    check_shape(directory, nodes, drives, base_port)
+    check_topology(directory, nodes, drives, base_port)
     for line in ignored(environ):
         _warn(line)
     taken = taken_ports(base_port, nodes)
@@ -130,7 +130,7 @@ def dev(
         raise ConfigError(
             f"ports already in use: {', '.join(taken)}. Free them, or use another --base-port"
         )
-    full = check_room(directory, load({}, members[0].environment).drive_reserve)
+    full = check_free_space(directory, load({}, members[0].environment).drive_reserve)
     if full:
         _warn(full)
     for member in members:
@@ -140,7 +140,7 @@ def dev(
     try:
         if allow_chaos:
             _write_private(permit, _permit(members, credentials))
-        code = asyncio.run(LocalCluster(members, credentials, returning=allow_chaos).run())
+        code = asyncio.run(LocalCluster(members, credentials, auto_restart=allow_chaos).run())
     finally:
         permit.unlink(missing_ok=True)
         lock.close()
@@ -193,7 +193,7 @@ def plan_members(
     sites: int = 1,
 ) -> tuple[Member, ...]:
     """Returns the nodes with their environments. Validates the shared configuration by loading the first node's."""
-    ports = [base_port + _PORTS_A_NODE * index for index in range(nodes)]
+    ports = [base_port + _PORTS_PER_NODE * index for index in range(nodes)]
     marks = [f"{site}=" for site in even_sites(nodes, sites)] or [""] * nodes
     volumes = " ".join(
         f"{mark}127.0.0.1:{port + 2}{directory}/node{index}/disk{number}"
@@ -203,8 +203,8 @@ def plan_members(
     shared = {name: value for name, value in environ.items() if not name.startswith("HOLDFAST_")}
     shared |= {
         value.option.variable: value.text
-        for name, value in _chosen(environ).items()
-        if value.text is not None and name not in IGNORED and name not in OWN
+        for name, value in _user_settings(environ).items()
+        if value.text is not None and name not in IGNORED and name not in NOT_FORWARDED
     }
     shared |= {
         "HOLDFAST_VOLUMES": volumes,
@@ -240,7 +240,7 @@ def plan_members(
     return tuple(members)
 
 
-def _chosen(environ: Mapping[str, str]) -> dict[str, SettingValue]:
+def _user_settings(environ: Mapping[str, str]) -> dict[str, SettingValue]:
     """Returns the settings that the user has set in variables or files."""
     return {name: v for name, v in resolve({}, environ).values.items() if v.origin != "default"}
 
@@ -249,7 +249,7 @@ def ignored(environ: Mapping[str, str]) -> list[str]:
     """Returns a warning for each user setting that a local cluster ignores."""
     return [
         f"{value.option.variable} is ignored ({value.origin}): {IGNORED[name]}"
-        for name, value in _chosen(environ).items()
+        for name, value in _user_settings(environ).items()
         if name in IGNORED
     ]
 
@@ -258,7 +258,7 @@ def _warn(text: str) -> None:
     print(f"holdfast dev: {text}", file=sys.stderr, flush=True)
 
 
-def check_shape(directory: Path, nodes: int, drives: int, base_port: int) -> None:
+def check_topology(directory: Path, nodes: int, drives: int, base_port: int) -> None:
     """Raises ConfigError if the existing cluster has another topology or port; its drives identify nodes by port."""
     try:
         cluster = decode_format((directory / "node1" / "disk1" / "format.json").read_bytes())
@@ -283,7 +283,7 @@ def _check_directory(directory: Path) -> None:
         raise ConfigError(f"cannot create --dir {directory}: {error.strerror}") from error
 
 
-def check_room(directory: Path, reserve: DriveReserve) -> str:
+def check_free_space(directory: Path, reserve: DriveReserve) -> str:
     """Returns a warning if the disk is too full for writes. Raises ConfigError instead if no cluster exists yet."""
     disk = shutil.disk_usage(directory)
     kept = reserve.of(disk.total)
@@ -315,7 +315,7 @@ def taken_ports(base_port: int, nodes: int) -> list[str]:
     """Returns the cluster's ports that are already in use."""
     taken = []
     for port in (
-        base_port + _PORTS_A_NODE * n + offset for n in range(nodes) for offset in range(3)
+        base_port + _PORTS_PER_NODE * n + offset for n in range(nodes) for offset in range(3)
     ):
         with socket.socket() as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -331,8 +331,8 @@ def _permit(members: tuple[Member, ...], credentials: Credentials) -> str:
     nodes = [
         {"s3": m.s3, "console": m.console, "peer": m.environment["HOLDFAST_NODE"]} for m in members
     ]
-    facts = {"user": credentials.user, "password": credentials.password, "nodes": nodes}
-    return json.dumps(facts, indent=1) + "\n"
+    details = {"user": credentials.user, "password": credentials.password, "nodes": nodes}
+    return json.dumps(details, indent=1) + "\n"
 
 
 def _write_private(path: Path, text: str) -> None:
@@ -358,9 +358,9 @@ class LocalCluster:
         members: tuple[Member, ...],
         credentials: Credentials,
         command: tuple[str, ...] = NODE_COMMAND,
-        returning: bool = False,  # restart a node that exits, unless `holdfast chaos` keeps it down
+        auto_restart: bool = False,  # restart a node that exits, unless `holdfast chaos` keeps it down
     ) -> None:
-        self._returning = returning
+        self._auto_restart = auto_restart
         self._closing = asyncio.Event()
         self._members = members
         self._credentials = credentials
@@ -382,25 +382,25 @@ class LocalCluster:
         try:
             for member in self._members:
                 await self._spawn(member)
-            watch = [asyncio.ensure_future(self._died(member)) for member in self._members]
-            told = asyncio.ensure_future(self._stop.wait())
+            watch = [asyncio.ensure_future(self._supervise(member)) for member in self._members]
+            stop_requested = asyncio.ensure_future(self._stop.wait())
             ready = asyncio.ensure_future(self._until_ready())
-            pending = {*watch, told, ready}
+            pending = {*watch, stop_requested, ready}
             while True:
                 done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
-                if told in done:
-                    self._say("stopping")
+                if stop_requested in done:
+                    self._print("stopping")
                     return 0
                 for member, task in zip(self._members, watch, strict=True):
                     if task in done and not (ready.done() and self._was_stopped(member)):
-                        self._tell_death(member)
+                        self._report_exit(member)
                         return 1
                 if all(task.done() for task in watch):
                     return 0
                 if ready in done:
                     if not ready.result():
                         return 1
-                    self._tell_ready()
+                    self._print_ready()
         finally:
             await self._stop_all()
 
@@ -414,12 +414,12 @@ class LocalCluster:
 
         (member.directory / "pid").write_text(f"{self._processes[member.name].pid}\n")
 
-    async def _died(self, member: Member) -> None:
+    async def _supervise(self, member: Member) -> None:
         """Returns when the node has exited and will not be restarted."""
         await self._processes[member.name].wait()
-        while self._returning:
+        while self._auto_restart:
             held, since = member.directory / HELD, self._clock.monotonic()
-            while held.exists() and self._clock.monotonic() - since < DEV_HELD_S:
+            while held.exists() and self._clock.monotonic() - since < MAX_DOWNTIME_S:
                 await self._clock.sleep(_POLL_S)
             if self._closing.is_set():
                 return
@@ -428,7 +428,7 @@ class LocalCluster:
             await self._processes[member.name].wait()
 
     async def _until_ready(self) -> bool:
-        started = said = self._clock.monotonic()
+        started = reported = self._clock.monotonic()
         waiting = list(self._members)
         while waiting:
             states = await asyncio.gather(
@@ -436,15 +436,15 @@ class LocalCluster:
             )
             waiting = [m for m, status in zip(waiting, states, strict=True) if status != 200]
             now = self._clock.monotonic()
-            if waiting and now - started > DEV_READY_S:
-                self._say(
-                    f"not ready after {DEV_READY_S:.0f} s: {', '.join(m.name for m in waiting)}"
+            if waiting and now - started > READY_TIMEOUT_S:
+                self._print(
+                    f"not ready after {READY_TIMEOUT_S:.0f} s: {', '.join(m.name for m in waiting)}"
                 )
-                self._tell_log(waiting[0])
+                self._print_log_tail(waiting[0])
                 return False
-            if waiting and now - said > _SAY_S:
-                said = now
-                self._say(f"waiting for {', '.join(member.name for member in waiting)}")
+            if waiting and now - reported > _PROGRESS_INTERVAL_S:
+                reported = now
+                self._print(f"waiting for {', '.join(member.name for member in waiting)}")
             if waiting:
                 await self._clock.sleep(_POLL_S)
         return True
@@ -456,7 +456,7 @@ class LocalCluster:
             process.send_signal(signal.SIGTERM)
         stopped = asyncio.gather(*(process.wait() for process in running))
         try:
-            await asyncio.wait_for(asyncio.shield(stopped), DEV_STOP_S)
+            await asyncio.wait_for(asyncio.shield(stopped), STOP_TIMEOUT_S)
         except TimeoutError:
             for process in running:
                 if process.returncode is None:
@@ -467,31 +467,31 @@ class LocalCluster:
         """Returns whether the node exited cleanly, for example after `holdfast node stop`, and reports it if so."""
         stopped = self._processes[member.name].returncode == 0
         if stopped:
-            self._say(f"{member.name} was stopped; the other nodes keep running")
+            self._print(f"{member.name} was stopped; the other nodes keep running")
         return stopped
 
     # ---- output ----
-    def _say(self, text: str) -> None:
+    def _print(self, text: str) -> None:
         self._console.print(f"holdfast dev: {text}", markup=False)
         self._console.file.flush()
 
-    def _tell_death(self, member: Member) -> None:
+    def _report_exit(self, member: Member) -> None:
         code = self._processes[member.name].returncode
-        self._say(f"{member.name} exited with code {code}; stopping the other nodes")
-        self._tell_log(member)
+        self._print(f"{member.name} exited with code {code}; stopping the other nodes")
+        self._print_log_tail(member)
 
-    def _tell_log(self, member: Member) -> None:
+    def _print_log_tail(self, member: Member) -> None:
         lines = member.log.read_text(errors="replace").splitlines()[-_LOG_LINES:]
-        self._say(f"last lines of {member.log}:")
+        self._print(f"last lines of {member.log}:")
         for line in lines:
             self._console.print(f"  {line}", markup=False)
 
-    def _tell_ready(self) -> None:
+    def _print_ready(self) -> None:
         table = Table("node", "S3", "console")
         for member in self._members:
             table.add_row(member.name, member.s3, member.console)
         self._console.print(table)
-        self._say(f"logs are in {self._members[0].directory.parent}/node*/log")
+        self._print(f"logs are in {self._members[0].directory.parent}/node*/log")
         self._console.print(
             example(self._members[0].s3, self._credentials, self._members), markup=False
         )

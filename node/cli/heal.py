@@ -17,15 +17,15 @@ from rich.progress import (
 )
 from rich.text import Text
 
-from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json
+from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
 from node.cli.client import RequestFailed
 from node.cli.screen import screen, table
 from node.cli.scrub import scrub
 from node.runtime.system import SystemClock
 
-CENSUS_FOLLOW_S = 0.5
-CENSUS_PATIENCE_S = 60.0  # the command gives up on a scan that makes no progress for this long
-EXIT_SHORT = 1
+SCAN_POLL_INTERVAL_S = 0.5
+SCAN_STALL_TIMEOUT_S = 60.0  # the command gives up on a scan that makes no progress for this long
+EXIT_DEGRADED = 1
 
 
 def heal_app() -> typer.Typer:
@@ -38,14 +38,14 @@ def heal_app() -> typer.Typer:
     app.command("status")(_status)
     app.command("pause")(_pause)
     app.command("resume")(_resume)
-    app.command("census")(_census)
+    app.command("census")(_scan)
     app.command("scrub")(scrub)
     return app
 
 
 def _heal(
     context: typer.Context,
-    census: Annotated[
+    scan: Annotated[
         bool, typer.Option("--scan", "--census", help="Run a redundancy scan, like `heal census`.")
     ] = False,
     pause: Annotated[bool, typer.Option("--pause", help="Same as `heal pause`.")] = False,
@@ -57,9 +57,9 @@ def _heal(
     """Runs the subcommand that a flag selects, or `status` by default."""
     if context.invoked_subcommand is not None:
         return
-    if census + pause + resume > 1:
+    if scan + pause + resume > 1:
         raise typer.BadParameter("use only one of --scan, --pause and --resume")
-    command = _census if census else _pause if pause else _resume if resume else _status
+    command = _scan if scan else _pause if pause else _resume if resume else _status
     command(as_json=as_json, endpoint=endpoint, console=console)
 
 
@@ -67,24 +67,24 @@ def _status(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """Show the repair queue, drive rebuilds and the result of the last redundancy scan."""
-    _show(ask("GET", "/heal", endpoint=endpoint, console=console), as_json)
+    _show(call_api("GET", "/heal", endpoint=endpoint, console=console), as_json)
 
 
 def _pause(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """Pause repair on every node. It stays paused across restarts until you resume it."""
-    _show(ask("POST", "/heal", {"paused": True}, endpoint=endpoint, console=console), as_json)
+    _show(call_api("POST", "/heal", {"paused": True}, endpoint=endpoint, console=console), as_json)
 
 
 def _resume(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """Resume repair."""
-    _show(ask("POST", "/heal", {"paused": False}, endpoint=endpoint, console=console), as_json)
+    _show(call_api("POST", "/heal", {"paused": False}, endpoint=endpoint, console=console), as_json)
 
 
-def _census(
+def _scan(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """Run a redundancy scan, which counts the shards of every object. Same as `heal --scan`.
@@ -92,19 +92,19 @@ def _census(
     Exits with code 0 if all objects are healthy, and 1 otherwise. The scan runs on a node at low priority and
     continues if you interrupt this command.
     """
-    before = ask("POST", "/heal/census", endpoint=endpoint, console=console)
+    before = call_api("POST", "/heal/census", endpoint=endpoint, console=console)
     answer = _follow(before, endpoint, console)
     if as_json:
         print_json(answer)
     else:
-        print_census(answer, screen())
-    raise typer.Exit(0 if answer.get("whole") else EXIT_SHORT)
+        print_scan(answer, screen())
+    raise typer.Exit(0 if answer.get("whole") else EXIT_DEGRADED)
 
 
 def _follow(before: dict[str, Any], endpoint: str | None, console: str | None) -> dict[str, Any]:
     """Polls until a scan newer than `before` has finished. Shows a progress bar on a terminal."""
     clock = SystemClock()
-    troubled_since: float | None = None
+    stalled_since: float | None = None
     columns = (
         TextColumn("scanning"),
         BarColumn(),
@@ -119,7 +119,7 @@ def _follow(before: dict[str, Any], endpoint: str | None, console: str | None) -
     with Progress(*columns, console=Console(stderr=True), transient=True) as progress:
         task = progress.add_task("census", total=None, rate=0.0, problem="")
         while True:
-            answer: dict[str, Any] = ask(
+            answer: dict[str, Any] = call_api(
                 "GET", "/heal/census/progress", endpoint=endpoint, console=console
             )
             if not answer.get("running") and answer.get("finished_s") != before.get("finished_s"):
@@ -133,14 +133,12 @@ def _follow(before: dict[str, Any], endpoint: str | None, console: str | None) -
                 problem=problem,
             )
             now = clock.monotonic()
-            troubled_since = (
-                (troubled_since or now) if problem or not answer.get("running") else None
-            )
-            if troubled_since is not None and now - troubled_since > CENSUS_PATIENCE_S:
+            stalled_since = (stalled_since or now) if problem or not answer.get("running") else None
+            if stalled_since is not None and now - stalled_since > SCAN_STALL_TIMEOUT_S:
                 raise RequestFailed(
                     f"the redundancy scan is not making progress: {problem or 'the node was restarted'}"
                 )
-            asyncio.run(clock.sleep(CENSUS_FOLLOW_S))
+            asyncio.run(clock.sleep(SCAN_POLL_INTERVAL_S))
 
 
 # ---- output ----
@@ -150,20 +148,20 @@ def _show(repair: dict[str, Any], as_json: bool) -> None:
         return
     terminal = screen()
     terminal.print(_queue_line(repair))
-    for fill in repair.get("fills", []):
+    for rebuild in repair.get("fills", []):
         terminal.print(
-            f"rebuilding {fill['node']}{fill['path']}: {fill['keys']:,} of at most "
-            f"{fill['expected']:,} keys, "
-            f"{fill['rate_per_s']:,.0f}/s{_left(fill)}{_waits(fill)}",
+            f"rebuilding {rebuild['node']}{rebuild['path']}: {rebuild['keys']:,} of at most "
+            f"{rebuild['expected']:,} keys, "
+            f"{rebuild['rate_per_s']:,.0f}/s{_time_left(rebuild)}{_blocked_reason(rebuild)}",
             markup=False,
         )
-    census = repair.get("census")
-    if census and census.get("whole") and (repair.get("queue") or repair.get("fills")):
+    scan = repair.get("census")
+    if scan and scan.get("whole") and (repair.get("queue") or repair.get("fills")):
         terminal.print(
             "the last redundancy scan is out of date; a new one starts when repair has finished"
         )
-    elif census:
-        print_census(census, terminal)
+    elif scan:
+        print_scan(scan, terminal)
     else:
         terminal.print("no redundancy scan yet; run `holdfast heal --scan`")
 
@@ -174,34 +172,34 @@ def _queue_line(repair: dict[str, Any]) -> str:
     if repair.get("paused"):
         words.append("paused")
     elif queue:
-        words.append(f"{repair.get('rate_per_s', 0.0):,.1f}/s{_left(repair)}")
+        words.append(f"{repair.get('rate_per_s', 0.0):,.1f}/s{_time_left(repair)}")
     words.append(f"{repair.get('undecided', 0):,} in-doubt writes")
     words.append(f"{repair.get('repaired', 0):,} repaired since the nodes started")
     return "repair: " + ", ".join(words)
 
 
-def _left(progress: dict[str, Any]) -> str:
+def _time_left(progress: dict[str, Any]) -> str:
     eta_s = progress.get("eta_s")
     return "" if eta_s is None else f", about {eta_s:,.0f} s left"
 
 
-def _waits(fill: dict[str, Any]) -> str:
-    return f"; blocked: {fill['problem']}" if fill.get("problem") else ""
+def _blocked_reason(rebuild: dict[str, Any]) -> str:
+    return f"; blocked: {rebuild['problem']}" if rebuild.get("problem") else ""
 
 
-def print_census(census: dict[str, Any], terminal: Console) -> None:
+def print_scan(scan: dict[str, Any], terminal: Console) -> None:
     """Prints a response of GET /admin/v1/heal/census/progress: objects by erasure set and number of shards."""
-    if census.get("running"):
+    if scan.get("running"):
         terminal.print(
-            f"redundancy scan in progress on {census.get('node', '?')}: "
-            f"{census.get('counted', 0):,} of at most {census.get('expected', 0):,} "
-            f"keys{_left(census)}",
+            f"redundancy scan in progress on {scan.get('node', '?')}: "
+            f"{scan.get('counted', 0):,} of at most {scan.get('expected', 0):,} "
+            f"keys{_time_left(scan)}",
             markup=False,
         )
-    if not census.get("finished_s"):
+    if not scan.get("finished_s"):
         return
     shown = table("set", "shards", "objects", "")
-    for each in census.get("sets", []):
+    for each in scan.get("sets", []):
         n, k = each["n"], each["k"]
         for shards in sorted({*map(int, each["by_shards"]), n}, reverse=True):
             unasked = each.get("unasked", {}).get(str(shards), 0)
@@ -210,21 +208,21 @@ def print_census(census: dict[str, Any], terminal: Console) -> None:
             if unasked:
                 shown.add_row(*place, f"{unasked:,}", "healthy on all reachable drives")
             if objects or not unasked:
-                shown.add_row(*place, f"{objects:,}", _meaning(shards, n, k))
+                shown.add_row(*place, f"{objects:,}", _health_label(shards, n, k))
     terminal.print(shown)
-    age_s = max(SystemClock().now() - census["finished_s"], 0.0)
-    words = "all objects are healthy" if census.get("whole") else "some objects are degraded"
-    if not census.get("objects"):
+    age_s = max(SystemClock().now() - scan["finished_s"], 0.0)
+    words = "all objects are healthy" if scan.get("whole") else "some objects are degraded"
+    if not scan.get("objects"):
         words = "there are no objects"
-    silent = sorted(drive for each in census.get("sets", []) for drive in each.get("silent", []))
-    if not census.get("complete"):
+    unreachable = sorted(drive for each in scan.get("sets", []) for drive in each.get("silent", []))
+    if not scan.get("complete"):
         words = "incomplete, because some drives were unreachable"
     terminal.print(f"redundancy scan finished {age_s:,.0f} s ago: {words}")
-    for drive in silent:
+    for drive in unreachable:
         terminal.print(f"  unreachable: {drive}", markup=False)
 
 
-def _meaning(shards: int, n: int, k: int) -> Text:
+def _health_label(shards: int, n: int, k: int) -> Text:
     if shards >= n:
         return Text("healthy", style="green")
     if shards >= k:

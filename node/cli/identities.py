@@ -7,10 +7,10 @@ from typing import Annotated
 
 import typer
 
-from node.cli.asking import ConsoleOption, Endpoint, ask
-from node.cli.client import access_from
-from node.cli.corrections import bucket_policies_in, correct_bucket_policies
-from node.cli.moving_in import DryRun, Partial, read_archive, take_in, tell
+from node.cli.admin_requests import ConsoleOption, Endpoint, call_api
+from node.cli.archive_import import DryRun, Partial, import_archive, print_section, read_archive
+from node.cli.client import load_client_config
+from node.cli.policy_corrections import bucket_policies_in, correct_bucket_policies
 from node.config.sources import environment
 
 
@@ -42,7 +42,7 @@ def _import(
     console: ConsoleOption = None,
 ) -> None:
     """Import users, groups, policies and access keys with their existing secrets. The import is atomic."""
-    take_in(
+    import_archive(
         "/identities/import",
         archive,
         (("root", root),),
@@ -71,14 +71,14 @@ def _correct(
     """
     data = read_archive(archive)
     if (policies := bucket_policies_in(data)) is not None:
-        access = access_from(environment(), endpoint=endpoint, console=console)
+        access = load_client_config(environment(), endpoint=endpoint, console=console)
         found = correct_bucket_policies(access, policies, dry_run=dry_run)
     else:
         query = (("root", root), ("dry_run", str(dry_run).lower()))
         path = "/identities/correct"
-        found = ask("POST", path, data, endpoint=endpoint, console=console, query=query)
-    tell("would be replaced" if dry_run else "replaced", found["done"])
-    tell("differs from the archive and was left unchanged", found["conflicts"])
-    tell("to review", found["differences"])
+        found = call_api("POST", path, data, endpoint=endpoint, console=console, query=query)
+    print_section("would be replaced" if dry_run else "replaced", found["done"])
+    print_section("differs from the archive and was left unchanged", found["conflicts"])
+    print_section("to review", found["differences"])
     if not found["done"]:
         typer.echo("No policy in this archive needs to be corrected.")

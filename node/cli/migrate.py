@@ -10,14 +10,14 @@ import typer
 from rich.console import Console
 from rich.markup import escape
 
-from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json
+from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
 from node.cli.client import RequestFailed
 from node.cli.screen import screen, table
-from node.cli.status import age, amount
+from node.cli.status import format_bytes, format_duration
 from node.runtime.system import SystemClock
 
 MIGRATION_POLL_S = 2.0
-MIGRATION_PATIENCE_S = 120.0  # the command gives up on a task that is blocked for this long
+MIGRATION_STALL_TIMEOUT_S = 120.0  # the command gives up on a task that is blocked for this long
 
 Bucket = Annotated[str, typer.Argument(help="Bucket in this cluster.")]
 Source = Annotated[
@@ -40,7 +40,7 @@ _STATES = {
     "waiting": "blocked",
     "ending": "finishing",
 }  # API value: display name
-_NAMED_SHOWN = 20
+_MAX_DETAIL_LINES = 20
 _FIRST_POLL_S = 0.1
 
 
@@ -118,7 +118,7 @@ def start(
     for name in names:
         body = {"target": source, "bucket": name, "into": into}
         consent = {"accept": accept, "accept_losses": accepted}
-        begun = ask("POST", "/migrations", body | consent, **where)
+        begun = call_api("POST", "/migrations", body | consent, **where)
         typer.echo(f"{begun['bucket']}: copying from {begun['source']}")
 
 
@@ -135,7 +135,7 @@ def _losses(plan: dict[str, Any]) -> list[dict[str, Any]]:
 def _names(source: str, buckets: list[str] | None, where: dict[str, Any]) -> list[str]:
     if buckets:
         return buckets
-    found = ask("GET", f"/migrations/sources/{quote(source, safe='')}", **where)
+    found = call_api("GET", f"/migrations/sources/{quote(source, safe='')}", **where)
     names: list[str] = found["buckets"]
     if not names:
         raise RequestFailed(f"{source} lists no buckets for its access key")
@@ -144,7 +144,7 @@ def _names(source: str, buckets: list[str] | None, where: dict[str, Any]) -> lis
 
 def _planned(source: str, bucket: str, into: str, where: dict[str, Any]) -> dict[str, Any]:
     body = {"target": source, "bucket": bucket, "into": into}
-    found: dict[str, Any] = ask("POST", "/migrations/plan", body, **where)
+    found: dict[str, Any] = call_api("POST", "/migrations/plan", body, **where)
     return found
 
 
@@ -170,10 +170,10 @@ def status(
 ) -> None:
     """Show the progress of each migration, and the reason if it is blocked."""
     if bucket:
-        answer = ask("GET", _path(bucket), endpoint=endpoint, console=console)
+        answer = call_api("GET", _path(bucket), endpoint=endpoint, console=console)
         rows = [answer]
     else:
-        answer = ask("GET", "/migrations", endpoint=endpoint, console=console)
+        answer = call_api("GET", "/migrations", endpoint=endpoint, console=console)
         rows = answer["migrations"]
     if as_json:
         print_json(answer)
@@ -210,9 +210,9 @@ def _progress(row: dict[str, Any]) -> tuple[str, str, str, str]:
     left = row["left_s"]
     return (
         f"{row['versions']:,} of {row['expected_versions']:,}{more}",
-        f"{amount(row['size_bytes'])} of {amount(row['expected_bytes'])}{more}",
-        f"{row['versions_per_s']:,.0f}/s, {amount(int(row['bytes_per_s']))}/s",
-        "" if left is None else age(left),
+        f"{format_bytes(row['size_bytes'])} of {format_bytes(row['expected_bytes'])}{more}",
+        f"{row['versions_per_s']:,.0f}/s, {format_bytes(int(row['bytes_per_s']))}/s",
+        "" if left is None else format_duration(left),
     )
 
 
@@ -229,18 +229,18 @@ def _show_reports(bucket: str, reports: dict[str, Any], terminal: Console) -> No
             )
             if report[name]
         )
-        took = age(report["finished_s"] - report["begun_s"])
+        took = format_duration(report["finished_s"] - report["begun_s"])
         terminal.print(
-            f"{task}: {report['versions']:,} versions, {amount(report['size_bytes'])} in {took}"
+            f"{task}: {report['versions']:,} versions, {format_bytes(report['size_bytes'])} in {took}"
             + (f": {counts}" if counts else ": identical to the source"),
             markup=False,
         )
         if task in ("verify", "content"):
             terminal.print(f"  {_totals(report.get('totals'))}", markup=False)
         named = report["named"]
-        for line in named[:_NAMED_SHOWN]:
+        for line in named[:_MAX_DETAIL_LINES]:
             terminal.print(f"  {line}", markup=False)
-        if more := len(named[_NAMED_SHOWN:]) + report.get("unnamed", 0):
+        if more := len(named[_MAX_DETAIL_LINES:]) + report.get("unnamed", 0):
             listed = f"the first {len(named):,}" if report.get("unnamed") else "all"
             terminal.print(
                 f"  and {more:,} more; `holdfast migrate status {bucket} --json` lists {listed}",
@@ -263,13 +263,13 @@ def _totals(totals: dict[str, int] | None) -> str:
 
 def pause(bucket: Bucket, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
     """Pause copying on every node. Client requests are not affected."""
-    ask("POST", _path(bucket, "/pause"), {"paused": True}, endpoint=endpoint, console=console)
+    call_api("POST", _path(bucket, "/pause"), {"paused": True}, endpoint=endpoint, console=console)
     typer.echo(f"{bucket}: paused")
 
 
 def resume(bucket: Bucket, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
     """Resume copying."""
-    ask("POST", _path(bucket, "/pause"), {"paused": False}, endpoint=endpoint, console=console)
+    call_api("POST", _path(bucket, "/pause"), {"paused": False}, endpoint=endpoint, console=console)
     typer.echo(f"{bucket}: resumed")
 
 
@@ -279,7 +279,7 @@ def switch(bucket: Bucket, endpoint: Endpoint = None, console: ConsoleOption = N
 
     Copies new versions and deletes the versions that were deleted at the source.
     """
-    report = _round(bucket, "switch", endpoint, console)
+    report = _run_task(bucket, "switch", endpoint, console)
     raise typer.Exit(1 if report["failed"] else 0)
 
 
@@ -301,7 +301,7 @@ def verify(
     """Compare the settings and every version on both sides. Exit code 1 if there is a difference."""
     target, _, name = source.partition("/")
     options = {"accept_losses": _loss_names(accept_loss), "target": target, "source_bucket": name}
-    report = _round(bucket, "content" if content else "verify", endpoint, console, options)
+    report = _run_task(bucket, "content" if content else "verify", endpoint, console, options)
     raise typer.Exit(1 if report["different"] or report["failed"] else 0)
 
 
@@ -315,7 +315,7 @@ def repair(
 
     After `finish`, this also restores versions that clients have deleted in this cluster.
     """
-    report = _round(bucket, "repair", endpoint, console, {"prefix": prefix})
+    report = _run_task(bucket, "repair", endpoint, console, {"prefix": prefix})
     raise typer.Exit(1 if report["failed"] else 0)
 
 
@@ -330,11 +330,13 @@ def back(
 
     Exits with code 1 if a change could not be applied.
     """
-    report = _round(bucket, "back", endpoint, console, {"accept_losses": _loss_names(accept_loss)})
+    report = _run_task(
+        bucket, "back", endpoint, console, {"accept_losses": _loss_names(accept_loss)}
+    )
     raise typer.Exit(1 if report["failed"] else 0)
 
 
-def _round(
+def _run_task(
     bucket: str,
     task: str,
     endpoint: str | None,
@@ -342,7 +344,9 @@ def _round(
     options: dict[str, Any] | None = None,
 ) -> dict[str, Any]:
     """Requests the task and waits for its report. The task continues if this command is interrupted."""
-    row = ask("POST", _path(bucket, f"/tasks/{task}"), options, endpoint=endpoint, console=console)
+    row = call_api(
+        "POST", _path(bucket, f"/tasks/{task}"), options, endpoint=endpoint, console=console
+    )
     before = row["reports"].get(task) if task in row.get("wanted", ()) else None
 
     def is_pending() -> bool:
@@ -351,20 +355,20 @@ def _round(
         return task in row.get("wanted", ()) or is_running or row["reports"].get(task) == before
 
     terminal, clock = Console(stderr=True), SystemClock()
-    well_at, pause_s = clock.monotonic(), _FIRST_POLL_S
+    progressed_at, pause_s = clock.monotonic(), _FIRST_POLL_S
     with terminal.status("", spinner="line") as line:
         while is_pending():
             line.update(escape(f"{row['task']}: {', '.join(_progress(row))} {row['waits']}"))
             asyncio.run(clock.sleep(pause_s))
             pause_s = min(pause_s * 1.5, MIGRATION_POLL_S)
-            row = ask("GET", _path(bucket), endpoint=endpoint, console=console)
+            row = call_api("GET", _path(bucket), endpoint=endpoint, console=console)
             if row["state"] == "paused" and is_pending():
                 raise RequestFailed(
                     f"{bucket} was paused; run `holdfast migrate resume` to continue"
                 )
             if not row["waits"]:
-                well_at = clock.monotonic()
-            elif clock.monotonic() - well_at > MIGRATION_PATIENCE_S:
+                progressed_at = clock.monotonic()
+            elif clock.monotonic() - progressed_at > MIGRATION_STALL_TIMEOUT_S:
                 raise RequestFailed(
                     f"{bucket} is blocked: {row['waits']}. The task resumes automatically when this is resolved"
                 )
@@ -383,5 +387,5 @@ def finish(
     console: ConsoleOption = None,
 ) -> None:
     """End the migration and stop reading from the source. This cannot be undone."""
-    ask("POST", _path(bucket, "/finish"), {"force": force}, endpoint=endpoint, console=console)
+    call_api("POST", _path(bucket, "/finish"), {"force": force}, endpoint=endpoint, console=console)
     typer.echo(f"{bucket}: finishing; the migration's state is removed in the background")

@@ -12,13 +12,13 @@ from typing import Annotated, Any
 
 import typer
 
-from node.cli.asking import ConsoleOption, Endpoint, ask
+from node.cli.admin_requests import ConsoleOption, Endpoint, call_api
 from node.cli.client import RequestFailed
 from node.errors import ConfigError
 from node.limits import NODE_LOOK_S, NODE_RETURN_S, REPAIR_RUN_S, REPAIR_SEEN_S
 from node.runtime.system import SystemClock
 
-NODE_STOP_S = 15.0
+NODE_STOP_TIMEOUT_S = 15.0
 
 Force = Annotated[
     bool,
@@ -52,7 +52,7 @@ def _restart(
     """Restart nodes one at a time. Each waits until the previous node accepts writes and repair has caught up."""
     if bool(names) is every:
         raise ConfigError("name the nodes to restart, or use --all")
-    rolling = Rolling(endpoint, console, force=force)
+    rolling = NodeController(endpoint, console, force=force)
     rolling.restart(names or rolling.every_node())
 
 
@@ -66,7 +66,7 @@ def _stop(
     console: ConsoleOption = None,
 ) -> None:
     """Stop a node after its requests have finished. Its service manager may start it again."""
-    Rolling(endpoint, console, force=force).stop(name, patient=wait)
+    NodeController(endpoint, console, force=force).stop(name, wait=wait)
 
 
 def _replace(
@@ -76,11 +76,11 @@ def _replace(
     console: ConsoleOption = None,
 ) -> None:
     """Replace a failed node with a new one, and rebuild its drives."""
-    ask("POST", "/nodes/replace", {"old": old, "new": new}, endpoint=endpoint, console=console)
+    call_api("POST", "/nodes/replace", {"old": old, "new": new}, endpoint=endpoint, console=console)
     typer.echo(f"{new} has replaced {old}. Its drives are being rebuilt; see `holdfast status`")
 
 
-class Rolling:
+class NodeController:
     """Stops and restarts nodes safely, through the admin API of one node."""
 
     def __init__(self, endpoint: str | None, console: str | None, *, force: bool) -> None:
@@ -91,7 +91,7 @@ class Rolling:
 
     def every_node(self) -> list[str]:
         """Returns all node names. The contacted node comes last, because it reports on the others."""
-        cluster = self._ask("GET", "/cluster")
+        cluster = self._request("GET", "/cluster")
         return sorted((node["name"] for node in cluster["nodes"]), key=cluster["node"].__eq__)
 
     def restart(self, names: list[str]) -> None:
@@ -100,7 +100,7 @@ class Rolling:
             try:
                 if number:
                     self._until_repaired()
-                before = self._order("restart", name, patient=number > 0)
+                before = self._request_action("restart", name, wait=number > 0)
                 self._until_back(name, before)
             except RequestFailed as error:
                 if len(names) == 1:
@@ -111,27 +111,27 @@ class Rolling:
                     f"{' '.join(names[number:])}"
                 ) from error
 
-    def stop(self, name: str, *, patient: bool = False) -> None:
+    def stop(self, name: str, *, wait: bool = False) -> None:
         """Returns when the node no longer responds or has been restarted."""
-        if patient:
+        if wait:
             self._until_repaired()
-        before = self._order("stop", name, patient=patient)
+        before = self._request_action("stop", name, wait=wait)
 
         def running() -> str:
             try:
                 return (
                     "node is finishing its requests"
-                    if self._standing(name)["incarnation"] == before
+                    if self._readiness(name)["incarnation"] == before
                     else ""
                 )
             except RequestFailed:
                 return ""
 
-        self._until(running, NODE_STOP_S, f"{name} is still running")
+        self._until(running, NODE_STOP_TIMEOUT_S, f"{name} is still running")
         typer.echo(f"{name}: stopped")
 
     # ---- steps -------------------------------------------------------------------------------------
-    def _order(self, action: str, name: str, *, patient: bool) -> int:
+    def _request_action(self, action: str, name: str, *, wait: bool) -> int:
         """Requests a stop or restart and returns the current incarnation. With `wait`, retries while that is unsafe."""
         incarnation = 0
 
@@ -139,9 +139,9 @@ class Rolling:
             nonlocal incarnation
             body = {"node": name, "force": self._force}
             try:
-                incarnation = self._ask("POST", f"/nodes/{action}", body)["incarnation"]
+                incarnation = self._request("POST", f"/nodes/{action}", body)["incarnation"]
             except RequestFailed as error:
-                if error.status != 409 or not patient:
+                if error.status != 409 or not wait:
                     raise
                 return str(error)
             return ""
@@ -155,7 +155,7 @@ class Rolling:
 
         def missing() -> str:
             try:
-                now = self._standing(name)
+                now = self._readiness(name)
             except RequestFailed:
                 return "node is not responding yet"
             if now["incarnation"] == before:
@@ -179,30 +179,32 @@ class Rolling:
             since_s = self._clock.monotonic() - back
             if since_s < REPAIR_SEEN_S:
                 return "collecting repair status from the drives"
-            repair = self._ask("GET", "/heal")
+            repair = self._request("GET", "/heal")
             if not repair["queue"] or repair["oldest_s"] + REPAIR_RUN_S < since_s:
                 return ""
             return "repair is paused" if repair["paused"] else "repair is restoring missed writes"
 
         self._until(missing, NODE_RETURN_S, "objects are still degraded")
 
-    def _until(self, missing: Callable[[], str], bound_s: float, failure: str) -> None:
+    def _until(self, missing: Callable[[], str], timeout_s: float, failure: str) -> None:
         """Polls `missing` until it returns "", and prints each new reason. Raises RequestFailed on timeout."""
-        end = self._clock.monotonic() + bound_s
-        told = ""
+        end = self._clock.monotonic() + timeout_s
+        last_reason = ""
         while reason := missing():
             if self._clock.monotonic() >= end:
-                raise RequestFailed(f"{failure} after {bound_s:.0f} s: {reason}")
-            if reason != told:
+                raise RequestFailed(f"{failure} after {timeout_s:.0f} s: {reason}")
+            if reason != last_reason:
                 typer.echo(f"  waiting: {reason}")
-            told = reason
+            last_reason = reason
             asyncio.run(self._clock.sleep(NODE_LOOK_S))
 
     # ---- requests ----
-    def _standing(self, name: str) -> Any:
-        return self._ask("GET", "/nodes/standing", query=(("node", name),))
+    def _readiness(self, name: str) -> Any:
+        return self._request("GET", "/nodes/standing", query=(("node", name),))
 
-    def _ask(
+    def _request(
         self, method: str, path: str, body: object = None, query: tuple[tuple[str, str], ...] = ()
     ) -> Any:
-        return ask(method, path, body, endpoint=self._endpoint, console=self._console, query=query)
+        return call_api(
+            method, path, body, endpoint=self._endpoint, console=self._console, query=query
+        )

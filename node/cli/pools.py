@@ -10,9 +10,9 @@ from rich.console import Console
 from erasure.errors import ErasureError
 from erasure.sites import pool_parity
 from erasure.survival import survival
-from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json
+from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
 from node.cli.screen import screen, table
-from node.cli.status import age, amount
+from node.cli.status import format_bytes, format_duration
 
 Number = Annotated[int, typer.Argument(help="Pool number, as shown by `holdfast pool list`.")]
 
@@ -37,7 +37,7 @@ def _list(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """List pools with their free space, share of objects and rebalancing progress."""
-    answer = ask("GET", "/pools", endpoint=endpoint, console=console)
+    answer = call_api("GET", "/pools", endpoint=endpoint, console=console)
     if as_json:
         print_json(answer)
     else:
@@ -59,20 +59,20 @@ def _add(
     console: ConsoleOption = None,
 ) -> None:
     """Add the new pool in HOLDFAST_VOLUMES. Its share of the objects moves to it in the background."""
-    before = ask("GET", "/pools", endpoint=endpoint, console=console)
-    _compare(before.get("pools", []), parity, weaker=weaker)
-    answer = ask("POST", "/pools", {"parity": parity}, endpoint=endpoint, console=console)
+    before = call_api("GET", "/pools", endpoint=endpoint, console=console)
+    _check_tolerance(before.get("pools", []), parity, weaker=weaker)
+    answer = call_api("POST", "/pools", {"parity": parity}, endpoint=endpoint, console=console)
     print_pools(answer, screen())
 
 
-def _compare(pools: list[dict[str, Any]], parity: int | None, *, weaker: bool) -> None:
+def _check_tolerance(pools: list[dict[str, Any]], parity: int | None, *, weaker: bool) -> None:
     """Prints the fault tolerance with the new pool. Exits if that is lower than now, unless `weaker` is set."""
-    holding = [_shape(pool) for pool in pools if pool["state"] not in ("listed", "empty")]
+    holding = [_topology(pool) for pool in pools if pool["state"] not in ("listed", "empty")]
     listed = next((pool for pool in pools if pool["state"] == "listed"), None)
     if listed is None or not holding:
         return  # the node reports the error
     try:
-        now, then = survival(holding), survival((*holding, _shape(listed, parity)))
+        now, then = survival(holding), survival((*holding, _topology(listed, parity)))
     except ErasureError as error:
         raise typer.BadParameter(str(error)) from error
     if not then.is_less_than(now):
@@ -87,7 +87,7 @@ def _compare(pools: list[dict[str, Any]], parity: int | None, *, weaker: bool) -
         raise typer.Exit(1)
 
 
-def _shape(pool: dict[str, Any], parity: int | None = None) -> tuple[int, int, int]:
+def _topology(pool: dict[str, Any], parity: int | None = None) -> tuple[int, int, int]:
     nodes, drives = len(pool["nodes"]), pool["drives_per_node"]
     return nodes, drives, parity or pool.get("parity") or pool_parity(nodes, drives)
 
@@ -105,13 +105,13 @@ def _drain(
 ) -> None:
     """Move all objects of a pool to the others, so that it can be removed."""
     body = {"force": force}
-    answer = ask("POST", f"/pools/{number}/drain", body, endpoint=endpoint, console=console)
+    answer = call_api("POST", f"/pools/{number}/drain", body, endpoint=endpoint, console=console)
     print_pools(answer, screen())
 
 
 def _remove(number: Number, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
     """Remove a drained pool from the cluster. Its nodes can then be shut down permanently."""
-    ask("DELETE", f"/pools/{number}", endpoint=endpoint, console=console)
+    call_api("DELETE", f"/pools/{number}", endpoint=endpoint, console=console)
     typer.echo(f"removed pool {number}; stop its nodes and remove them from HOLDFAST_VOLUMES")
 
 
@@ -124,8 +124,8 @@ def print_pools(answer: dict[str, Any], console: Console) -> None:
             str(pool.get("number") or "-"),
             str(pool.get("state", "?")),
             f"{100 * pool.get('share', 0):.0f} %",
-            amount(pool.get("free_bytes")),
-            amount(pool.get("total_bytes")),
+            format_bytes(pool.get("free_bytes")),
+            format_bytes(pool.get("total_bytes")),
             f"{len(nodes)} x {pool.get('drives_per_node', '?')}",
             str(pool.get("parity") or ""),
             " ".join(nodes),
@@ -147,9 +147,13 @@ def _progress(move: dict[str, Any] | None) -> str:
     if move is None:
         return ""
     left = move.get("left", 0)
-    eta = f", about {age(move['eta_s'])}" if left and move.get("eta_s") is not None else ""
+    eta = (
+        f", about {format_duration(move['eta_s'])}"
+        if left and move.get("eta_s") is not None
+        else ""
+    )
     problem = f" ({move['problem']})" if move.get("problem") else ""
     return (
-        f": {move.get('moved', 0)} moved ({amount(move.get('bytes'))}), at most {left} keys "
+        f": {move.get('moved', 0)} moved ({format_bytes(move.get('bytes'))}), at most {left} keys "
         f"left to scan{eta}{problem}"
     )

@@ -8,13 +8,13 @@ from urllib.parse import quote
 
 import typer
 
-from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json
+from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
 from node.cli.screen import screen
-from node.cli.status import age
+from node.cli.status import format_duration
 from node.runtime.system import SystemClock
 
 RESYNC_POLL_S = 2.0
-RESYNC_PATIENCE_S = 60.0  # the command stops following a resync that is blocked for this long
+RESYNC_STALL_TIMEOUT_S = 60.0  # the command stops following a resync that is blocked for this long
 
 
 def replication_app() -> typer.Typer:
@@ -36,7 +36,7 @@ def _status(
     bucket: str, as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
     """Show the pending versions for each destination, any error, and the progress of a resync."""
-    _show(ask("GET", _path(bucket), endpoint=endpoint, console=console), as_json)
+    _show(call_api("GET", _path(bucket), endpoint=endpoint, console=console), as_json)
 
 
 def _resync(
@@ -46,19 +46,19 @@ def _resync(
 
     Shows progress on a terminal. The resync continues if you interrupt this command; see `replication status`.
     """
-    answer = ask("POST", f"{_path(bucket)}/resync", endpoint=endpoint, console=console)
+    answer = call_api("POST", f"{_path(bucket)}/resync", endpoint=endpoint, console=console)
     terminal = screen()
     if terminal.is_terminal and not as_json:
         clock = SystemClock()
-        well_at = clock.monotonic()
+        progressed_at = clock.monotonic()
         with terminal.status("", spinner="line") as line:
             while not answer["resync"]["finished_s"] or _waiting(answer):
                 line.update(_progress(answer))
                 asyncio.run(clock.sleep(RESYNC_POLL_S))
-                answer = ask("GET", _path(bucket), endpoint=endpoint, console=console)
+                answer = call_api("GET", _path(bucket), endpoint=endpoint, console=console)
                 if not answer.get("problem"):
-                    well_at = clock.monotonic()
-                elif clock.monotonic() - well_at > RESYNC_PATIENCE_S:
+                    progressed_at = clock.monotonic()
+                elif clock.monotonic() - progressed_at > RESYNC_STALL_TIMEOUT_S:
                     break  # the resync continues when the remote target recovers
     _show(answer, as_json)
 
@@ -81,7 +81,7 @@ def _show(answer: dict[str, Any], as_json: bool) -> None:
         return
     terminal = screen()
     for row in answer["destinations"]:
-        oldest = f", oldest {age(row['oldest_s'])}" if row["waiting"] else ""
+        oldest = f", oldest {format_duration(row['oldest_s'])}" if row["waiting"] else ""
         terminal.print(f"{row['name']}: {row['waiting']:,} versions pending{oldest}", markup=False)
     if answer.get("problem"):
         terminal.print(f"blocked: {answer['problem']}", markup=False)

@@ -10,7 +10,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json
+from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
 from node.cli.client import RequestFailed
 
 KeyId = Annotated[str, typer.Argument(metavar="vault/NAME", help="The master key.")]
@@ -20,7 +20,7 @@ _RETRY_PAUSES_S = (1.0, 2.0, 4.0)
 
 
 @dataclass(slots=True)
-class _Pass:
+class _ScanTotals:
     newest_version: int = 0
     in_use: Counter[int] = field(default_factory=Counter)
     older_nodes: bool = False
@@ -62,9 +62,9 @@ def rewrap(
         raise typer.Exit(1)
 
 
-def _run_pass(route: str, name: str, endpoint: str | None, console: str | None) -> _Pass:
+def _run_pass(route: str, name: str, endpoint: str | None, console: str | None) -> _ScanTotals:
     """Prints each failure as it arrives, because there may be too many to keep."""
-    total, after = _Pass(), None
+    total, after = _ScanTotals(), None
     while True:
         step = _step(route, {"name": name, "after": after}, endpoint, console)
         total.newest_version, total.older_nodes = step["newest_version"], step["older_nodes"]
@@ -84,7 +84,9 @@ def _step(route: str, body: object, endpoint: str | None, console: str | None) -
     pauses = iter(_RETRY_PAUSES_S)
     while True:
         try:
-            return ask("POST", f"/master-keys/{route}", body, endpoint=endpoint, console=console)
+            return call_api(
+                "POST", f"/master-keys/{route}", body, endpoint=endpoint, console=console
+            )
         except RequestFailed as error:
             pause_s = next(pauses, None)
             if error.status != HTTPStatus.SERVICE_UNAVAILABLE or pause_s is None:
@@ -92,7 +94,7 @@ def _step(route: str, body: object, endpoint: str | None, console: str | None) -
             time.sleep(pause_s)
 
 
-def _print(name: str, found: _Pass, as_json: bool) -> None:
+def _print(name: str, found: _ScanTotals, as_json: bool) -> None:
     in_use = dict(sorted(found.in_use.items()))
     safe = min([found.newest_version, *in_use])
     if found.older_nodes:

@@ -10,14 +10,16 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskID, TextColumn, TimeElapsedColumn
 from rich.text import Text
 
-from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json
+from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
 from node.cli.client import RequestFailed
 from node.cli.screen import screen, table
-from node.cli.status import amount
+from node.cli.status import format_bytes
 from node.runtime.system import SystemClock
 
-SCRUB_FOLLOW_S = 1.0
-SCRUB_PATIENCE_S = 120.0  # the command gives up on a scrub that makes no progress for this long
+SCRUB_POLL_INTERVAL_S = 1.0
+SCRUB_STALL_TIMEOUT_S = (
+    120.0  # the command gives up on a scrub that makes no progress for this long
+)
 EXIT_FAULTS = 1
 
 
@@ -29,7 +31,7 @@ def scrub(
     Exits with code 1 if errors were found. The scrub continues if you interrupt this command; see `holdfast
     status`.
     """
-    before = ask("POST", "/heal/scrub", endpoint=endpoint, console=console)
+    before = call_api("POST", "/heal/scrub", endpoint=endpoint, console=console)
     answer = _follow(before, endpoint, console)
     faults = sum(drive.get("faults", 0) for drive in answer["drives"])
     if as_json:
@@ -49,13 +51,15 @@ def _follow(before: dict[str, Any], endpoint: str | None, console: str | None) -
     with Progress(*columns, TimeElapsedColumn(), console=shown, transient=True) as progress:
         tasks: dict[str, TaskID] = {}
         while True:
-            answer: dict[str, Any] = ask("GET", "/heal/scrub", endpoint=endpoint, console=console)
+            answer: dict[str, Any] = call_api(
+                "GET", "/heal/scrub", endpoint=endpoint, console=console
+            )
             for drive in answer["drives"]:
                 name, keys = drive["drive"], drive.get("keys", 0)
                 if name not in tasks:
                     tasks[name] = progress.add_task(name, total=None, read="")
                 total = max(drive.get("expected", 0), keys, 1)
-                read = amount(drive.get("size_bytes", 0))
+                read = format_bytes(drive.get("size_bytes", 0))
                 progress.update(tasks[name], completed=keys, total=total, read=read)
             left = [
                 drive["drive"]
@@ -70,11 +74,11 @@ def _follow(before: dict[str, Any], endpoint: str | None, console: str | None) -
             )
             if done != seen:
                 moved_at, seen = clock.monotonic(), done
-            if clock.monotonic() - moved_at > SCRUB_PATIENCE_S:
+            if clock.monotonic() - moved_at > SCRUB_STALL_TIMEOUT_S:
                 raise RequestFailed(
                     f"the scrub is not making progress on {', '.join(left)}; see `holdfast status`"
                 )
-            asyncio.run(clock.sleep(SCRUB_FOLLOW_S))
+            asyncio.run(clock.sleep(SCRUB_POLL_INTERVAL_S))
 
 
 def _show(answer: dict[str, Any], faults: int) -> None:
@@ -84,7 +88,7 @@ def _show(answer: dict[str, Any], faults: int) -> None:
         shown.add_row(
             Text(drive["drive"]),
             f"{drive.get('keys', 0):,}",
-            amount(drive.get("size_bytes", 0)),
+            format_bytes(drive.get("size_bytes", 0)),
             str(drive.get("faults", 0)),
         )
     terminal = screen()

@@ -23,12 +23,12 @@ def print_status(answer: dict[str, Any], console: Console) -> None:
     _print_drives(nodes, console)
     _print_sets(answer.get("sets", []), console)
     if holds := answer.get("holds"):
-        console.print(f"usage: {holds['objects']:,} objects, {amount(holds['size_bytes'])}")
+        console.print(f"usage: {holds['objects']:,} objects, {format_bytes(holds['size_bytes'])}")
     repair = answer.get("repair")
     if repair:
         console.print(
             f"repair: {repair.get('queue', 0)} queued, {repair.get('undecided', 0)} in-doubt writes"
-            + (f", oldest {age(repair['oldest_s'])}" if repair.get("oldest_s") else "")
+            + (f", oldest {format_duration(repair['oldest_s'])}" if repair.get("oldest_s") else "")
         )
     _print_lifecycle(answer.get("lifecycle") or {}, console)
 
@@ -45,7 +45,7 @@ def _print_lifecycle(lifecycle: dict[str, Any], console: Console) -> None:
             if (cold := lifecycle.get("cold_objects", 0))
             else ""
         )
-        + (f" ({amount(lifecycle.get('cold_bytes', 0))})" if cold else "")
+        + (f" ({format_bytes(lifecycle.get('cold_bytes', 0))})" if cold else "")
         + (f", scanning {bucket}" if bucket else "")
         + (f", blocked: {problem}" if problem else ""),
         markup=False,
@@ -83,7 +83,7 @@ def _print_nodes(nodes: list[dict[str, Any]], console: Console) -> None:
             _state(
                 "slow" if node.get("slow") and node["state"] == "up" else node.get("state", "?")
             ),
-            age(node.get("since_s")),
+            format_duration(node.get("since_s")),
             "" if round_trip is None else f"{round_trip:.1f} ms",
             _breakers(node.get("breakers", {})),
             f"{online}/{len(drives)}",
@@ -100,8 +100,8 @@ def _print_drives(nodes: list[dict[str, Any]], console: Console) -> None:
                 Text(f"{node.get('name', '?')}{drive.get('path', '')}"),
                 "" if drive.get("set") is None else str(drive["set"]),
                 _state(drive.get("state", "?")),
-                amount(drive.get("free_bytes")) + (", full" if drive.get("full") else ""),
-                amount(drive.get("total_bytes")),
+                format_bytes(drive.get("free_bytes")) + (", full" if drive.get("full") else ""),
+                format_bytes(drive.get("total_bytes")),
                 _scrub(drive),
             )
     if shown.row_count:
@@ -129,7 +129,7 @@ def _scrub(drive: dict[str, Any]) -> str:
     found = f", {faults} errors" if faults else ""
     if drive.get("scrubbing"):
         return f"in progress{found}"
-    since = age(drive.get("scrub_age_s"))
+    since = format_duration(drive.get("scrub_age_s"))
     return f"{since} ago{found}" if since else ""
 
 
@@ -163,7 +163,7 @@ def _breakers(breakers: dict[str, str]) -> Text:
     return Text(", ".join(other), style="red") if other else Text("closed" if breakers else "")
 
 
-def age(seconds: float | None) -> str:
+def format_duration(seconds: float | None) -> str:
     """Formats a duration in the largest unit that gives a value of at least 2."""
     if seconds is None:
         return ""
@@ -173,7 +173,7 @@ def age(seconds: float | None) -> str:
     return f"{seconds:.0f} s"
 
 
-def amount(count: int | None) -> str:
+def format_bytes(count: int | None) -> str:
     """Formats a byte count with a binary unit."""
     if count is None:
         return ""

@@ -13,13 +13,13 @@ from typing import Annotated, Any
 
 import typer
 
-from node.cli.asking import ConsoleOption, Endpoint, ask, ask_all
+from node.cli.admin_requests import ConsoleOption, Endpoint, call_api, fetch_all_pages
 from node.cli.client import RequestFailed
 from node.errors import ConfigError
 from node.runtime.system import SystemClock
 
 # Cluster-wide reports, which the contacted node provides.
-_OF_THE_CLUSTER = {
+_CLUSTER_REPORTS = {
     "cluster.json": "/cluster",
     "repair.json": "/heal",
     "scrub.json": "/heal/scrub",
@@ -47,18 +47,18 @@ def support(
 
     def get(what: str, path: str, query: tuple[tuple[str, str], ...] = ()) -> Any:
         try:
-            return ask("GET", path, endpoint=endpoint, console=console, query=query)
+            return call_api("GET", path, endpoint=endpoint, console=console, query=query)
         except RequestFailed as error:
             problems[what] = str(error)
             return None
 
-    for each, path in _OF_THE_CLUSTER.items():
+    for each, path in _CLUSTER_REPORTS.items():
         if (answer := get(each, path)) is not None:
             files[each] = json.dumps(answer, indent=2)
         elif each == "cluster.json":  # the other requests would fail too
             raise RequestFailed(problems[each])
     try:
-        locks = ask_all("/locks", "locks", "resource", endpoint=endpoint, console=console)
+        locks = fetch_all_pages("/locks", "locks", "resource", endpoint=endpoint, console=console)
         files["locks.json"] = json.dumps({"locks": locks}, indent=2)
     except RequestFailed as error:
         problems["locks.json"] = str(error)

@@ -15,7 +15,7 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from node.cli.client import Access, AdminClient, console_of
+from node.cli.client import AdminClient, ClientConfig, console_of
 from node.config.options import Secret
 
 from .dev_world import CREDENTIALS, DevWorld
@@ -37,7 +37,7 @@ def world() -> Iterator[DevWorld]:
 @pytest.fixture(scope="module")
 def key(world: DevWorld) -> tuple[str, str]:
     admin = AdminClient(
-        Access(
+        ClientConfig(
             s3=world.s3_url(1),
             console=console_of(world.s3_url(1)),
             user=CREDENTIALS.user,

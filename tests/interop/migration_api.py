@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from node.cli.client import Access, AdminClient
+from node.cli.client import AdminClient, ClientConfig
 from node.config.options import Secret
 from tests.servers.holdfast import PASSWORD, USER, Holdfast
 from tests.servers.process import until
@@ -14,7 +14,7 @@ _ROUND_S = 600.0
 
 class MigrationApi:
     def __init__(self, node: Holdfast) -> None:
-        access = Access(
+        access = ClientConfig(
             s3=node.url,
             console=node.console,
             user=USER,

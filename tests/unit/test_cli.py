@@ -24,7 +24,7 @@ from typer.testing import CliRunner
 from node.admin_api import models
 from node.cli.admin import split_drive
 from node.cli.app import app
-from node.cli.client import RequestFailed, access_from, console_of
+from node.cli.client import RequestFailed, console_of, load_client_config
 from node.cli.examples import EXAMPLES
 from node.config.settings import InvalidConfig
 from node.errors import ConfigError
@@ -507,7 +507,7 @@ def test_buckets_are_listed_with_what_they_hold(node: str) -> None:
 
 
 def test_lists_go_on_to_the_end(node: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.cli.asking.ADMIN_PAGE", 2)
+    monkeypatch.setattr("node.cli.admin_requests.ADMIN_PAGE", 2)
     pages = [[("b/1", 1.0), ("b/2", 9.0)], [("b/3", 5.0)]]
     given = iter([{"locks": [{"resource": r, "age_s": s} for r, s in page]} for page in pages])
     asked: list[object] = []
@@ -516,7 +516,7 @@ def test_lists_go_on_to_the_end(node: str, monkeypatch: pytest.MonkeyPatch) -> N
         asked.append(query)
         return next(given)
 
-    monkeypatch.setattr("node.cli.asking.ask", ask)
+    monkeypatch.setattr("node.cli.admin_requests.call_api", ask)
     shown = run("locks", "list", "--console", node, **ROOT)
     assert asked == [(), (("after", "b/2"),)]
     assert [line.split()[0] for line in shown.output.splitlines()[1:]] == ["b/2", "b/3", "b/1"]
@@ -546,7 +546,7 @@ def test_the_log_and_the_requests_of_a_node_are_lines(node: str) -> None:
 
 
 def test_following_asks_for_what_came_since(node: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.cli.recent.FOLLOW_INTERVAL_S", 0.0)
+    monkeypatch.setattr("node.cli.logs.FOLLOW_INTERVAL_S", 0.0)
     given = iter([([{"event": "one"}], 7), ([], 7), ([{"event": "two"}], 8)])
     asked: list[Any] = []
 
@@ -557,7 +557,7 @@ def test_following_asks_for_what_came_since(node: str, monkeypatch: pytest.Monke
             raise RequestFailed("the node is gone")
         return {"lines": found[0], "next_after": found[1]}
 
-    monkeypatch.setattr("node.cli.recent.ask", ask)
+    monkeypatch.setattr("node.cli.logs.ask", ask)
     shown = run("logs", "--follow", "--console", node, **ROOT)
     assert [line.split()[-1] for line in shown.stdout.splitlines()] == ["one", "two"]
     assert asked == [None, "7", "7", "8"]
@@ -610,13 +610,13 @@ def test_a_policy_must_be_json(node: str, tmp_path: Any) -> None:
 def test_the_console_is_one_port_higher() -> None:
     assert console_of("http://host:9000") == "http://host:9001"
     assert console_of("https://[::1]:443") == "https://[::1]:444"
-    access = access_from({"HOLDFAST_ENDPOINT": "http://h:1", **ROOT})
+    access = load_client_config({"HOLDFAST_ENDPOINT": "http://h:1", **ROOT})
     assert (access.s3, access.console) == ("http://h:1", "http://h:2")
 
 
 def test_credentials_to_ask_with_are_required() -> None:
     with pytest.raises(InvalidConfig) as caught:
-        access_from({})
+        load_client_config({})
     assert len(caught.value.problems) == 2
 
 

@@ -127,8 +127,8 @@ def test_what_a_user_has_set_is_passed_on_or_named_as_ignored(tmp_path: Path) ->
 
 def test_every_setting_is_followed_or_named(tmp_path: Path) -> None:
     """A new option is passed on by itself; what is not has its reason."""
-    assert dev.IGNORED.keys() | set(dev.OWN) < BY_NAME.keys()
-    assert not dev.IGNORED.keys() & set(dev.OWN)
+    assert dev.IGNORED.keys() | set(dev.NOT_FORWARDED) < BY_NAME.keys()
+    assert not dev.IGNORED.keys() & set(dev.NOT_FORWARDED)
 
 
 def test_a_cluster_made_with_other_numbers_says_which(tmp_path: Path) -> None:
@@ -139,14 +139,14 @@ def test_a_cluster_made_with_other_numbers_says_which(tmp_path: Path) -> None:
     made = new_format(
         cluster_id=_drive(9), pool=pool, durability="strict", created="2026-01-01T00:00:00Z"
     )
-    dev.check_shape(tmp_path, 4, 4, 19000)  # there is none yet
+    dev.check_topology(tmp_path, 4, 4, 19000)  # there is none yet
     drive = tmp_path / "node1" / "disk1"
     drive.mkdir(parents=True)
     (drive / "format.json").write_bytes(encode_format(made))
-    dev.check_shape(tmp_path, 2, 2, 9000)
+    dev.check_topology(tmp_path, 2, 2, 9000)
     for asked in ((2, 2, 19000), (4, 2, 9000), (2, 4, 9000)):
         with pytest.raises(ConfigError, match="made with --nodes 2 --drives 2 --base-port 9000"):
-            dev.check_shape(tmp_path, *asked)
+            dev.check_topology(tmp_path, *asked)
 
 
 def _drive(number: int) -> bytes:
@@ -226,15 +226,15 @@ def test_a_second_cluster_in_the_same_directory_is_refused(tmp_path: Path) -> No
 def test_a_full_disk_is_named_before_anything_starts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert dev.check_room(tmp_path, DriveReserve(fraction=0.0, size_bytes=0)) == ""
+    assert dev.check_free_space(tmp_path, DriveReserve(fraction=0.0, size_bytes=0)) == ""
     usage = shutil.disk_usage(tmp_path)._replace(total=100 * GIB, free=GIB // 2)
     monkeypatch.setattr(dev.shutil, "disk_usage", lambda _: usage)
     with pytest.raises(
         ConfigError, match="full: 512 MiB are free, and drives keep 1024 MiB in reserve"
     ):
-        dev.check_room(tmp_path, DEFAULT_RESERVE)
-    assert dev.check_room(tmp_path, parse_reserve("100MiB")) == ""
+        dev.check_free_space(tmp_path, DEFAULT_RESERVE)
+    assert dev.check_free_space(tmp_path, parse_reserve("100MiB")) == ""
     drive = tmp_path / "node1" / "disk1"
     drive.mkdir(parents=True)
     (drive / "format.json").write_text("{}")
-    assert "only reads and deletes" in dev.check_room(tmp_path, DEFAULT_RESERVE)
+    assert "only reads and deletes" in dev.check_free_space(tmp_path, DEFAULT_RESERVE)

@@ -77,7 +77,7 @@ def test_a_command_never_takes_part_of_a_response_for_the_whole(
 
     def read(length: int, sent: int) -> bytes:
         url = serve(lambda _: (length, b"x" * sent))
-        access = client.access_from(ROOT, endpoint=url, console=url)
+        access = client.load_client_config(ROOT, endpoint=url, console=url)
         return client.send_signed(access, url, "GET", "/")[1]
 
     assert read(100, 100) == b"x" * 100

@@ -8,19 +8,19 @@ from pathlib import Path
 
 import pytest
 
-from node.cli.node_commands import Shipped
+from node.cli.local_commands import BundledFile
 from tests.unit.test_cli import run
 
 ROOT = Path(__file__).resolve().parents[2]
 SOURCES = {
-    Shipped.ALERTS: "alerts.yml",
-    Shipped.DASHBOARD: "monitoring/grafana/holdfast.json",
-    Shipped.CONSTRAINTS: "constraints.txt",
+    BundledFile.ALERTS: "alerts.yml",
+    BundledFile.DASHBOARD: "monitoring/grafana/holdfast.json",
+    BundledFile.CONSTRAINTS: "constraints.txt",
 }
 
 
-@pytest.mark.parametrize("what", Shipped)
-def test_what_is_printed_is_what_is_tested(what: Shipped) -> None:
+@pytest.mark.parametrize("what", BundledFile)
+def test_what_is_printed_is_what_is_tested(what: BundledFile) -> None:
     done = run("export", what.value)
     assert done.exit_code == 0
     assert done.stdout_bytes == (ROOT / SOURCES[what]).read_bytes()

@@ -11,11 +11,11 @@ from typing import Annotated, Any
 
 import typer
 
-from node.cli.asking import AsJson, ConsoleOption, Endpoint, ask, print_json, rows_of
+from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json, rows_of
 from node.limits import FOLLOW_INTERVAL_S
 from node.runtime.system import SystemClock
 
-FOLLOW_MOST_S = 3600.0
+FOLLOW_TIMEOUT_S = 3600.0
 
 NodeOption = Annotated[
     str, typer.Option("--node", help="Show another node than the endpoint's, such as node3:9002.")
@@ -24,7 +24,7 @@ Follow = Annotated[
     bool, typer.Option("--follow", help="Keep printing new entries, for up to one hour.")
 ]
 
-_FIRST = ("timestamp", "level", "logger", "event", "node")  # fields that every line has
+_COMMON_FIELDS = ("timestamp", "level", "logger", "event", "node")  # fields that every line has
 
 
 class Level(enum.StrEnum):
@@ -46,8 +46,10 @@ def logs(
 
     def show(answer: Any) -> None:
         for line in rows_of(answer, "lines"):
-            more = (f"{key}={_word(value)}" for key, value in line.items() if key not in _FIRST)
-            head = (_word(line.get(key, "-")) for key in _FIRST[:3])
+            more = (
+                f"{key}={_word(value)}" for key, value in line.items() if key not in _COMMON_FIELDS
+            )
+            head = (_word(line.get(key, "-")) for key in _COMMON_FIELDS[:3])
             event = str(line.get("event", ""))
             typer.echo(" ".join((*head, event if event.isprintable() else _word(event), *more)))
 
@@ -93,13 +95,13 @@ def _pages(
 ) -> Iterator[Any]:
     """Yields the latest page and, with `follow`, each later non-empty page until FOLLOW_TIMEOUT_S has passed."""
     clock = SystemClock()
-    until = clock.monotonic() + FOLLOW_MOST_S
-    answer = ask("GET", path, endpoint=endpoint, console=console, query=query)
+    until = clock.monotonic() + FOLLOW_TIMEOUT_S
+    answer = call_api("GET", path, endpoint=endpoint, console=console, query=query)
     yield answer
     while follow and clock.monotonic() < until:
         asyncio.run(clock.sleep(FOLLOW_INTERVAL_S))
         after = ("after", str(answer["next_after"]))
-        answer = ask("GET", path, endpoint=endpoint, console=console, query=(*query, after))
+        answer = call_api("GET", path, endpoint=endpoint, console=console, query=(*query, after))
         if rows_of(answer, member):
             yield answer
 

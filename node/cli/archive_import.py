@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.cli.asking import ask
+from node.cli.admin_requests import call_api
 from node.errors import ConfigError
 from node.limits import ARCHIVE_BYTES, MIB
 
@@ -19,7 +19,7 @@ Partial = Annotated[
 ]
 
 
-def take_in(
+def import_archive(
     path: str,
     archive: Path,
     query: tuple[tuple[str, str], ...] = (),
@@ -35,12 +35,12 @@ def take_in(
     def send(*, changes: bool) -> Any:
         flags = (("dry_run", not changes), ("partial", partial))
         every = (*query, *((name, str(value).lower()) for name, value in flags))
-        return ask("POST", path, data, endpoint=endpoint, console=console, query=every)
+        return call_api("POST", path, data, endpoint=endpoint, console=console, query=every)
 
     found = send(changes=False)
-    tell("not carried over", found["lost"])
-    tell("permissions that differ from MinIO's", found.get("differences", []))
-    tell("conflicts with existing items", found["conflicts"])
+    print_section("not carried over", found["lost"])
+    print_section("permissions that differ from MinIO's", found.get("differences", []))
+    print_section("conflicts with existing items", found["conflicts"])
     if found["conflicts"]:
         typer.echo(
             "Nothing was changed. Rename or remove the conflicting items in this cluster or at the source.",
@@ -48,17 +48,17 @@ def take_in(
         )
         raise typer.Exit(1)
     if dry_run:
-        tell("would be created", found["done"])
+        print_section("would be created", found["done"])
     elif found["lost"] and not partial:
         typer.echo("Nothing was changed. Use --partial to import the rest.", err=True)
         raise typer.Exit(1)
     else:
-        tell("created", send(changes=True)["done"])
+        print_section("created", send(changes=True)["done"])
     if not found["done"]:
         typer.echo("Everything else already exists.")
 
 
-def tell(title: str, lines: list[str]) -> None:
+def print_section(title: str, lines: list[str]) -> None:
     if lines:
         typer.echo("\n".join((f"{title}:", *(f"  {line}" for line in lines))))
 

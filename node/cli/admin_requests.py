@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.cli.client import AdminClient, RequestFailed, access_from
+from node.cli.client import AdminClient, RequestFailed, load_client_config
 from node.config.sources import environment
 from node.limits import ADMIN_PAGE
 
@@ -22,7 +22,7 @@ AsJson = Annotated[bool, typer.Option("--json", help="Print the response as JSON
 _API = "/admin/v1"
 
 
-def ask(
+def call_api(
     method: str,
     path: str,
     body: object = None,
@@ -32,18 +32,20 @@ def ask(
     query: tuple[tuple[str, str], ...] = (),
 ) -> Any:
     """Calls the admin API and returns the decoded response. Raises RequestFailed or WrongConfig."""
-    access = access_from(environment(), endpoint=endpoint, console=console)
+    access = load_client_config(environment(), endpoint=endpoint, console=console)
     return AdminClient(access).request(method, _API + path, query=query, body=body)
 
 
-def ask_all(
+def fetch_all_pages(
     path: str, member: str, name: str, *, endpoint: str | None, console: str | None
 ) -> list[dict[str, Any]]:
     """Returns the rows under `member` from all pages. The field `name` of a page's last row is the cursor."""
     rows: list[dict[str, Any]] = []
     while True:
         query = (("after", str(rows[-1][name])),) if rows else ()
-        page = rows_of(ask("GET", path, endpoint=endpoint, console=console, query=query), member)
+        page = rows_of(
+            call_api("GET", path, endpoint=endpoint, console=console, query=query), member
+        )
         rows += page
         if len(page) < ADMIN_PAGE:
             return rows

@@ -14,7 +14,7 @@ from erasure.errors import ErasureError
 from erasure.geometry import Tolerance, tolerance
 from erasure.sites import SiteLoss, losses, pool_parity
 from node.cli.client import get_status
-from node.cli.declare import declaring
+from node.cli.declare import commands
 from node.cli.screen import screen, table
 from node.config.options import parse_listen
 from node.config.settings import InvalidConfig, build, check_pool, load
@@ -23,10 +23,10 @@ from node.config.sources import environment, resolve
 from node.config.volumes import join_address, node_names, parse_volumes, site_names
 from node.errors import ConfigError
 
-_SHIPPED = Path(__file__).with_name("static")
+_STATIC_DIR = Path(__file__).with_name("static")
 
 
-class Shipped(enum.StrEnum):
+class BundledFile(enum.StrEnum):
     """The bundled files that `holdfast export` prints."""
 
     ALERTS = "alerts"
@@ -35,9 +35,9 @@ class Shipped(enum.StrEnum):
 
 
 _FILES = {
-    Shipped.ALERTS: "alerts.yml",
-    Shipped.DASHBOARD: "dashboard.json",
-    Shipped.CONSTRAINTS: "constraints.txt",
+    BundledFile.ALERTS: "alerts.yml",
+    BundledFile.DASHBOARD: "dashboard.json",
+    BundledFile.CONSTRAINTS: "constraints.txt",
 }
 
 
@@ -57,8 +57,8 @@ def _config_app() -> typer.Typer:
         pretty_exceptions_enable=False,
     )
     app.callback()(show_config)
-    app.command()(declaring.apply)
-    app.command()(declaring.export)
+    app.command()(commands.apply)
+    app.command()(commands.export)
     return app
 
 
@@ -142,7 +142,7 @@ def plan(
     try:
         places = even_sites(nodes, sites)
         if volumes is not None:
-            nodes, drives, places = _shape_of(volumes)
+            nodes, drives, places = _topology_of(volumes)
         size = parse_drive_size(drive_size)
         default = tolerance(nodes, drives, pool_parity(nodes, drives, places))
         chosen = [parity] if parity is not None else _parities(default)
@@ -155,8 +155,8 @@ def plan(
     if drive.replace(" ", "") != drive_size.replace(" ", ""):
         drive = f"{drive_size} ({drive})"
     typer.echo(
-        f"{_many(nodes, 'node')} with {_many(drives, 'drive')} of {drive}: "
-        f"{_many(default.sets, 'erasure set')} of {_many(n, 'drive')}, {_size(raw)} raw"
+        f"{_plural(nodes, 'node')} with {_plural(drives, 'drive')} of {drive}: "
+        f"{_plural(default.sets, 'erasure set')} of {_plural(n, 'drive')}, {_size(raw)} raw"
     )
     heads = ["stripe", "usable", "reads tolerate", "writes tolerate", ""]
     if places:
@@ -167,8 +167,8 @@ def plan(
         shown.add_row(
             f"{row.geometry.k}+{m}",
             f"{_size(row.usable_bytes(raw))} ({row.usable_fraction:.0%})",
-            _survives(row.read_nodes_dark, row.read_spare_drives, row.read_drives_dark),
-            _survives(row.write_nodes_dark, row.write_spare_drives, row.write_drives_dark),
+            _format_tolerance(row.read_nodes_dark, row.read_spare_drives, row.read_drives_dark),
+            _format_tolerance(row.write_nodes_dark, row.write_spare_drives, row.write_drives_dark),
             *([_worst(losses(row.geometry, drives, places))] if places else []),
             "default" if m == default.geometry.m else f"HOLDFAST_PARITY={m}",
         )
@@ -213,7 +213,7 @@ def healthcheck(
 
 def export(
     what: Annotated[
-        Shipped,
+        BundledFile,
         typer.Argument(
             help="alerts: Prometheus rules. dashboard: Grafana dashboard. constraints: tested "
             "dependency versions for pip."
@@ -221,7 +221,7 @@ def export(
     ],
 ) -> None:
     """Print a bundled file: alert rules, dashboard or pip constraints."""
-    typer.echo((_SHIPPED / _FILES[what]).read_bytes(), nl=False)
+    typer.echo((_STATIC_DIR / _FILES[what]).read_bytes(), nl=False)
 
 
 def even_sites(nodes: int, sites: int) -> tuple[str, ...]:
@@ -253,12 +253,12 @@ def _without_sites(found: tuple[SiteLoss, ...]) -> list[str]:
         )
         alike.setdefault((outcome, loss.drives), []).append(loss.site)
     return [
-        f"without {' or '.join(names)} ({_many(drives, 'drive')} per erasure set): {outcome}"
+        f"without {' or '.join(names)} ({_plural(drives, 'drive')} per erasure set): {outcome}"
         for (outcome, drives), names in alike.items()
     ]
 
 
-def _shape_of(volumes: str) -> tuple[int, int, tuple[str, ...]]:
+def _topology_of(volumes: str) -> tuple[int, int, tuple[str, ...]]:
     """Returns the number of nodes, the drives per node and each node's site."""
     listed = parse_volumes(volumes)
     if listed[-1].pool:
@@ -276,14 +276,14 @@ def _parities(default: Tolerance) -> list[int]:
     return list(range(1, n // 2 + 1)) if n > 1 else [0]
 
 
-def _survives(nodes: int, spare: int, drives: int) -> str:
+def _format_tolerance(nodes: int, spare: int, drives: int) -> str:
     if not nodes:
-        return f"any {_many(drives, 'drive')}"
-    more = f" and {_many(spare, 'drive')}" if spare else ""
-    return f"any {_many(nodes, 'node')}{more}, or any {_many(drives, 'drive')}"
+        return f"any {_plural(drives, 'drive')}"
+    more = f" and {_plural(spare, 'drive')}" if spare else ""
+    return f"any {_plural(nodes, 'node')}{more}, or any {_plural(drives, 'drive')}"
 
 
-def _many(count: int, what: str) -> str:
+def _plural(count: int, what: str) -> str:
     return f"{count} {what}" if count == 1 else f"{count} {what}s"
 
 

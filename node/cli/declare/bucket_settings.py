@@ -11,7 +11,7 @@ from xml.etree.ElementTree import Element, SubElement, tostring
 
 from defusedxml.ElementTree import ParseError, fromstring
 
-from node.cli.client import Access, RequestFailed, send_signed
+from node.cli.client import ClientConfig, RequestFailed, send_signed
 
 Table = dict[str, Any]
 
@@ -35,23 +35,23 @@ _SETTINGS = (
     ("replication", "replication", "ReplicationConfiguration"),
 )
 SETTINGS = tuple(name for name, *_ in _SETTINGS)
-_ADDRESSES = {name: (address, root) for name, address, root in _SETTINGS}
+_SUBRESOURCES = {name: (address, root) for name, address, root in _SETTINGS}
 # Default values, which a file may omit.
-_USUAL: Mapping[str, Table] = {
+_DEFAULTS: Mapping[str, Table] = {
     "request_payment": {"Payer": "BucketOwner"},
     "ownership": {"Rule": [{"ObjectOwnership": "BucketOwnerEnforced"}]},
 }
 # Repeatable elements. They become lists even if they occur only once.
-_SEVERAL = (
+_REPEATABLE = (
     "Rule", "CORSRule", "RoutingRule", "Tag", "QueueConfiguration", "TopicConfiguration", "Event", "FilterRule",
     "AllowedMethod", "AllowedOrigin", "AllowedHeader", "ExposeHeader",
 )  # fmt: skip
 
 
-class Buckets:
+class BucketClient:
     """Manages the caller's buckets and their settings through the S3 API."""
 
-    def __init__(self, access: Access) -> None:
+    def __init__(self, access: ClientConfig) -> None:
         self._access = access
 
     def names(self) -> list[str]:
@@ -59,42 +59,42 @@ class Buckets:
         token = ""
         while True:
             query = (("continuation-token", token),) if token else ()
-            answer = fromstring(self._ask("GET", "/", query))
+            answer = fromstring(self._request("GET", "/", query))
             found += [str(each.text) for each in answer.iterfind("{*}Buckets/{*}Bucket/{*}Name")]
             token = answer.findtext("{*}ContinuationToken") or ""
             if not token:
                 return found
 
     def create(self, bucket: str) -> None:
-        self._ask("PUT", _path(bucket))
+        self._request("PUT", _path(bucket))
 
     def get(self, bucket: str, setting: str) -> Table:
         """Returns a setting as a table, which is empty if the setting is unset or has its default value."""
-        address, root = _ADDRESSES[setting]
+        address, root = _SUBRESOURCES[setting]
         try:
-            answer = self._ask("GET", _path(bucket), ((address, ""),))
+            answer = self._request("GET", _path(bucket), ((address, ""),))
         except RequestFailed as error:
             if error.status == 404 and "NoSuchBucket:" not in str(error):
                 return {}
             raise
         found: Table = json.loads(answer) if not root else table_of(fromstring(answer))
-        return {} if same(found, _USUAL.get(setting, {})) else found
+        return {} if equivalent(found, _DEFAULTS.get(setting, {})) else found
 
     def put(self, bucket: str, setting: str, table: Table) -> None:
         """Saves a setting. An empty table removes it."""
-        address, root = _ADDRESSES[setting]
+        address, root = _SUBRESOURCES[setting]
         method = "PUT"
         if not root:
             data = json.dumps(table).encode()
         else:
             data = tostring(element_of(root, table), encoding="utf-8", xml_declaration=True)
-        if not table and setting in _USUAL:
-            data = tostring(element_of(root, _USUAL[setting]))
+        if not table and setting in _DEFAULTS:
+            data = tostring(element_of(root, _DEFAULTS[setting]))
         elif not table and setting not in ("versioning", "notifications", "logging"):
             method, data = "DELETE", b""
-        self._ask(method, _path(bucket), ((address, ""),), data)
+        self._request(method, _path(bucket), ((address, ""),), data)
 
-    def _ask(
+    def _request(
         self, method: str, path: str, query: tuple[tuple[str, str], ...] = (), data: bytes = b""
     ) -> bytes:
         endpoint = self._access.s3
@@ -102,8 +102,8 @@ class Buckets:
         if status < 300:
             return answer
         try:
-            said = fromstring(answer)
-            reason = f"{said.findtext('{*}Code')}: {said.findtext('{*}Message')}"
+            error_body = fromstring(answer)
+            reason = f"{error_body.findtext('{*}Code')}: {error_body.findtext('{*}Message')}"
         except ParseError:
             reason = ""
         raise RequestFailed(f"{endpoint} returned {status} {reason}".strip(), status)
@@ -117,15 +117,15 @@ def _path(bucket: str) -> str:
 def element_of(name: str, table: Table) -> Element:
     """Converts a table to an XML document with the root element `name`."""
     root = Element(name, {"xmlns": _NAMESPACE})
-    _fill(root, table)
+    _add_children(root, table)
     return root
 
 
-def _fill(parent: Element, value: Any) -> None:
+def _add_children(parent: Element, value: Any) -> None:
     if isinstance(value, dict):
         for name, inside in value.items():
             for each in inside if isinstance(inside, list) else [inside]:
-                _fill(SubElement(parent, name), each)
+                _add_children(SubElement(parent, name), each)
     else:
         parent.text = _text(value)
 
@@ -136,7 +136,7 @@ def table_of(element: Element) -> Table:
     for child in element:
         name = child.tag.rpartition("}")[2]
         value = table_of(child) if len(child) else _value(child.text or "")
-        if name in _SEVERAL or name in found:
+        if name in _REPEATABLE or name in found:
             before = found.get(name, [])
             found[name] = [*(before if isinstance(before, list) else [before]), value]
         else:
@@ -154,14 +154,14 @@ def _value(text: str) -> Any:
     return int(text) if re.fullmatch(r"0|[1-9]\d{0,8}", text) else text
 
 
-def same(one: Any, other: Any) -> bool:
+def equivalent(one: Any, other: Any) -> bool:
     """Returns whether two values produce the same XML, such as 1 and "1", [x] and x, or {} and ""."""
-    return bool(_plain(one) == _plain(other))
+    return bool(_normalize(one) == _normalize(other))
 
 
-def _plain(value: Any) -> Any:
+def _normalize(value: Any) -> Any:
     if isinstance(value, dict):
-        return {name: _plain(inside) for name, inside in value.items()} or ""
+        return {name: _normalize(inside) for name, inside in value.items()} or ""
     if isinstance(value, list):
-        return _plain(value[0]) if len(value) == 1 else [_plain(each) for each in value]
+        return _normalize(value[0]) if len(value) == 1 else [_normalize(each) for each in value]
     return _text(value)

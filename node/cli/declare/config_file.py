@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from node.cli.declare.bucket_documents import SETTINGS
+from node.cli.declare.bucket_settings import SETTINGS
 from node.config import text_files
 from node.config.sizes import parse_size
 from node.errors import ConfigError
@@ -48,7 +48,7 @@ class User(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     keys: list[Key] = []
 
 
-class Limits(msgspec.Struct, omit_defaults=True):
+class Quota(msgspec.Struct, omit_defaults=True):
     """A bucket's quota. None leaves a limit unchanged."""
 
     quota: str | int | None = None
@@ -62,44 +62,46 @@ class Limits(msgspec.Struct, omit_defaults=True):
 class Bucket(msgspec.Struct):
     """A bucket. `settings` uses the names and the order of `bucket_settings.SETTINGS`."""
 
-    limits: Limits
+    limits: Quota
     settings: dict[str, Table]
 
 
-class Declared(msgspec.Struct):
+class DesiredState(msgspec.Struct):
     policies: dict[str, Table]
     users: dict[str, User]
     buckets: dict[str, Bucket]
 
 
-def read(path: Path) -> Declared:
+def read(path: Path) -> DesiredState:
     """Reads the file, or standard input for "-". Raises ConfigError with the location of the problem."""
     try:
         text = text_files.read_input() if str(path) == "-" else text_files.read(path)
         tables = tomllib.loads(text)
         if not tables:
             raise ValueError("the file is empty; the export that wrote it may have failed")
-        return declared(tables)
+        return parse_tables(tables)
     except OSError as error:
         raise ConfigError(f"cannot read {path}: {error.strerror}") from error
     except ValueError as error:
         raise ConfigError(f"{path}: {error}") from error
 
 
-def declared(tables: Table) -> Declared:
+def parse_tables(tables: Table) -> DesiredState:
     """Validates the parsed TOML. Raises ValueError with the name of the invalid table."""
-    _refuse_unknown("the file", tables, Declared.__struct_fields__)
-    given = {name: _tables(name, tables.get(name, {})) for name in Declared.__struct_fields__}
-    return Declared(
+    _refuse_unknown("the file", tables, DesiredState.__struct_fields__)
+    given = {name: _tables(name, tables.get(name, {})) for name in DesiredState.__struct_fields__}
+    return DesiredState(
         policies=given["policies"],
-        users={name: _as(f"users.{name}", each, User) for name, each in given["users"].items()},
+        users={
+            name: _convert(f"users.{name}", each, User) for name, each in given["users"].items()
+        },
         buckets={name: _bucket(f"buckets.{name}", each) for name, each in given["buckets"].items()},
     )
 
 
 def _bucket(where: str, table: Table) -> Bucket:
-    _refuse_unknown(where, table, (*Limits.__struct_fields__, *SETTINGS))
-    limits = _as(where, table, Limits)
+    _refuse_unknown(where, table, (*Quota.__struct_fields__, *SETTINGS))
+    limits = _convert(where, table, Quota)
     try:
         _ = limits.size_bytes
     except ValueError as error:
@@ -108,7 +110,7 @@ def _bucket(where: str, table: Table) -> Bucket:
     return Bucket(limits, _tables(where, settings))
 
 
-def _as(where: str, table: Table, kind: type[T]) -> T:
+def _convert(where: str, table: Table, kind: type[T]) -> T:
     try:
         return msgspec.convert(table, kind)
     except msgspec.ValidationError as error:
@@ -145,11 +147,11 @@ def _refuse_unknown(where: str, table: Table, known: Iterable[str]) -> None:
             raise ValueError(f"{where} has the unknown key {name!r}; did you mean {near}?")
 
 
-def secret_of(key: Key, beside: Path) -> str:
+def secret_of(key: Key, config_path: Path) -> str:
     """Returns the key's secret, or "" if the file gives none. `secret_file` is relative to the configuration file."""
     if not key.secret_file:
         return key.secret
-    path = beside.parent / key.secret_file
+    path = config_path.parent / key.secret_file
     try:
         return text_files.read(path).strip("\n")
     except (OSError, ValueError) as error:

@@ -6,8 +6,8 @@ import json
 
 from iam.errors import MalformedPolicy
 from iam.foreign_policies import bucket_policy, says_the_same
-from node.cli.client import Access
-from node.cli.declare.bucket_documents import Buckets
+from node.cli.client import ClientConfig
+from node.cli.declare.bucket_settings import BucketClient
 from node.errors import ConfigError
 from node.model.archives import InvalidArchive, unpack
 
@@ -28,10 +28,10 @@ def bucket_policies_in(archive: bytes) -> dict[str, str] | None:
 
 
 def correct_bucket_policies(
-    access: Access, policies: dict[str, str], *, dry_run: bool
+    access: ClientConfig, policies: dict[str, str], *, dry_run: bool
 ) -> dict[str, list[str]]:
     """Replaces the affected policies. Returns a report in the format of the admin API's identity correction."""
-    buckets = Buckets(access)
+    buckets = BucketClient(access)
     found: dict[str, list[str]] = {"done": [], "conflicts": [], "differences": []}
     for bucket in sorted(policies.keys() & buckets.names()):
         what, stored = f"policy of the bucket {bucket}", buckets.get(bucket, "policy")

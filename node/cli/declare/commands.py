@@ -19,40 +19,40 @@ import msgspec
 import tomli_w
 import typer
 
-from node.cli.asking import ConsoleOption, Endpoint, ask, ask_all
-from node.cli.client import Access, RequestFailed, access_from, send_signed
-from node.cli.declare.bucket_documents import SETTINGS, Buckets, Table, same
-from node.cli.declare.declared import Bucket, Declared, Key, User, read, secret_of
-from node.cli.moving_in import DryRun
+from node.cli.admin_requests import ConsoleOption, Endpoint, call_api, fetch_all_pages
+from node.cli.archive_import import DryRun
+from node.cli.client import ClientConfig, RequestFailed, load_client_config, send_signed
+from node.cli.declare.bucket_settings import SETTINGS, BucketClient, Table, equivalent
+from node.cli.declare.config_file import Bucket, DesiredState, Key, User, read, secret_of
 from node.config.sources import environment
 from node.errors import ConfigError
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    said: str
+    description: str
     do: Callable[[], object]
 
 
-class Cluster:
+class CurrentState:
     """A snapshot of the cluster's policies, users and quotas, with the clients that change them."""
 
-    def __init__(self, access: Access, endpoint: str | None, console: str | None) -> None:
+    def __init__(self, access: ClientConfig, endpoint: str | None, console: str | None) -> None:
         self.access = access
-        self.buckets = Buckets(access)
-        self.ask = partial(ask, endpoint=endpoint, console=console)
-        rows = partial(ask_all, endpoint=endpoint, console=console)
+        self.buckets = BucketClient(access)
+        self.request = partial(call_api, endpoint=endpoint, console=console)
+        rows = partial(fetch_all_pages, endpoint=endpoint, console=console)
         self.policies = {each["name"]: each for each in rows("/policies", "policies", "name")}
         self.users = {each["name"]: each for each in rows("/users", "users", "name")}
         self.limits = {each["name"]: each for each in rows("/buckets", "buckets", "name")}
 
     def keys_of(self, user: str) -> dict[str, bool]:
         """Returns whether each of the user's access keys is enabled."""
-        rows = self.ask("GET", f"/users/{_part(user)}/keys")["keys"]
+        rows = self.request("GET", f"/users/{_quote_segment(user)}/keys")["keys"]
         return {each["access_key"]: each["enabled"] for each in rows}
 
 
-def _part(text: str) -> str:
+def _quote_segment(text: str) -> str:
     return quote(text, safe="-_.~")
 
 
@@ -65,7 +65,7 @@ def apply(
 ) -> None:
     """Create or update the users, keys, policies and buckets in a file. Everything else is left unchanged."""
     wanted = read(file)
-    cluster = Cluster(_access(endpoint, console), endpoint, console)
+    cluster = CurrentState(_access(endpoint, console), endpoint, console)
     steps = list(steps_for(wanted, cluster, file))
     for number, step in enumerate(steps):
         if not dry_run:
@@ -73,22 +73,24 @@ def apply(
                 step.do()
             except RequestFailed as error:
                 left = f"{number} of {len(steps)} steps were applied; fix the error and apply the file again"
-                raise RequestFailed(f"{step.said}: {error}\n{left}", error.status) from error
-        typer.echo(step.said)
+                raise RequestFailed(f"{step.description}: {error}\n{left}", error.status) from error
+        typer.echo(step.description)
     if not steps:
         typer.echo("No changes are needed.")
     elif dry_run:
         typer.echo(f"Dry run: nothing was changed. These {len(steps)} steps would be applied.")
 
 
-def steps_for(wanted: Declared, cluster: Cluster, file: Path) -> Iterator[Step]:
+def steps_for(wanted: DesiredState, cluster: CurrentState, file: Path) -> Iterator[Step]:
     """Yields the necessary steps in dependency order. Raises ConfigError if a new key has no secret."""
     for name, document in wanted.policies.items():
-        there = cluster.policies.get(name)
-        if there is None or there["document"] != document:
+        existing = cluster.policies.get(name)
+        if existing is None or existing["document"] != document:
             body = {"name": name, "document": document}
-            verb = "update" if there else "create"
-            yield Step(f"{verb} policy {name}", partial(cluster.ask, "POST", "/policies", body))
+            action = "update" if existing else "create"
+            yield Step(
+                f"{action} policy {name}", partial(cluster.request, "POST", "/policies", body)
+            )
     for name, user in wanted.users.items():
         yield from _steps_for_user(name, user, cluster, file)
     names = set(cluster.buckets.names())
@@ -96,11 +98,13 @@ def steps_for(wanted: Declared, cluster: Cluster, file: Path) -> Iterator[Step]:
         yield from _steps_for_bucket(name, bucket, cluster, name in names)
 
 
-def _steps_for_user(name: str, user: User, cluster: Cluster, file: Path) -> Iterator[Step]:
-    there, path = cluster.users.get(name), f"/users/{_part(name)}"
-    if there is None:
-        yield Step(f"create user {name}", partial(cluster.ask, "POST", "/users", {"name": name}))
-    keys = cluster.keys_of(name) if there else {}
+def _steps_for_user(name: str, user: User, cluster: CurrentState, file: Path) -> Iterator[Step]:
+    existing, path = cluster.users.get(name), f"/users/{_quote_segment(name)}"
+    if existing is None:
+        yield Step(
+            f"create user {name}", partial(cluster.request, "POST", "/users", {"name": name})
+        )
+    keys = cluster.keys_of(name) if existing else {}
     for key in user.keys:
         if key.id not in keys:
             secret = secret_of(key, file)
@@ -113,41 +117,44 @@ def _steps_for_user(name: str, user: User, cluster: Cluster, file: Path) -> Iter
             body = {"access_key": key.id, "secret_key": secret}
             yield Step(
                 f"create access key {key.id} of {name}",
-                partial(cluster.ask, "POST", f"{path}/keys", body),
+                partial(cluster.request, "POST", f"{path}/keys", body),
             )
         if keys.get(key.id, True) is not key.enabled:
             yield Step(
                 f"{'enable' if key.enabled else 'disable'} access key {key.id} of {name}",
                 partial(
-                    cluster.ask, "PATCH", f"{path}/keys/{_part(key.id)}", {"enabled": key.enabled}
+                    cluster.request,
+                    "PATCH",
+                    f"{path}/keys/{_quote_segment(key.id)}",
+                    {"enabled": key.enabled},
                 ),
             )
-    has = set((there or {}).get("policies") or ())
+    has = set((existing or {}).get("policies") or ())
     for policy in user.policies or ():
         if policy not in has:
             yield Step(
                 f"attach policy {policy} to {name}",
-                partial(cluster.ask, "PUT", f"{path}/policies/{_part(policy)}"),
+                partial(cluster.request, "PUT", f"{path}/policies/{_quote_segment(policy)}"),
             )
     for policy in sorted(has - set(user.policies)) if user.policies is not None else ():
         yield Step(
             f"detach policy {policy} from {name}",
-            partial(cluster.ask, "DELETE", f"{path}/policies/{_part(policy)}"),
+            partial(cluster.request, "DELETE", f"{path}/policies/{_quote_segment(policy)}"),
         )
-    if (there or {"enabled": True})["enabled"] is not user.enabled:
+    if (existing or {"enabled": True})["enabled"] is not user.enabled:
         yield Step(
             f"{'enable' if user.enabled else 'disable'} user {name}",
-            partial(cluster.ask, "PATCH", path, {"enabled": user.enabled}),
+            partial(cluster.request, "PATCH", path, {"enabled": user.enabled}),
         )
 
 
 def _steps_for_bucket(
-    name: str, bucket: Bucket, cluster: Cluster, is_there: bool
+    name: str, bucket: Bucket, cluster: CurrentState, exists: bool
 ) -> Iterator[Step]:
-    if not is_there:
+    if not exists:
         yield Step(f"create bucket {name}", partial(cluster.buckets.create, name))
     for setting, table in bucket.settings.items():
-        if not same(table, cluster.buckets.get(name, setting) if is_there else {}):
+        if not equivalent(table, cluster.buckets.get(name, setting) if exists else {}):
             yield Step(
                 f"{'set' if table else 'remove'} {setting} of bucket {name}",
                 partial(cluster.buckets.put, name, setting, table),
@@ -160,7 +167,7 @@ def _steps_for_bucket(
         body = {"size_bytes": after[0], "objects": after[1]}
         yield Step(
             f"set quota of bucket {name}",
-            partial(cluster.ask, "PUT", f"/buckets/{_part(name)}/quota", body),
+            partial(cluster.request, "PUT", f"/buckets/{_quote_segment(name)}/quota", body),
         )
 
 
@@ -174,7 +181,7 @@ def export(
 ) -> None:
     """Print users, keys, policies and buckets as a file for `holdfast config apply`."""
     access = _access(endpoint, console)
-    cluster = Cluster(access, endpoint, console)
+    cluster = CurrentState(access, endpoint, console)
     known = _secrets(access) if with_keys else {}
     tables = {
         "policies": {
@@ -188,11 +195,11 @@ def export(
     typer.echo(tomli_w.dumps({name: table for name, table in tables.items() if table}), nl=False)
 
 
-def _user(cluster: Cluster, name: str, secrets: dict[str, str]) -> Table:
-    there = cluster.users[name]
+def _user(cluster: CurrentState, name: str, secrets: dict[str, str]) -> Table:
+    existing = cluster.users[name]
     user = User(
-        enabled=there["enabled"],
-        policies=there["policies"],
+        enabled=existing["enabled"],
+        policies=existing["policies"],
         keys=[
             Key(id=key, secret=secrets.get(key, ""), enabled=enabled)
             for key, enabled in cluster.keys_of(name).items()
@@ -202,14 +209,14 @@ def _user(cluster: Cluster, name: str, secrets: dict[str, str]) -> Table:
     return found
 
 
-def _bucket(cluster: Cluster, name: str) -> Table:
+def _bucket(cluster: CurrentState, name: str) -> Table:
     found = {setting: cluster.buckets.get(name, setting) for setting in SETTINGS}
     row = cluster.limits.get(name, {})
     limits = {"quota": row.get("quota_bytes"), "max_objects": row.get("quota_objects")}
     return {name: value for name, value in {**limits, **found}.items() if value}
 
 
-def _secrets(access: Access) -> dict[str, str]:
+def _secrets(access: ClientConfig) -> dict[str, str]:
     """Returns the secret of every access key, using the API and permissions of `mc admin cluster iam export`."""
     # Clients of the MinIO admin API sign without a region.
     of_no_region = replace(access, region="")
@@ -224,5 +231,5 @@ def _secrets(access: Access) -> dict[str, str]:
     return {name: each["secretKey"] for name, each in {**users, **keys}.items()}
 
 
-def _access(endpoint: str | None, console: str | None) -> Access:
-    return access_from(environment(), endpoint=endpoint, console=console)
+def _access(endpoint: str | None, console: str | None) -> ClientConfig:
+    return load_client_config(environment(), endpoint=endpoint, console=console)
