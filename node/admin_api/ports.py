@@ -73,7 +73,7 @@ class Allowed(Protocol):
 
 
 class Judge(Protocol):
-    """As the IAM API judges (node.iam_api.inside). `scope`: of the request that `caller` sent."""
+    """As the IAM API judges (node.iam_api.local_client). `scope`: of the request that `caller` sent."""
 
     @property
     def logins(self) -> CodeFlow | None:
@@ -125,7 +125,7 @@ class Imported(Protocol):
 
 
 class Data(Protocol):
-    """Buckets and objects, as S3 gives them to the caller (node.s3.inside). `scope`: of the request that he sent."""
+    """Buckets and objects, as S3 gives them to the caller (node.s3.local_client). `scope`: of the request that he sent."""
 
     async def buckets(
         self, scope: Scope, caller: Caller, *, deadline: float

@@ -13,14 +13,14 @@ from node.model.objects import MetadataEdit, ObjectReader
 
 
 class Answer(Protocol):
-    """node.s3.shapes.Reply"""
+    """node.s3.types.Reply"""
 
     headers: list[tuple[bytes, bytes]]
     body: bytes
 
 
 class Storage(Data, Protocol):
-    """node.s3.inside.Inside"""
+    """node.s3.local_client.LocalS3Client"""
 
     async def bucket(
         self, scope: Scope, caller: Caller, bucket: str, *, deadline: float

@@ -40,7 +40,7 @@ from node.errors import CannotListen, HoldfastError
 from node.guard.guard import Guard
 from node.guard.memory import divide
 from node.iam_api.api import QueryApi
-from node.iam_api.inside import Inside
+from node.iam_api.local_client import LocalIamClient
 from node.identity.openid import TokenVerifier
 from node.identity.openid_login import CodeFlow
 from node.limits import (
@@ -51,7 +51,7 @@ from node.limits import (
     LAST_WORDS_S,
     RECENT_REQUESTS,
 )
-from node.minio_admin.door import Door
+from node.minio_admin.dispatch import MinioAdminDispatcher
 from node.observe.alerts import Alerts
 from node.observe.health import Health, Snapshot
 from node.observe.history import History
@@ -202,7 +202,9 @@ class Node:
             may_be_taken=self._may_be_taken,
             log=get_logger("holdfast.forming"),
         )
-        self.handshake = Handshake(settings.node, self.gate, self.forming)
+        self.handshake = Handshake(
+            settings.node, self.gate, self.forming, lambda: self.engine and self.engine.vouching
+        )
         self.inbound = Inbound(
             me=me,
             peers=others,
@@ -332,14 +334,14 @@ class Node:
             self._store(),
             self._identity(lambda: snapshot(self).hindrance),
             self.s3.inside,
-            Inside(
+            LocalIamClient(
                 self._identity(),
                 self.issuers,
                 self.clock,
                 self.settings.trusted_proxies,
                 self._logins(),
             ),
-            Later(lambda: self.engine and self.engine.started and self.engine.documents),
+            Later(lambda: self.engine and self.engine.started and self.engine.path.documents),
             ClusterView(self, self.facts),
             Later(self._migrations),
             self.metrics,
@@ -356,26 +358,26 @@ class Node:
 
     def _make_madmin(self) -> Any:
         # Late for the same reason: it tells of the cluster in the console's terms.
-        from node.minio_admin.api import MadminApi
-        from node.minio_admin.restarting import Restarts
-        from node.minio_admin.sealing import Sealer
-        from node.minio_admin.shapes import Services
+        from node.minio_admin.api import MinioAdminApi
+        from node.minio_admin.body_encryption import BodyCipher
+        from node.minio_admin.rolling_restart import RollingRestart
+        from node.minio_admin.types import Services
         from node.status.cluster_view import ClusterView
 
         view, log = ClusterView(self, self.facts), get_logger("holdfast.madmin")
         proxies = self.settings.trusted_proxies
         services = Services(
             store=self._store(),
-            judge=Inside(self._identity(), self.issuers, self.clock, proxies),
+            judge=LocalIamClient(self._identity(), self.issuers, self.clock, proxies),
             view=view,
-            restarts=Restarts(view, self.clock, log),
+            restarts=RollingRestart(view, self.clock, log),
             clock=self.clock,
             region=self.settings.region,
         )
-        return MadminApi(
+        return MinioAdminApi(
             services,
             self._identity(),
-            Sealer(self.cpu, self.rng),
+            BodyCipher(self.cpu, self.rng),
             self.guard,
             self.metrics,
             self.clock,
@@ -407,13 +409,14 @@ class Node:
             trusted_proxies=self.settings.trusted_proxies,
             log=get_logger("holdfast.query"),
         )
-        app.madmin = Door(self._madmin)
+        app.madmin = MinioAdminDispatcher(self._madmin)
         return app
 
     async def _bring_up(self) -> None:
         cluster = await self.forming.run()
         topology = build_topology(self.settings, cluster)
-        self.engine = Engine(self, topology)
+        self.engine = engine = Engine(self, topology)
+        self.guard.requests.took = engine.pace.client_impact.request_took
         self.inbound.handlers |= self.engine.handlers
         self.forming.on_change(self._on_format)
         await self.engine.start(partial(jobs, self))

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from node.app.engine import Engine, Host
+from node.app.engine import Engine
+from node.app.host import Host
 from node.app.runner import Job
 from node.drives.gate import DriveState
 from node.limits import (
@@ -20,7 +21,7 @@ from node.limits import (
     SHARD_KEEP_INTERVAL_S,
     UPLOAD_SWEEP_S,
 )
-from node.s3.authorization.principals import Conversion
+from node.s3.authorization.principals import PrincipalIdBackfill
 
 LIFECYCLE_PAUSE_S = 3.0  # between two turns while there is something to do
 INVENTORY_PAUSE_S = 3.0  # between two turns while there is something to do
@@ -41,7 +42,7 @@ VAULT_TOKEN_READ_S = 1.0  # between two reads of the token file, which find a re
 Turn = Callable[[], Awaitable[object]]
 
 
-def jobs(node: Host, engine: Engine, conversion: Conversion) -> tuple[Job, ...]:
+def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[Job, ...]:
     """Of a node whose `engine` has its identities."""
     pause, now, token = engine.pause, node.clock.monotonic, engine.vault_token
 
@@ -139,8 +140,13 @@ def jobs(node: Host, engine: Engine, conversion: Conversion) -> tuple[Job, ...]:
 def jobs_of_clients(engine: Engine) -> tuple[Job, ...]:
     """What follows from the requests that this very process has served."""
     return (
-        Job("readings", SHARD_KEEP_INTERVAL_S, engine.under_way.tell, engine.under_way.is_due),
-        job("access_log", ACCESS_LOG_LOOK_S, engine.objects.access_log.deliver),
+        Job(
+            "readings",
+            SHARD_KEEP_INTERVAL_S,
+            engine.path.sources.under_way.tell,
+            engine.path.sources.under_way.is_due,
+        ),
+        job("access_log", ACCESS_LOG_LOOK_S, engine.objects.cases.access_log.deliver),
         Job(
             "key_uses",
             KEY_USE_STORE_INTERVAL_S,

@@ -53,12 +53,12 @@ from node.limits import (
     RECENT_REQUESTS,
     WORKER_SILENT_S,
 )
-from node.minio_admin.door import Door
+from node.minio_admin.dispatch import MinioAdminDispatcher
 from node.observe.log import recent
 from node.observe.shares import Giver
 from node.rpc.errors import PeerRefused
 from node.runtime.scheduling import aligned_delay
-from node.s3.authorization.principals import Conversion
+from node.s3.authorization.principals import PrincipalIdBackfill
 
 WORKER_REPORT_S = 0.5  # and they what they did
 WORKER_BEGIN_S = 10.0  # what a new worker may take until it can serve
@@ -162,7 +162,7 @@ class Worker(Node):
         return await self.engine.identity.handle_spread(payload)
 
     def _on_bucket(self, payload: bytes) -> bytes:
-        return b"" if self.engine is None else self.engine.buckets.on_changed(None, payload)
+        return b"" if self.engine is None else self.engine.path.buckets.on_changed(None, payload)
 
     def _on_stop(self, _payload: bytes) -> bytes:
         self.stopping.set()
@@ -247,7 +247,7 @@ class Worker(Node):
         app = super()._s3_app()
         app.relay = Relay(self.ask)
         app.query = Relay(self.ask, QueryApi.takes, QUERY_BODY_BYTES)
-        app.madmin = Door(Relay(self.ask, most_bytes=ARCHIVE_BYTES))
+        app.madmin = MinioAdminDispatcher(Relay(self.ask, most_bytes=ARCHIVE_BYTES))
         return app
 
 
@@ -342,7 +342,7 @@ class _ReadCopies(DriveCopies):
         pass
 
 
-def _jobs(worker: Worker, engine: Engine, _conversion: Conversion) -> Iterable[Job]:
+def _jobs(worker: Worker, engine: Engine, _conversion: PrincipalIdBackfill) -> Iterable[Job]:
     async def judge() -> None:
         engine.cluster.speeds.judge(worker.metrics)
 

@@ -24,7 +24,7 @@ ReceiveInto = Callable[[memoryview], Awaitable[int]]
 
 ABORT = "holdfast.abort"  # breaks the connection off
 BEGAN = "holdfast.began"  # when the request's head arrived, on the monotonic clock
-HOPELESS = "holdfast.hopeless"  # the application's `refuses` said so: the answer must not wait for anything
+REJECTED_EARLY = "holdfast.hopeless"  # the application's `refuses` said so: the answer must not wait for anything
 RECEIVE_INTO = "holdfast.receive_into"  # a body of announced length, past the messages
 TLS = "holdfast.tls"  # the version that the connection speaks
 
@@ -34,7 +34,7 @@ STALLED = "holdfast.stalled"  # message type: the client sent nothing for BODY_P
 Refusal = Callable[[HoldfastError], tuple[int, Headers, bytes]]
 
 
-def bounded(receive: Receive) -> Receive:
+def with_receive_timeout(receive: Receive) -> Receive:
     """`receive` of a server that would wait for ever. Our own bounds its waits itself, at less cost."""
 
     async def receive_in_time() -> Message:

@@ -11,7 +11,7 @@ Theory of operation. A connection is idle, in a header, in a request, or lingeri
 Lingering exists since closing with unread bytes resets the connection, and a reset can overtake the
 answer. Bodies are not read before the request asks for them (that is also what sends 100 Continue),
 and are then handed over in the chunks they arrived in, without joining, or read straight into the buffer
-they are for (node.http.inlet). Requests that come before the last one was answered wait, and no more is
+they are for (node.http.body_reader). Requests that come before the last one was answered wait, and no more is
 read. One timer serves all states: most requests come and go before it rings, and leave it as it is.
 """
 
@@ -31,11 +31,11 @@ import httptools
 
 from node import limits
 from node.errors import CodedError, HoldfastError, Shed
-from node.http.asgi import ABORT, BEGAN, HOPELESS, RECEIVE_INTO, TLS, Headers, Refusal, Scope
+from node.http.asgi import ABORT, BEGAN, RECEIVE_INTO, REJECTED_EARLY, TLS, Headers, Refusal, Scope
+from node.http.body_reader import DirectBodyReader
 from node.http.exchange import Exchange
-from node.http.flow import Flow
+from node.http.flow_control import FlowControl
 from node.http.head import STATUS_LINES, framing, split_target, too_large, without_upgrade
-from node.http.inlet import Inlet
 
 KEEPALIVE_IDLE_S = 75.0
 LINGER_S = 2.0  # after an early answer: how long the rest of the upload is thrown away
@@ -47,7 +47,7 @@ _KEEPALIVE = (
     (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(limits.BODY_PROGRESS_TIMEOUT_S * 1000)),
 )
 
-DISPLACED_AT_ONCE = 64  # idle connections, when there are too many
+IDLE_CLOSE_BATCH = 64  # idle connections, when there are too many
 _ASGI = {"version": "3.0", "spec_version": "2.3"}
 
 
@@ -62,15 +62,15 @@ class HttpConnection(asyncio.Protocol):
     """One connection. `app` is an ASGI application; one with `refuses` is asked by it about each long body."""
 
     transport: asyncio.Transport
-    flow: Flow
+    flow: FlowControl
 
-    def __init__(self, app: Any, refusal: Refusal, register: Register) -> None:
+    def __init__(self, app: Any, refusal: Refusal, state: Register) -> None:
         self.loop = asyncio.get_running_loop()
         self._app = app
         self._refuses: Callable[[Scope], bool] | None = getattr(app, "refuses", None)
         self._refusal = refusal
-        self._connections = register.connections
-        self._tasks = register.tasks
+        self._connections = state.connections
+        self._tasks = state.tasks
         self._parser = self._new_parser()
         self._timer: asyncio.TimerHandle | None = None
         self._ends_at = math.inf  # unless the client does what is expected of it
@@ -90,7 +90,7 @@ class HttpConnection(asyncio.Protocol):
     # ---- connection ------------------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         self.transport = transport
-        self.flow = Flow(self.loop, transport)
+        self.flow = FlowControl(self.loop, transport)
         self._connections.add(self)
         encrypted = transport.get_extra_info("sslcontext") is not None
         # What speaks TLS counts a buffer of no bytes as full where the limit is 0.
@@ -110,23 +110,23 @@ class HttpConnection(asyncio.Protocol):
             for level, option, value in _KEEPALIVE:
                 connection.setsockopt(level, option, value)
         self._made_at = self.loop.time()
-        if len(self._connections) > limits.MAX_CONNECTIONS and not self._displace():
+        if len(self._connections) > limits.MAX_CONNECTIONS and not self._close_idle():
             self._refuse(Shed())
         else:
             self._end_after(limits.HEADER_TIMEOUT_S)
 
-    def _displace(self) -> bool:
+    def _close_idle(self) -> bool:
         """Closes those that were idle for longest, as clients expect of them -> whether there were any.
 
         Several at a time: to look for them costs more than they do when they come back.
         """
         idle = [each for each in self._connections if each is not self and each.is_idle]
-        for each in heapq.nsmallest(DISPLACED_AT_ONCE, idle, key=HttpConnection._asked_at):
+        for each in heapq.nsmallest(IDLE_CLOSE_BATCH, idle, key=HttpConnection._last_active_at):
             self._connections.discard(each)
             each.transport.close()
         return bool(idle)
 
-    def _asked_at(self) -> float:
+    def _last_active_at(self) -> float:
         """When its last request began, or it did."""
         return self._head_at or self._made_at
 
@@ -162,14 +162,14 @@ class HttpConnection(asyncio.Protocol):
             self._timer.cancel()
             self._timer = None
         if self._timer is None:
-            self._timer = self.loop.call_at(self._ends_at, self._ring)
+            self._timer = self.loop.call_at(self._ends_at, self._on_timer)
 
-    def _ring(self) -> None:
+    def _on_timer(self) -> None:
         self._timer = None
         if self.loop.time() >= self._ends_at:
             self.transport.close()
         elif self._ends_at < math.inf:
-            self._timer = self.loop.call_at(self._ends_at, self._ring)
+            self._timer = self.loop.call_at(self._ends_at, self._on_timer)
 
     # ---- bytes in ----------------------------------------------------------------------------------------
     def data_received(self, data: bytes) -> None:
@@ -225,11 +225,11 @@ class HttpConnection(asyncio.Protocol):
             latest.break_body()
         return True
 
-    def open_inlet(self, full: Callable[[], None]) -> Inlet:
+    def open_body_reader(self, full: Callable[[], None]) -> DirectBodyReader:
         """The rest of this request's body does not come by way of the parser."""
-        return Inlet(self.loop, self.transport, self.flow, self, full)
+        return DirectBodyReader(self.loop, self.transport, self.flow, self, full)
 
-    def close_inlet(self) -> None:
+    def close_body_reader(self) -> None:
         """The body has come to its end: what follows is the next request."""
         if self._parser is not None:  # else the connection is gone
             self._parser = self._new_parser()
@@ -307,7 +307,7 @@ class HttpConnection(asyncio.Protocol):
         self._unanswered.append((exchange, scope))
         if len(self._unanswered) > 1:
             self.flow.pause_reading()
-        elif (body.length or 0) <= limits.MIB or not self._refused_at_once(exchange, scope):
+        elif (body.length or 0) <= limits.MIB or not self._reject_early(exchange, scope):
             self._start(exchange, scope)
 
     def on_body(self, body: bytes) -> None:
@@ -326,11 +326,11 @@ class HttpConnection(asyncio.Protocol):
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    def _refused_at_once(self, exchange: Exchange, scope: Scope) -> bool:
+    def _reject_early(self, exchange: Exchange, scope: Scope) -> bool:
         """Answers what has no chance before anything else of this turn of the loop, where a task would come last."""
         if self._refuses is None or self.flow.write_paused or not self._refuses(scope):
             return False
-        scope["extensions"][HOPELESS] = True
+        scope["extensions"][REJECTED_EARLY] = True
         work = exchange.run(self._app, scope)
         try:
             contextvars.copy_context().run(work.send, None)
@@ -338,7 +338,7 @@ class HttpConnection(asyncio.Protocol):
             return True
         raise AssertionError("a refusal waits for nothing")
 
-    def go_on(self) -> None:
+    def next_request(self) -> None:
         self._unanswered.popleft()
         if self.transport.is_closing():
             return

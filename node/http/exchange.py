@@ -9,9 +9,9 @@ from typing import Any, Protocol
 
 from node import limits
 from node.http.asgi import STALLED, Message, Receive, Scope, Send
-from node.http.flow import Flow
+from node.http.body_reader import DirectBodyReader
+from node.http.flow_control import FlowControl
 from node.http.head import STATUS_LINES, Framing
-from node.http.inlet import Inlet
 from node.observe.log import get_logger
 
 CLIENT_READ_AHEAD_BYTES = (
@@ -26,9 +26,9 @@ class Connection(Protocol):
 
     loop: asyncio.AbstractEventLoop
     transport: asyncio.Transport
-    flow: Flow
+    flow: FlowControl
 
-    def go_on(self) -> None:
+    def next_request(self) -> None:
         """The response is complete, and the connection is kept."""
         ...
 
@@ -36,17 +36,36 @@ class Connection(Protocol):
         """The response is complete, and the client may still be sending."""
         ...
 
-    def open_inlet(self, full: Callable[[], None]) -> Inlet: ...
-    def close_inlet(self) -> None: ...
+    def open_body_reader(self, full: Callable[[], None]) -> DirectBodyReader: ...
+    def close_body_reader(self) -> None: ...
 
 
 class Exchange:
     """One request and its response. It does not hold the scope, which has methods of it: no circle."""
 
     __slots__ = (
-        "_buffered", "_chunked", "_chunks", "_connection", "_end_given", "_flow", "_head", "_inlet",
-        "_is_http_10", "_is_wanted", "_method", "_news", "_owed", "_started", "_transport",
-        "_until_closed", "_waits", "answered", "broken", "disconnected", "keep_alive", "left_to_come",
+        "_body_reader",
+        "_buffered",
+        "_changed",
+        "_chunked",
+        "_chunks",
+        "_connection",
+        "_end_given",
+        "_flow",
+        "_head",
+        "_is_http_10",
+        "_is_wanted",
+        "_method",
+        "_owed",
+        "_started",
+        "_transport",
+        "_until_closed",
+        "_waits",
+        "answered",
+        "broken",
+        "disconnected",
+        "keep_alive",
+        "left_to_come",
         "more_body",
     )  # fmt: skip
 
@@ -58,7 +77,7 @@ class Exchange:
         self._flow = connection.flow
         self._method = method
         self._is_http_10 = version == "1.0"
-        self._news: asyncio.Event | None = None  # made when somebody waits
+        self._changed: asyncio.Event | None = None  # made when somebody waits
         self.keep_alive = keep_alive
         self.disconnected = False
         # the request
@@ -69,7 +88,7 @@ class Exchange:
         self._buffered = 0
         self._is_wanted = False
         self._end_given = False
-        self._inlet: Inlet | None = None
+        self._body_reader: DirectBodyReader | None = None
         # the response
         self._started = False
         self.answered = False
@@ -133,25 +152,25 @@ class Exchange:
         self._wake()
 
     def _wake(self) -> None:
-        if self._news is not None:
-            self._news.set()
+        if self._changed is not None:
+            self._changed.set()
 
     async def _wait(self) -> None:
-        if self._news is None:
-            self._news = asyncio.Event()
-        self._news.clear()
-        await self._news.wait()
+        if self._changed is None:
+            self._changed = asyncio.Event()
+        self._changed.clear()
+        await self._changed.wait()
 
     # ---- the body comes in --------------------------------------------------------------------------
-    def _say_continue(self) -> None:
+    def _send_continue(self) -> None:
         if self._waits and not self._transport.is_closing():
             self._transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
             self._waits = False
 
     async def receive(self) -> Message:
         self._is_wanted = True
-        self._say_continue()
-        if not self._has_news() and not await self._wait_for_news():
+        self._send_continue()
+        if not self._has_message() and not await self._wait_for_message():
             return {"type": STALLED}
         if self.disconnected or self.answered:
             return {"type": "http.disconnect"}
@@ -175,14 +194,14 @@ class Exchange:
         the client sends nothing for BODY_PROGRESS_TIMEOUT_S. `receive` still tells of the end.
         """
         assert self.left_to_come is not None, "the body has a length"
-        self._say_continue()
+        self._send_continue()
         filled = self._drain_into(view)
-        room = min(len(view) - filled, self.left_to_come)
-        if not room or self._is_over():
+        space = min(len(view) - filled, self.left_to_come)
+        if not space or self._is_over():
             return filled
-        if self._inlet is None:
-            self._inlet = self._connection.open_inlet(self._wake)
-        return filled + await self._fill(self._inlet, view[filled : filled + room])
+        if self._body_reader is None:
+            self._body_reader = self._connection.open_body_reader(self._wake)
+        return filled + await self._fill(self._body_reader, view[filled : filled + space])
 
     def _drain_into(self, view: memoryview) -> int:
         """What has come before anybody asked for it."""
@@ -199,34 +218,34 @@ class Exchange:
         self._buffered -= filled
         return filled
 
-    async def _fill(self, inlet: Inlet, view: memoryview) -> int:
+    async def _fill(self, reader: DirectBodyReader, view: memoryview) -> int:
         loop = self._connection.loop
         timer: asyncio.TimerHandle | None = None
         stalled = False
 
         def watch() -> None:
             nonlocal stalled, timer
-            due = inlet.moved_at + limits.BODY_PROGRESS_TIMEOUT_S
+            due = reader.moved_at + limits.BODY_PROGRESS_TIMEOUT_S
             if loop.time() < due:
                 timer = loop.call_at(due, watch)
             else:
                 stalled = True
                 self._wake()
 
-        inlet.offer(view)
+        reader.offer(view)
         watch()
         try:
-            while not (inlet.full or stalled or self._is_over()):
+            while not (reader.full or stalled or self._is_over()):
                 await self._wait()
         finally:
             if timer is not None:
                 timer.cancel()
-            got = inlet.withdraw()
+            got = reader.withdraw()
             assert self.left_to_come is not None
             self.left_to_come -= got
         if not self.left_to_come:
-            self._inlet = None
-            self._connection.close_inlet()
+            self._body_reader = None
+            self._connection.close_body_reader()
             self.end_body()
         elif stalled:
             raise TimeoutError
@@ -235,7 +254,7 @@ class Exchange:
     def _is_over(self) -> bool:
         return self.disconnected or self.answered or self.broken
 
-    async def _wait_for_news(self) -> bool:
+    async def _wait_for_message(self) -> bool:
         """False when the client owes us body bytes and sends none in time."""
         stalled = False
 
@@ -248,15 +267,15 @@ class Exchange:
         if self.more_body:
             timer = self._connection.loop.call_later(limits.BODY_PROGRESS_TIMEOUT_S, stall)
         try:
-            while not self._has_news() and not stalled:
+            while not self._has_message() and not stalled:
                 self._flow.resume_reading()
                 await self._wait()
         finally:
             if timer is not None:
                 timer.cancel()
-        return self._has_news()
+        return self._has_message()
 
-    def _has_news(self) -> bool:
+    def _has_message(self) -> bool:
         if self._chunks or self._is_over():
             return True
         return not self.more_body and not self._end_given
@@ -318,7 +337,7 @@ class Exchange:
 
     def _must_close(self) -> bool:
         """Whether so much of the upload is still to come that the connection is better given up."""
-        if self._waits or self.broken or self._inlet is not None:
+        if self._waits or self.broken or self._body_reader is not None:
             return True
         if not self.more_body:
             return False
@@ -351,7 +370,7 @@ class Exchange:
         self._wake()
         self._chunks.clear()
         if self.keep_alive:
-            self._connection.go_on()
+            self._connection.next_request()
         elif self.more_body or self.broken:
             self._connection.linger()
         else:

@@ -8,19 +8,19 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 
-class Sender(NamedTuple):
+class ClientOrigin(NamedTuple):
     """The client as it came to the first proxy that is trusted, or to this node."""
 
     address: str
     scheme: str  # "https" or "http"
 
 
-def sender(scope: Mapping[str, Any], trusted: tuple[str, ...]) -> Sender:
+def sender(scope: Mapping[str, Any], trusted: tuple[str, ...]) -> ClientOrigin:
     """Of an ASGI scope. Each proxy vouches for the address and the scheme of who connected to it, and for no more."""
     client = scope.get("client")
     address, scheme = str(client[0]) if client else "", scope["scheme"]
     if not trusted or not is_trusted(address, trusted):
-        return Sender(address, scheme)
+        return ClientOrigin(address, scheme)
     hops = 1  # proxies that are trusted
     for candidate in reversed(_listed(scope, b"x-forwarded-for")):
         try:
@@ -33,9 +33,9 @@ def sender(scope: Mapping[str, Any], trusted: tuple[str, ...]) -> Sender:
         hops += 1
     schemes = _listed(scope, b"x-forwarded-proto")
     if schemes:  # one of each proxy, or the first one's alone
-        told = schemes[-min(hops, len(schemes))]
-        scheme = "https" if told.lower() == "https" else "http"
-    return Sender(address, scheme)
+        forwarded = schemes[-min(hops, len(schemes))]
+        scheme = "https" if forwarded.lower() == "https" else "http"
+    return ClientOrigin(address, scheme)
 
 
 @lru_cache(maxsize=4096)

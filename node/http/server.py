@@ -13,9 +13,9 @@ from node.errors import CannotListen
 from node.http.asgi import Refusal
 from node.http.connection import HttpConnection, Register
 
-_LAST_WORDS_S = 0.5
+_CANCEL_TIMEOUT_S = 0.5
 _BACKLOG = 1024
-_ACCEPTED_AT_ONCE = 4  # in one turn of the loop; uvloop accepts but one at each descriptor
+_ACCEPT_BATCH = 4  # in one turn of the loop; uvloop accepts but one at each descriptor
 
 
 async def listening(
@@ -102,7 +102,7 @@ class HttpServer:
         """Listen. CannotListen when the address cannot be taken."""
         listener = self._listener or await listening(self._host, self._port, self._backlog)
         listener.listen(self._backlog)
-        self._sockets = [listener, *(listener.dup() for _ in range(_ACCEPTED_AT_ONCE - 1))]
+        self._sockets = [listener, *(listener.dup() for _ in range(_ACCEPT_BATCH - 1))]
         await self._server.startup(sockets=self._sockets)
 
     async def stop(self, grace_s: float) -> None:
@@ -113,7 +113,7 @@ class HttpServer:
         state = self._server.server_state
         await self._server.shutdown(sockets=self._sockets)
         if state.tasks:  # they were cancelled, and tell their clients
-            await asyncio.wait(list(state.tasks), timeout=_LAST_WORDS_S)
+            await asyncio.wait(list(state.tasks), timeout=_CANCEL_TIMEOUT_S)
         for connection in list(state.connections):
             if not connection.transport.is_closing():
                 connection.transport.abort()

@@ -21,7 +21,7 @@ from node.iam_api.handlers import (
     users,
 )
 from node.iam_api.handlers import simulation as simulated
-from node.iam_api.shapes import Action, Handler
+from node.iam_api.types import Action, Handler
 
 VERSIONS = {"iam": "2010-05-08", "sts": "2011-06-15"}
 
@@ -33,26 +33,26 @@ def _row(
     handler: Handler,
     parameters: str = "",
     *,
-    undone: str = "",
+    unsupported: str = "",
     on: str = "",
     service: str = "iam",
     signed: bool = True,
     free: bool = False,
 ) -> Action:
-    """`parameters`: their names, "!" behind those that are required. `undone`: those that nobody carries out."""
+    """`parameters`: their names, "!" behind those that are required. `unsupported`: those that nobody carries out."""
     return Action(
         name=name,
         service=service,
         handler=handler,
         parameters={each.rstrip("!"): each.endswith("!") for each in parameters.split()},
-        undone=frozenset(undone.split()),
+        unsupported=frozenset(unsupported.split()),
         resource=on,
         signed=signed,
         free=free,
     )
 
 
-def _of_holder(kind: str) -> tuple[Action, ...]:
+def _policy_actions(kind: str) -> tuple[Action, ...]:
     """The rows for the policies of a user, a group or a role."""
     on = f"{kind}Name"
     return (
@@ -66,7 +66,7 @@ def _of_holder(kind: str) -> tuple[Action, ...]:
     )
 
 
-def _of_bounded(kind: str) -> tuple[Action, ...]:
+def _boundary_actions(kind: str) -> tuple[Action, ...]:
     on = f"{kind}Name"
     return (
         _row(f"Put{kind}PermissionsBoundary", boundaries.put, f"{on}! PermissionsBoundary!", on=on),
@@ -74,11 +74,11 @@ def _of_bounded(kind: str) -> tuple[Action, ...]:
     )
 
 
-def _of_tagged(kind: str, on: str) -> tuple[Action, ...]:
+def _tag_actions(kind: str, on: str) -> tuple[Action, ...]:
     return (
         _row(f"Tag{kind}", tags.tag, f"{on}! Tags!", on=on),
         _row(f"Untag{kind}", tags.untag, f"{on}! TagKeys!", on=on),
-        _row(f"List{kind}Tags", tags.every, f"{on}!" + _PAGE, on=on),
+        _row(f"List{kind}Tags", tags.list_tags, f"{on}!" + _PAGE, on=on),
     )
 
 
@@ -92,29 +92,34 @@ _NOT_SIMULATED = "CallerArn ResourceHandlingOption ResourceOwner"
 _IAM = (
     _row("CreateUser", users.create, "UserName! Path PermissionsBoundary Tags", on="UserName"),
     _row("GetUser", users.get, "UserName", on="UserName"),
-    _row("ListUsers", users.every, "PathPrefix" + _PAGE),
+    _row("ListUsers", users.list_users, "PathPrefix" + _PAGE),
     _row("UpdateUser", users.update, "UserName! NewPath NewUserName", on="UserName"),
     _row("DeleteUser", users.delete, "UserName!", on="UserName"),
     _row("GetLoginProfile", users.login_profile, "UserName", on="UserName"),
     _row("DeleteLoginProfile", users.login_profile, "UserName", on="UserName"),
-    _row("ListSSHPublicKeys", users.without("SSHPublicKeys"), "UserName" + _PAGE, on="UserName"),
     _row(
-        "ListSigningCertificates", users.without("Certificates"), "UserName" + _PAGE, on="UserName"
+        "ListSSHPublicKeys", users.empty_listing("SSHPublicKeys"), "UserName" + _PAGE, on="UserName"
+    ),
+    _row(
+        "ListSigningCertificates",
+        users.empty_listing("Certificates"),
+        "UserName" + _PAGE,
+        on="UserName",
     ),
     _row(
         "ListServiceSpecificCredentials",
-        users.without("ServiceSpecificCredentials"),
+        users.empty_listing("ServiceSpecificCredentials"),
         "UserName ServiceName AllUsers" + _PAGE,
         on="UserName",
     ),
     _row("CreateAccessKey", keys.create, "UserName", on="UserName"),
-    _row("ListAccessKeys", keys.every, "UserName" + _PAGE, on="UserName"),
+    _row("ListAccessKeys", keys.list_keys, "UserName" + _PAGE, on="UserName"),
     _row("GetAccessKeyLastUsed", keys.last_used, "AccessKeyId!", on="AccessKeyId"),
     _row("UpdateAccessKey", keys.update, "UserName AccessKeyId! Status!", on="UserName"),
     _row("DeleteAccessKey", keys.delete, "UserName AccessKeyId!", on="UserName"),
     _row("CreateGroup", groups.create, "GroupName! Path", on="GroupName"),
     _row("GetGroup", groups.get, "GroupName!" + _PAGE, on="GroupName"),
-    _row("ListGroups", groups.every, "PathPrefix" + _PAGE),
+    _row("ListGroups", groups.list_groups, "PathPrefix" + _PAGE),
     _row("ListGroupsForUser", groups.of_user, "UserName!" + _PAGE, on="UserName"),
     _row("AddUserToGroup", groups.add_user, "GroupName! UserName!", on="GroupName"),
     _row("RemoveUserFromGroup", groups.remove_user, "GroupName! UserName!", on="GroupName"),
@@ -125,16 +130,16 @@ _IAM = (
         roles.create,
         "RoleName! AssumeRolePolicyDocument! Path Description MaxSessionDuration "
         "PermissionsBoundary Tags",
-        undone="MaxSigninSessionDuration",
+        unsupported="MaxSigninSessionDuration",
         on="RoleName",
     ),
     _row("GetRole", roles.get, "RoleName!", on="RoleName"),
-    _row("ListRoles", roles.every, "PathPrefix" + _PAGE),
+    _row("ListRoles", roles.list_roles, "PathPrefix" + _PAGE),
     _row(
         "UpdateRole",
         roles.update,
         "RoleName! Description MaxSessionDuration",
-        undone="MaxSigninSessionDuration ResetMaxSigninSessionDuration",
+        unsupported="MaxSigninSessionDuration ResetMaxSigninSessionDuration",
         on="RoleName",
     ),
     _row("UpdateRoleDescription", roles.describe, "RoleName! Description!", on="RoleName"),
@@ -148,7 +153,7 @@ _IAM = (
     _row("GetPolicy", policies.get, "PolicyArn!", on="PolicyArn"),
     _row(
         "ListPolicies",
-        policies.every,
+        policies.list_policies,
         "Scope OnlyAttached PathPrefix PolicyUsageFilter" + _PAGE,
     ),
     _row("DeletePolicy", policies.delete, "PolicyArn!", on="PolicyArn"),
@@ -168,16 +173,16 @@ _IAM = (
         "PolicyArn! EntityFilter PathPrefix PolicyUsageFilter" + _PAGE,
         on="PolicyArn",
     ),
-    *_of_holder("User"),
-    *_of_holder("Group"),
-    *_of_holder("Role"),
-    *_of_bounded("User"),
-    *_of_bounded("Role"),
-    *_of_tagged("User", "UserName"),
-    *_of_tagged("Role", "RoleName"),
-    *_of_tagged("Policy", "PolicyArn"),
+    *_policy_actions("User"),
+    *_policy_actions("Group"),
+    *_policy_actions("Role"),
+    *_boundary_actions("User"),
+    *_boundary_actions("Role"),
+    *_tag_actions("User", "UserName"),
+    *_tag_actions("Role", "RoleName"),
+    *_tag_actions("Policy", "PolicyArn"),
     _row("CreateVirtualMFADevice", mfa.create, "VirtualMFADeviceName! Path Tags"),
-    _row("ListVirtualMFADevices", mfa.every, "AssignmentStatus" + _PAGE),
+    _row("ListVirtualMFADevices", mfa.list_devices, "AssignmentStatus" + _PAGE),
     _row("DeleteVirtualMFADevice", mfa.delete, "SerialNumber!", on="SerialNumber"),
     _row("EnableMFADevice", mfa.enable, f"UserName! {_TWO_CODES}", on="UserName"),
     _row("ResyncMFADevice", mfa.resync, f"UserName! {_TWO_CODES}", on="UserName"),
@@ -187,7 +192,7 @@ _IAM = (
         "CreateOpenIDConnectProvider",
         providers.create,
         "Url! ClientIDList ThumbprintList",
-        undone="ContextProvider IdentityCenterInstanceArn Tags",
+        unsupported="ContextProvider IdentityCenterInstanceArn Tags",
     ),
     _row(
         "GetOpenIDConnectProvider",
@@ -195,7 +200,7 @@ _IAM = (
         "OpenIDConnectProviderArn!",
         on="OpenIDConnectProviderArn",
     ),
-    _row("ListOpenIDConnectProviders", providers.every),
+    _row("ListOpenIDConnectProviders", providers.list_providers),
     _row(
         "AddClientIDToOpenIDConnectProvider",
         providers.add_client,
@@ -224,14 +229,14 @@ _IAM = (
         "SimulatePrincipalPolicy",
         simulated.principal,
         "PolicySourceArn! PolicyInputList" + _SIMULATION,
-        undone=f"{_NOT_SIMULATED} PolicyExclusionList",
+        unsupported=f"{_NOT_SIMULATED} PolicyExclusionList",
         on="PolicySourceArn",
     ),
     _row(
         "SimulateCustomPolicy",
         simulated.custom,
         "PolicyInputList!" + _SIMULATION,
-        undone=f"{_NOT_SIMULATED} OrderedOrganizationPolicyInputList",
+        unsupported=f"{_NOT_SIMULATED} OrderedOrganizationPolicyInputList",
     ),
     _row("GetAccountSummary", users.summary),
     _row("CreateAccountAlias", users.create_alias, "AccountAlias!"),
@@ -245,7 +250,7 @@ _STS = (
         "GetSessionToken",
         sessions.session_token,
         "DurationSeconds SerialNumber TokenCode",
-        undone="MinimumSessionTokenSize",
+        unsupported="MinimumSessionTokenSize",
         service="sts",
         free=True,
     ),
@@ -255,7 +260,7 @@ _STS = (
         "RoleArn! RoleSessionName! Policy PolicyArns DurationSeconds ExternalId Tags "
         "TransitiveTagKeys "
         "SerialNumber TokenCode",
-        undone="MinimumSessionTokenSize ProvidedContexts SourceIdentity",
+        unsupported="MinimumSessionTokenSize ProvidedContexts SourceIdentity",
         service="sts",
         free=True,
     ),
@@ -263,7 +268,7 @@ _STS = (
         "AssumeRoleWithWebIdentity",
         sessions.assume_role_with_web_identity,
         "RoleArn! RoleSessionName WebIdentityToken! Policy PolicyArns DurationSeconds",
-        undone="MinimumSessionTokenSize ProviderId",
+        unsupported="MinimumSessionTokenSize ProviderId",
         service="sts",
         signed=False,
         free=True,

@@ -20,12 +20,12 @@ from node import limits
 from node.errors import Shed
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
-from node.http.asgi import STALLED, Receive, Send, bounded
+from node.http.asgi import STALLED, Receive, Send, with_receive_timeout
 from node.http.asgi import Scope as Connection
-from node.iam_api import answers, errors, judging, parameters
+from node.iam_api import authorization, errors, parameters, responses
 from node.iam_api.actions import ACTIONS, VERSIONS
 from node.iam_api.errors import Refused
-from node.iam_api.shapes import Action, Call
+from node.iam_api.types import Action, Call
 from node.identity.callers import ANONYMOUS_CALLER, Caller, SigningScope
 from node.identity.openid import TokenVerifier
 from node.identity.service import Identity
@@ -48,7 +48,7 @@ _HEADERS = (
 
 
 @dataclass(slots=True)
-class _Asked:
+class _ActionName:
     """What a request turned out to ask for, for its answer and the books."""
 
     name: str = "Unknown"
@@ -98,7 +98,7 @@ class QueryApi:
         began = self._clock.monotonic()
         request_id = str(uuid.UUID(bytes=self._rng.bytes(16), version=4))
         request_ids.set(request_id)
-        asked, code = _Asked(), ""
+        action, code = _ActionName(), ""
         headers = [(b"x-amzn-RequestId", request_id.encode()), *_HEADERS]
         try:
             result = await self._guard.run(
@@ -106,21 +106,21 @@ class QueryApi:
                 "request",
                 ADMIN["query"],
                 None,
-                lambda until: self._serve(scope, receive, asked, until),
+                lambda until: self._serve(scope, receive, action, until),
                 deadline=began + ADMIN["query"].total_s,
             )
-            status, text = 200, answers.document(asked.name, asked.service, result, request_id)
+            status, text = 200, responses.document(action.name, action.service, result, request_id)
         except Exception as error:  # a chokepoint: nothing leaves here but an error document
             fault = errors.translate(error)
-            self._note(asked.name, request_id, error, fault)
+            self._note(action.name, request_id, error, fault)
             headers += retry_headers(fault.retry_after_s)
             status, code = fault.status, fault.code
-            text = errors.error_document(fault, service=asked.service, request_id=request_id)
+            text = errors.error_document(fault, service=action.service, request_id=request_id)
         headers.append((b"Content-Length", str(len(text)).encode()))
         await send({"type": "http.response.start", "status": status, "headers": headers})
         await send({"type": "http.response.body", "body": text})
         audit.ended(request_id, status, error=code, sent_bytes=len(text))
-        self._metrics.request(asked.name, status, self._clock.monotonic() - began)
+        self._metrics.request(action.name, status, self._clock.monotonic() - began)
 
     def _note(self, name: str, request_id: str, error: Exception, fault: errors.Fault) -> None:
         if isinstance(error, Shed):
@@ -133,7 +133,7 @@ class QueryApi:
     # ---- in -------------------------------------------------------------------------------------------
     async def _form(self, scope: Connection, receive: Receive) -> tuple[dict[str, Any], bytes]:
         """What is asked, of the body and of the query string; and the body, for its digest."""
-        receive = bounded(receive)
+        receive = with_receive_timeout(receive)
         body = bytearray()
         more = True
         while more:
@@ -155,17 +155,17 @@ class QueryApi:
         return parameters.tree(both), bytes(body)
 
     async def _serve(
-        self, scope: Connection, receive: Receive, asked: _Asked, until: float
-    ) -> answers.Element | None:
+        self, scope: Connection, receive: Receive, action: _ActionName, until: float
+    ) -> responses.Element | None:
         """The result. The body is read in here, so that requests which wait for their turn hold none."""
         form, body = await self._form(scope, receive)
         row = _row(form)
-        asked.name, asked.service = row.name, row.service
+        action.name, action.service = row.name, row.service
         caller = ANONYMOUS_CALLER
         if row.signed:
             caller = await self._authenticate(scope, row, body, until)
         directory = await self._identity.directory(deadline=until)
-        given = parameters.read(form, row.parameters, row.undone)
+        given = parameters.read(form, row.parameters, row.unsupported)
         audit.does(f"{row.service}:{row.name}", given)
         call = Call(
             caller=caller,
@@ -175,7 +175,7 @@ class QueryApi:
             directory=directory,
             deadline=until,
             now_s=self._clock.now(),
-            context=judging.context_of(scope, self._trusted_proxies, self._clock.now()),
+            context=authorization.context_of(scope, self._trusted_proxies, self._clock.now()),
         )
         if not row.free:
             self._authorize(call, row)
@@ -203,11 +203,11 @@ class QueryApi:
         return found.caller
 
     def _authorize(self, call: Call, row: Action) -> None:
-        if deed := judging.refused(call, row):
+        if denied := authorization.first_denied(call, row):
             raise Refused(
                 "AccessDenied",
                 f"User: {call.caller.principal.arn} is not authorized to perform: "
-                f"{judging.told(row, deed)}",
+                f"{authorization.describe_denied(row, denied)}",
             )
 
 

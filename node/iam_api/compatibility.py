@@ -36,8 +36,8 @@ def document() -> str:
                 names = (
                     f"**{name}**" if required else name for name, required in row.parameters.items()
                 )
-                undone = ", ".join(sorted(row.undone))
-                lines.append(f"| `{row.name}` | {', '.join(names)} | {undone} |")
+                unsupported = ", ".join(sorted(row.unsupported))
+                lines.append(f"| `{row.name}` | {', '.join(names)} | {unsupported} |")
         parts.append("\n".join(lines) + "\n")
     return "\n".join(parts)
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from iam import errors as iam_errors
 from node import errors as node_errors
-from node.iam_api.answers import NAMESPACES, escape
+from node.iam_api.responses import NAMESPACES, escape
 
 _STATUS = {
     "AccessDenied": 403,

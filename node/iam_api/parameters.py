@@ -38,19 +38,19 @@ def tree(encoded: bytes) -> dict[str, Any]:
     for name, value in pairs:
         parts = name.split(".")
         if len(parts) > _MAX_DEPTH or not all(_PART.fullmatch(part) for part in parts):
-            raise wrong(name, "there is no such parameter")
+            raise invalid_parameter(name, "there is no such parameter")
         place = found
         for part in parts[:-1]:
             place = place.setdefault(part, {})
             if not isinstance(place, dict):
-                raise wrong(name, "it is given in two ways")
+                raise invalid_parameter(name, "it is given in two ways")
         if parts[-1] in place:
-            raise wrong(name, "it is given twice")
+            raise invalid_parameter(name, "it is given twice")
         place[parts[-1]] = value
     return found
 
 
-def wrong(name: str, why: str) -> Refused:
+def invalid_parameter(name: str, why: str) -> Refused:
     return Refused("ValidationError", f"The parameter {name[:128]} is not valid: {why}")
 
 
@@ -62,11 +62,11 @@ def _text(low: int, high: int, pattern: str = "") -> Reader:
 
     def read(name: str, value: Any) -> str:
         if not isinstance(value, str):
-            raise wrong(name, "it has one value")
+            raise invalid_parameter(name, "it has one value")
         if not low <= len(value) <= high:
-            raise wrong(name, f"it has {low} to {high} characters")
+            raise invalid_parameter(name, f"it has {low} to {high} characters")
         if compiled is not None and not compiled.fullmatch(value):
-            raise wrong(name, f"it must match {pattern}")
+            raise invalid_parameter(name, f"it must match {pattern}")
         return value
 
     return read
@@ -76,7 +76,7 @@ def _integer(low: int, high: int) -> Reader:
     def read(name: str, value: Any) -> int:
         text = _text(1, 12, "-?[0-9]+")(name, value)
         if not low <= int(text) <= high:
-            raise wrong(name, f"it must be between {low} and {high}")
+            raise invalid_parameter(name, f"it must be between {low} and {high}")
         return int(text)
 
     return read
@@ -84,14 +84,14 @@ def _integer(low: int, high: int) -> Reader:
 
 def _flag(name: str, value: Any) -> bool:
     if value not in ("true", "false"):
-        raise wrong(name, "it must be true or false")
+        raise invalid_parameter(name, "it must be true or false")
     return bool(value == "true")
 
 
 def _choice(*allowed: str) -> Reader:
     def read(name: str, value: Any) -> str:
         if value not in allowed:
-            raise wrong(name, f"it must be one of {', '.join(allowed)}")
+            raise invalid_parameter(name, f"it must be one of {', '.join(allowed)}")
         return str(value)
 
     return read
@@ -103,12 +103,12 @@ def _list(item: Reader, high: int) -> Reader:
             return ()
         members = value.get("member") if isinstance(value, Mapping) and len(value) == 1 else None
         if not isinstance(members, Mapping):
-            raise wrong(name, f"write {name}.member.1")
+            raise invalid_parameter(name, f"write {name}.member.1")
         if len(members) > high:
-            raise wrong(name, f"it has up to {high} members")
+            raise invalid_parameter(name, f"it has up to {high} members")
         wanted = [str(number) for number in range(1, len(members) + 1)]
         if set(members) != set(wanted):
-            raise wrong(name, "its members are numbered from 1")
+            raise invalid_parameter(name, "its members are numbered from 1")
         return tuple(item(f"{name}.member.{number}", members[number]) for number in wanted)
 
     return read
@@ -117,7 +117,7 @@ def _list(item: Reader, high: int) -> Reader:
 def _structure(fields: Mapping[str, Reader]) -> Reader:
     def read(name: str, value: Any) -> dict[str, Any]:
         if not isinstance(value, Mapping) or set(value) - set(fields):
-            raise wrong(name, f"it has {', '.join(fields)}")
+            raise invalid_parameter(name, f"it has {', '.join(fields)}")
         return {field: fields[field](f"{name}.{field}", value[field]) for field in value}
 
     return read
@@ -126,7 +126,7 @@ def _structure(fields: Mapping[str, Reader]) -> Reader:
 def _condition_key(name: str, value: Any) -> str:
     key: str = _text(5, 256)(name, value)
     if not is_known_key(key):
-        raise wrong(name, f"there is no condition key {key!r}")
+        raise invalid_parameter(name, f"there is no condition key {key!r}")
     return key
 
 
@@ -209,17 +209,17 @@ READERS: Mapping[str, Reader] = {
 
 
 def read(
-    form: Mapping[str, Any], names: Mapping[str, bool], undone: Collection[str] = ()
+    form: Mapping[str, Any], names: Mapping[str, bool], unsupported: Collection[str] = ()
 ) -> dict[str, Any]:
     """The values of an action's parameters; `names` says which must be there.
 
-    Whatever else is there is refused, or what it asks for would silently not be done. `undone`: what AWS would do.
+    Whatever else is there is refused, or what it asks for would silently not be done. `unsupported`: what AWS would do.
     """
     for name, value in form.items():
-        if name in undone:
+        if name in unsupported:
             raise Refused("NotImplemented", f"The parameter {name} is not implemented.")
         if name not in names and value != "":
-            raise wrong(name, "this action does not have it")
+            raise invalid_parameter(name, "this action does not have it")
     for name, required in names.items():
         if required and name not in form:
             raise Refused("ValidationError", f"The request must contain the parameter {name}.")

@@ -44,7 +44,7 @@ from node.objects.service import Objects
 from node.remote_s3.client import refusal
 from node.runtime.ports import Clock
 from node.s3.foreign_settings import CRITICAL, LOSS_NAMES, Loss
-from node.s3.shapes import Services
+from node.s3.types import Services
 
 MIGRATION_SOURCE_BUCKETS = 1_000_000  # that `migrate plan` lists at a source
 

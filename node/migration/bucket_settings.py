@@ -26,10 +26,10 @@ from node.remote_s3.client import refusal
 from node.runtime.http import HttpResponse
 from node.s3 import foreign_settings as foreign
 from node.s3.authorization.access import Access
-from node.s3.bucket_imports import Draft, quota_in
+from node.s3.bucket_imports import DraftStore, quota_in
 from node.s3.foreign_settings import SETTINGS, Loss, Setting
-from node.s3.inside import Inside
-from node.s3.shapes import Services
+from node.s3.local_client import LocalS3Client
+from node.s3.types import Services
 
 # SeaweedFS answers a subresource that it does not know with a page of the bucket's listing.
 _RESPONSE_BYTES = 8 * MIB
@@ -69,9 +69,9 @@ async def draft_settings(
     """
     name_there, bucket = names
     answers = await asyncio.gather(*(_get_setting(source, setting) for setting in SETTINGS))
-    draft = Draft(services.store)
+    draft = DraftStore(services.store)
     store = cast(ObjectStore, draft)
-    doors = Inside(replace(services, store=store, access=Access(store, services.identity)))
+    doors = LocalS3Client(replace(services, store=store, access=Access(store, services.identity)))
     await doors.create_bucket(scope, caller, bucket, deadline=deadline)
 
     async def put(operation: str, document: bytes) -> None:
@@ -160,7 +160,7 @@ def _policy(answer: HttpResponse) -> bytes:
 async def _quota(source: Source) -> str:
     """Returns the quota as MinIO, RustFS and Holdfast report it, or "". S3 has no quotas."""
     try:
-        answer = await source.bucket.ask_admin("get-bucket-quota")
+        answer = await source.bucket.admin_request("get-bucket-quota")
         said = msgspec.json.decode(answer.body, type=dict[str, object])
     except (TargetFailed, msgspec.DecodeError):
         return ""

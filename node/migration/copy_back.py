@@ -24,8 +24,8 @@ from node.model.protection import Protection, initial_protection
 from node.model.versions import public_id
 from node.objects.service import Objects
 from node.protocol.record import CLASS_HEADER, Kind, Record
-from node.remote_s3.client import Refused, RemoteBucket
-from node.remote_s3.object_metadata import Description, unexpired
+from node.remote_s3.client import AmbiguousRefusal, RemoteBucket
+from node.remote_s3.object_metadata import RemoteMetadata, unexpired
 from node.runtime.ports import Clock
 from node.s3.foreign_settings import parse
 
@@ -34,7 +34,7 @@ WriteBack = Callable[[RemoteBucket, str, str, Record, Mapping[str, str]], Awaita
 
 _SSE = "x-amz-server-side-encryption"
 _OWN_KEY = "holdfast"  # the master key of objects that name none: the source uses its own default
-_REFUSALS = (ClientError, Refused)
+_REFUSALS = (ClientError, AmbiguousRefusal)
 
 
 class CopyBack:
@@ -168,7 +168,7 @@ class CopyBack:
         described = await source.describe(there)
         if aspects := self._aspects(described, record, protection):
             version = (("versionId", there.version),) if there.version else ()
-            await Description(source.way_back, there.key, version).tell(
+            await RemoteMetadata(source.way_back, there.key, version).tell(
                 record, unexpired(protection, self._clock.now()), aspects, str
             )
             described = await source.describe(there)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from node.errors import CodedError
 from node.migration.source import Source
-from node.remote_s3.client import Refused, refusal
+from node.remote_s3.client import AmbiguousRefusal, refusal
 
 _ABSENT = ("NoSuchKey", "NoSuchVersion")
 _DELETE_MARKER = "x-amz-delete-marker"
@@ -23,4 +23,4 @@ async def source_has(source: Source, key: str, version: str) -> bool:
     error = refusal(answer)
     if answer.status == 404 and isinstance(error, CodedError) and error.code in _ABSENT:
         return bool(version) and answer.headers.get(_DELETE_MARKER) == "true"
-    raise CodedError("AccessDenied", str(error)) if isinstance(error, Refused) else error
+    raise CodedError("AccessDenied", str(error)) if isinstance(error, AmbiguousRefusal) else error

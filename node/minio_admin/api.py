@@ -19,15 +19,15 @@ from iam.sigv4 import AuthKind, PayloadKind, RequestParts, content_sha256_mismat
 from node.errors import Shed
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
-from node.http.asgi import STALLED, Receive, Send, bounded
+from node.http.asgi import STALLED, Receive, Send, with_receive_timeout
 from node.http.asgi import Scope as Connection
 from node.identity.callers import SigningScope
 from node.identity.service import Identity
 from node.minio_admin import errors
-from node.minio_admin.door import PREFIX
-from node.minio_admin.sealing import Sealer, Unopened
-from node.minio_admin.shapes import Call, Refused, Route, Services, wrong
-from node.minio_admin.table import ROUTES
+from node.minio_admin.body_encryption import BodyCipher, DecryptionFailed
+from node.minio_admin.dispatch import PREFIX
+from node.minio_admin.routes import ROUTES
+from node.minio_admin.types import Call, Refused, Route, Services, invalid_argument
 from node.observe import audit
 from node.observe.log import get_logger
 from node.observe.log import request_id as request_ids
@@ -46,14 +46,14 @@ class Metrics(Protocol):
     def shed(self, what: str) -> None: ...
 
 
-class MadminApi:
-    """An ASGI application for the requests that node.minio_admin.door takes."""
+class MinioAdminApi:
+    """An ASGI application for the requests that node.minio_admin.dispatch takes."""
 
     def __init__(
         self,
         services: Services,
         identity: Identity,
-        sealer: Sealer,
+        sealer: BodyCipher,
         guard: Guard,
         metrics: Metrics,
         clock: Clock,
@@ -126,17 +126,19 @@ class MadminApi:
         body = await _body(receive, route.max_bytes)
         digest = hashlib.sha256(body).hexdigest()
         if found.auth.kind is not AuthKind.HEADER or found.auth.payload is not PayloadKind.SIGNED:
-            raise wrong("sign the SHA-256 of the body: x-amz-content-sha256")
+            raise invalid_argument("sign the SHA-256 of the body: x-amz-content-sha256")
         if not hmac.compare_digest(found.auth.payload_sha256, digest):
             raise content_sha256_mismatch(found.auth.payload_sha256, digest)
         secret = ""
-        if route.sealed or route.seals:
+        if route.encrypted_request or route.encrypted_response:
             secret = await self._identity.secret_of(found.auth, deadline=until)
-        if route.sealed:
+        if route.encrypted_request:
             try:
                 body = await self._sealer.open(secret, body)
-            except Unopened:
-                raise wrong("the body is not encrypted with the secret key of who asks") from None
+            except DecryptionFailed:
+                raise invalid_argument(
+                    "the body is not encrypted with the secret key of who asks"
+                ) from None
         call = Call(
             query={
                 name: tuple(values)
@@ -154,19 +156,21 @@ class MadminApi:
         if answer is None:
             return route.status, b""
         data = answer if isinstance(answer, bytes) else msgspec.json.encode(answer)
-        return route.status, await self._sealer.seal(secret, data) if route.seals else data
+        return route.status, await self._sealer.seal(
+            secret, data
+        ) if route.encrypted_response else data
 
 
 async def _body(receive: Receive, max_bytes: int) -> bytes:
-    receive = bounded(receive)
+    receive = with_receive_timeout(receive)
     body = bytearray()
     more = True
     while more:
         message = await receive()
         if message["type"] in (STALLED, "http.disconnect"):
-            raise wrong("the request's body did not come")
+            raise invalid_argument("the request's body did not come")
         body += message.get("body", b"")
         more = message.get("more_body", False)
         if len(body) > max_bytes:
-            raise wrong(f"this request has {max_bytes} bytes at the most")
+            raise invalid_argument(f"this request has {max_bytes} bytes at the most")
     return bytes(body)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from node.identity import archive_import, minio_archive
-from node.minio_admin.shapes import Call
+from node.minio_admin.types import Call
 
 _ADDED = {
     "iam:CreatePolicy": ("policies", "PolicyName"),
@@ -26,12 +26,12 @@ async def export(call: Call) -> bytes:
     return minio_archive.write(allowed.directory)
 
 
-async def take_in(call: Call) -> None:
-    await _take_in(call)
+async def import_archive(call: Call) -> None:
+    await _import(call)
 
 
-async def take_in_and_tell(call: Call) -> Any:
-    found = await _take_in(call)
+async def import_archive_v2(call: Call) -> Any:
+    found = await _import(call)
     added: dict[str, list[str]] = {}
     for deed in found.deeds:
         if deed.action in _ADDED:
@@ -41,7 +41,7 @@ async def take_in_and_tell(call: Call) -> Any:
     return {"skipped": {}, "removed": {}, "added": added, "failed": {}}
 
 
-async def _take_in(call: Call) -> archive_import.ImportResult:
+async def _import(call: Call) -> archive_import.ImportResult:
     """What would be left out is named in the refusal: the protocol has no way to ask first."""
     allowed = await call.identities("iam:ListUsers")
     return await archive_import.import_archive(

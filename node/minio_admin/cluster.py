@@ -10,7 +10,7 @@ import msgspec
 from node.admin_api import models
 from node.buckets.quota import quota_of, set_quota
 from node.errors import Unavailable
-from node.minio_admin.shapes import Call, Refused, time
+from node.minio_admin.types import Call, Refused, time
 from node.model.buckets import BucketInfo, BucketUsage, Quota
 
 _ONLINE = "online"
@@ -26,13 +26,13 @@ class _Quota(msgspec.Struct):
 
 
 # ---- nodes and drives -------------------------------------------------------------------------------
-def _drives(facts: models.Cluster, node: models.Node) -> list[dict[str, Any]]:
-    return [_drive(facts, node, drive) for drive in node.drives]
+def _drives(status: models.Cluster, node: models.Node) -> list[dict[str, Any]]:
+    return [_drive(status, node, drive) for drive in node.drives]
 
 
-def _drive(facts: models.Cluster, node: models.Node, drive: models.Drive) -> dict[str, Any]:
+def _drive(status: models.Cluster, node: models.Node, drive: models.Drive) -> dict[str, Any]:
     total, free = drive.total_bytes or 0, drive.free_bytes or 0
-    filled = any((fill.node, fill.path) == (node.name, drive.path) for fill in facts.repair.fills)
+    filled = any((fill.node, fill.path) == (node.name, drive.path) for fill in status.repair.fills)
     return {
         "endpoint": f"{node.name}{drive.path}",
         "path": drive.path,
@@ -51,17 +51,17 @@ def _drive(facts: models.Cluster, node: models.Node, drive: models.Drive) -> dic
     }
 
 
-def _backend(facts: models.Cluster) -> dict[str, Any]:
-    drives = [drive for node in facts.nodes for drive in _drives(facts, node)]
+def _backend(status: models.Cluster) -> dict[str, Any]:
+    drives = [drive for node in status.nodes for drive in _drives(status, node)]
     online = sum(drive["state"] == "ok" for drive in drives)
     return {
         "backendType": "Erasure",
         "onlineDisks": online,
         "offlineDisks": len(drives) - online,
-        "standardSCParity": facts.parity,
-        "rrSCParity": facts.parity,
-        "totalSets": [len(facts.sets)],
-        "totalDrivesPerSet": [facts.sets[0].n if facts.sets else 0],
+        "standardSCParity": status.parity,
+        "rrSCParity": status.parity,
+        "totalSets": [len(status.sets)],
+        "totalDrivesPerSet": [status.sets[0].n if status.sets else 0],
     }
 
 
@@ -87,36 +87,36 @@ async def _totals(call: Call, buckets: list[str]) -> dict[str, Any]:
 
 async def info(call: Call) -> Any:
     call.check("admin:GetCluster")
-    facts = call.services.view.cluster()
+    status = call.services.view.cluster()
     buckets = await call.services.store.list_buckets(deadline=call.deadline)
-    states = {node.name: _ONLINE if node.state == "up" else "offline" for node in facts.nodes}
+    states = {node.name: _ONLINE if node.state == "up" else "offline" for node in status.nodes}
     return {
-        "mode": _ONLINE if facts.ready else "initializing",
+        "mode": _ONLINE if status.ready else "initializing",
         "region": call.services.region,
-        "deploymentID": facts.cluster_id,
+        "deploymentID": status.cluster_id,
         "buckets": {"count": len(buckets)},
         **await _totals(call, [bucket.name for bucket in buckets]),
-        "backend": _backend(facts),
+        "backend": _backend(status),
         "servers": [
             {
                 "state": states[node.name],
                 "endpoint": node.name,
                 "uptime": _uptime_s(node, call.services.clock.now()),
-                "version": facts.version,
+                "version": status.version,
                 "network": states,
-                "drives": _drives(facts, node),
+                "drives": _drives(status, node),
                 "poolNumber": 1,
                 "poolNumbers": [1],
             }
-            for node in facts.nodes
+            for node in status.nodes
         ],
     }
 
 
 async def storage(call: Call) -> Any:
     call.check("admin:GetCluster")
-    facts = call.services.view.cluster()
-    drives = {node.name: _drives(facts, node) for node in facts.nodes}
+    status = call.services.view.cluster()
+    drives = {node.name: _drives(status, node) for node in status.nodes}
 
     def count(state: str) -> dict[str, int]:
         return {name: sum(d["state"] == state for d in there) for name, there in drives.items()}
@@ -127,20 +127,20 @@ async def storage(call: Call) -> Any:
             "Type": 2,
             "OnlineDisks": count("ok"),
             "OfflineDisks": count("offline"),
-            "StandardSCParity": facts.parity,
-            "RRSCParity": facts.parity,
-            "TotalSets": [len(facts.sets)],
-            "DrivesPerSet": [facts.sets[0].n if facts.sets else 0],
+            "StandardSCParity": status.parity,
+            "RRSCParity": status.parity,
+            "TotalSets": [len(status.sets)],
+            "DrivesPerSet": [status.sets[0].n if status.sets else 0],
         },
     }
 
 
 async def usage(call: Call) -> Any:
     call.check("admin:ListBuckets")
-    store, facts = call.services.store, call.services.view.cluster()
+    store, status = call.services.store, call.services.view.cluster()
     names = [bucket.name for bucket in await store.list_buckets(deadline=call.deadline)]
     found = await store.usage(names, deadline=call.deadline) if names else {}
-    drives = [drive for node in facts.nodes for drive in node.drives]
+    drives = [drive for node in status.nodes for drive in node.drives]
     total, free = (
         sum(getattr(d, f"{what}_bytes") or 0 for d in drives) for what in ("total", "free")
     )
@@ -171,12 +171,12 @@ async def usage(call: Call) -> Any:
 async def healing(call: Call) -> Any:
     """Repair goes on by itself: its drives and what it has done."""
     call.check("admin:GetRepair")
-    facts = call.services.view.cluster()
-    drives = [drive for node in facts.nodes for drive in _drives(facts, node)]
-    census = facts.repair.census
+    status = call.services.view.cluster()
+    drives = [drive for node in status.nodes for drive in _drives(status, node)]
+    census = status.repair.census
     objects = {each.index: each.objects for each in census.sets} if census else {}
     return {
-        "offline_nodes": [node.name for node in facts.nodes if node.state == "dead"],
+        "offline_nodes": [node.name for node in status.nodes if node.state == "dead"],
         "ScannedItemsCount": sum(objects.values()),
         "HealDisks": [drive["endpoint"] for drive in drives if drive["healing"]],
         "sets": [
@@ -184,14 +184,14 @@ async def healing(call: Call) -> Any:
                 "id": f"{each.index}",
                 "pool_index": 0,
                 "set_index": each.index,
-                "heal_status": "Healing" if facts.repair.queue else "",
+                "heal_status": "Healing" if status.repair.queue else "",
                 "total_objects": objects.get(each.index, 0),
                 "disks": [drive for drive in drives if drive["set_index"] == each.index],
             }
-            for each in facts.sets
+            for each in status.sets
         ],
-        "mrf": {facts.node: {"bytes_healed": 0, "items_healed": facts.repair.repaired}},
-        "sc_parity": {"STANDARD": facts.parity},
+        "mrf": {status.node: {"bytes_healed": 0, "items_healed": status.repair.repaired}},
+        "sc_parity": {"STANDARD": status.parity},
     }
 
 
@@ -203,17 +203,17 @@ async def service(call: Call) -> Any:
             "NotImplemented", f"{action[:32]!r} is not served: `holdfast node stop` ends a node"
         )
     call.check("admin:RestartNode")
-    facts = call.services.view.cluster()
-    names = sorted((node.name for node in facts.nodes), key=facts.node.__eq__)
-    is_rehearsal = call.get("dry-run") == "true"
-    if not is_rehearsal:
+    status = call.services.view.cluster()
+    names = sorted((node.name for node in status.nodes), key=status.node.__eq__)
+    dry_run = call.get("dry-run") == "true"
+    if not dry_run:
         await call.services.restarts.begin(tuple(names), deadline=call.deadline)
     results = [{"host": name} for name in names]
-    return {"action": action, "dryRun": is_rehearsal, "results": results}
+    return {"action": action, "dryRun": dry_run, "results": results}
 
 
 # ---- quotas -----------------------------------------------------------------------------------------
-def _told(info: BucketInfo) -> dict[str, Any]:
+def _quota_json(info: BucketInfo) -> dict[str, Any]:
     size = quota_of(info.settings).size_bytes
     kind = "hard" if size else ""
     return {"quota": size, "size": size, "rate": 0, "requests": 0, "quotatype": kind}
@@ -225,7 +225,7 @@ async def quota(call: Call) -> Any:
     found = next((each for each in buckets if each.name == bucket), None)
     if found is None:
         raise Refused("NoSuchBucket", "The specified bucket does not exist")
-    return _told(found)
+    return _quota_json(found)
 
 
 async def put_quota(call: Call) -> None:

@@ -29,7 +29,7 @@ _DIRECTORY: tuple[tuple[tuple[type[iam.IamError], ...], str], ...] = (
     ((iam.DirectoryError,), "XMinioAdminInvalidArgument"),
 )
 # Some clients look for these words.
-_SAID = {
+_MESSAGES = {
     "XMinioAdminNoSuchUser": "The specified user does not exist.",
     "XMinioAdminNoSuchGroup": "The specified group does not exist.",
     "XMinioAdminNoSuchPolicy": "The canned policy does not exist.",
@@ -50,8 +50,8 @@ class Fault:
 def translate(error: BaseException) -> Fault:
     for kinds, code in _DIRECTORY:
         if isinstance(error, kinds):
-            said = _SAID.get(code, str(error))
-            return Fault(code=code, status=_STATUS.get(code, 400), message=said)
+            message = _MESSAGES.get(code, str(error))
+            return Fault(code=code, status=_STATUS.get(code, 400), message=message)
     if isinstance(error, ClientError) and (
         error.code in _STATUS or error.code not in s3.known_codes()
     ):

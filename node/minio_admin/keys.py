@@ -12,13 +12,13 @@ from iam import directory as ops
 from iam.errors import NoSuchAccessKey, NoSuchUser
 from iam.foreign_policies import inherits, is_empty, shown
 from iam.model import AccessKey, Directory, Holder, KeyStatus, PrincipalKind, User
-from node.minio_admin.policies import taken, text_of
-from node.minio_admin.shapes import Allowed, Call, Refused, time, wrong
+from node.minio_admin.policies import text_of, to_stored
+from node.minio_admin.types import AuthorizedDirectory, Call, Refused, invalid_argument, time
 
 _STATUS = {"on": KeyStatus.ACTIVE, "off": KeyStatus.INACTIVE}
 
 
-class _New(msgspec.Struct, rename="camel"):
+class _AddKeyRequest(msgspec.Struct, rename="camel"):
     policy: msgspec.Raw = msgspec.Raw(b"")
     target_user: str = ""
     access_key: str = ""
@@ -29,7 +29,7 @@ class _New(msgspec.Struct, rename="camel"):
     expiration: datetime | None = None
 
 
-class _Change(msgspec.Struct, rename="camel"):
+class _UpdateKeyRequest(msgspec.Struct, rename="camel"):
     new_policy: msgspec.Raw = msgspec.Raw(b"")
     new_secret_key: str = ""
     new_status: str = ""
@@ -41,7 +41,7 @@ class _Change(msgspec.Struct, rename="camel"):
 def _policy(raw: msgspec.Raw) -> str:
     """Returns "" for a key without a policy: Terraform's provider sends one without statements then."""
     source = bytes(raw)
-    return "" if not source or inherits(msgspec.json.decode(source)) else taken(source)
+    return "" if not source or inherits(msgspec.json.decode(source)) else to_stored(source)
 
 
 def _seconds(when: datetime | None) -> float:
@@ -49,7 +49,7 @@ def _seconds(when: datetime | None) -> float:
     return 0.0 if when is None else max(0.0, when.replace(tzinfo=when.tzinfo or UTC).timestamp())
 
 
-def _oneself(call: Call) -> str:
+def _calling_user(call: Call) -> str:
     if call.caller.principal.kind is not PrincipalKind.USER:
         raise Refused(
             "NotImplemented",
@@ -60,8 +60,8 @@ def _oneself(call: Call) -> str:
 
 # ---- changes ----------------------------------------------------------------------------------------
 async def add(call: Call) -> Any:
-    wanted = call.read(_New)
-    owner = wanted.target_user or _oneself(call)
+    wanted = call.read(_AddKeyRequest)
+    owner = wanted.target_user or _calling_user(call)
     allowed = await call.identities("iam:CreateAccessKey", UserName=owner)
     key = msgspec.structs.replace(
         allowed.new_key(wanted.access_key, wanted.secret_key),
@@ -81,10 +81,10 @@ async def add(call: Call) -> Any:
 
 
 async def update(call: Call) -> None:
-    wanted = call.read(_Change)
+    wanted = call.read(_UpdateKeyRequest)
     if wanted.new_status and wanted.new_status not in _STATUS:
-        raise wrong("a status is on or off")
-    allowed, owner, _ = await _found(call, "iam:UpdateAccessKey")
+        raise invalid_argument("a status is on or off")
+    allowed, owner, _ = await _authorized_key(call, "iam:UpdateAccessKey")
     if wanted.new_secret_key or wanted.new_policy:
         for action in ("iam:CreateAccessKey", "iam:DeleteAccessKey"):  # it is another one then
             allowed.need(action, UserName=owner.name)
@@ -111,7 +111,7 @@ async def update(call: Call) -> None:
 
 
 async def remove(call: Call) -> None:
-    allowed, _, key = await _found(call, "iam:DeleteAccessKey")
+    allowed, _, key = await _authorized_key(call, "iam:DeleteAccessKey")
     await allowed.change(lambda directory: ops.remove_access_key(directory, key.id))
 
 
@@ -123,7 +123,7 @@ def _key_of(directory: Directory, identifier: str) -> tuple[User, AccessKey]:
     return found
 
 
-async def _found(call: Call, action: str) -> tuple[Allowed, User, AccessKey]:
+async def _authorized_key(call: Call, action: str) -> tuple[AuthorizedDirectory, User, AccessKey]:
     """The key that is named, for somebody who may do that to its user. Whose it is, nobody else learns."""
     identifier, given = call["accessKey"], {"UserName": ""}
 
@@ -132,9 +132,9 @@ async def _found(call: Call, action: str) -> tuple[Allowed, User, AccessKey]:
             given["UserName"] = there.key_index[identifier][0].name
         return action
 
-    judged = await call.identities(of_its_user, given)
-    owner, key = _key_of(judged.directory, identifier)
-    return judged, owner, key
+    allowed = await call.identities(of_its_user, given)
+    owner, key = _key_of(allowed.directory, identifier)
+    return allowed, owner, key
 
 
 def _shown(owner: User, key: AccessKey) -> dict[str, Any]:
@@ -153,9 +153,9 @@ def _listed(user: User) -> list[dict[str, Any]]:
     return [_shown(user, key) for key in user.access_keys if key.id != user.name]
 
 
-async def every(call: Call) -> Any:
+async def list_keys(call: Call) -> Any:
     """Of one user."""
-    name = call.get("user") or _oneself(call)
+    name = call.get("user") or _calling_user(call)
     allowed = await call.identities("iam:ListAccessKeys", UserName=name)
     user = allowed.directory.user_index.get(name)
     if user is None:
@@ -163,17 +163,17 @@ async def every(call: Call) -> Any:
     return {"accounts": _listed(user)}
 
 
-async def of_several(call: Call) -> Any:
+async def list_keys_bulk(call: Call) -> Any:
     """Temporary credentials are in no list: no node keeps them."""
-    everybody = call.get("all") == "true"
+    all_users = call.get("all") == "true"
     wanted = call.query.get("users", ())
-    if not everybody and not wanted:
-        wanted = (_oneself(call),)
-    action = "iam:ListUsers" if everybody else "iam:ListAccessKeys"
-    allowed = await call.identities(action, {} if everybody else {"UserName": wanted[0]})
+    if not all_users and not wanted:
+        wanted = (_calling_user(call),)
+    action = "iam:ListUsers" if all_users else "iam:ListAccessKeys"
+    allowed = await call.identities(action, {} if all_users else {"UserName": wanted[0]})
     shows = call.get("listType") in ("", "all", "svcacc-only")
     found = {}
-    for name in allowed.directory.user_index if everybody else wanted:
+    for name in allowed.directory.user_index if all_users else wanted:
         if not allowed.may("iam:ListAccessKeys", UserName=name):
             continue
         user = allowed.directory.user_index.get(name)
@@ -183,8 +183,8 @@ async def of_several(call: Call) -> Any:
     return found
 
 
-async def one(call: Call) -> Any:
-    allowed, owner, key = await _found(call, "iam:ListAccessKeys")
+async def get_key(call: Call) -> Any:
+    allowed, owner, key = await _authorized_key(call, "iam:ListAccessKeys")
     policy = key.policy and shown(key.policy)
     if not policy and allowed.may("iam:ListAttachedUserPolicies", UserName=owner.name):
         policy = _implied(allowed, owner)
@@ -199,7 +199,7 @@ async def one(call: Call) -> Any:
     }
 
 
-def _implied(allowed: Allowed, owner: User) -> str:
+def _implied(allowed: AuthorizedDirectory, owner: User) -> str:
     """All that its user may, in one document."""
     directory = allowed.directory
     holders: tuple[Holder, ...] = (owner, *directory.groups_of.get(owner.name, ()))

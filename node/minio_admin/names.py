@@ -6,21 +6,23 @@ from collections.abc import Iterable
 
 from iam.imports import SAME
 
-_THEIRS = {ours: theirs for theirs, ours in SAME.items()}
+_MINIO_NAMES = {from_minio: to_minio for to_minio, from_minio in SAME.items()}
 
 
-def ours(name: str) -> str:
+def from_minio(name: str) -> str:
     return SAME.get(name, name)
 
 
-def theirs(name: str) -> str:
-    return _THEIRS.get(name, name)
+def to_minio(name: str) -> str:
+    return _MINIO_NAMES.get(name, name)
 
 
 def joined(policies: Iterable[str]) -> str:
     """As they are told of a user or a group."""
-    return ",".join(map(theirs, policies))
+    return ",".join(map(to_minio, policies))
 
 
 def split(text: str) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(ours(name.strip()) for name in text.split(",") if name.strip()))
+    return tuple(
+        dict.fromkeys(from_minio(name.strip()) for name in text.split(",") if name.strip())
+    )

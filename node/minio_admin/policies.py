@@ -12,7 +12,7 @@ from iam.errors import MalformedPolicy, NoSuchPolicy, PolicyExists
 from iam.foreign_policies import built_in_shown, shown, translated_text
 from iam.model import Directory, Holder, Policy
 from node.minio_admin import names
-from node.minio_admin.shapes import Call, Refused, time, wrong
+from node.minio_admin.types import Call, Refused, invalid_argument, time
 
 
 class _Association(msgspec.Struct):
@@ -21,7 +21,7 @@ class _Association(msgspec.Struct):
     group: str = ""
 
 
-def taken(source: bytes) -> str:
+def to_stored(source: bytes) -> str:
     """Returns the stored form of a policy. Raises MalformedPolicy, also if a part of it would have no effect."""
     try:
         text, lost = translated_text(source.decode("utf-8-sig"))
@@ -38,19 +38,19 @@ def text_of(policy: Policy) -> str:
 
 
 # ---- documents --------------------------------------------------------------------------------------
-async def every(call: Call) -> Any:
+async def list_policies(call: Call) -> Any:
     allowed = await call.identities("iam:ListPolicies")
     return {
-        names.theirs(name): msgspec.Raw(text_of(policy).encode())
+        names.to_minio(name): msgspec.Raw(text_of(policy).encode())
         for name, policy in allowed.directory.policy_index.items()
         if allowed.may("iam:GetPolicyVersion", PolicyName=name)
     }
 
 
-async def one(call: Call) -> Any:
+async def get_policy(call: Call) -> Any:
     name = call["name"]
-    allowed = await call.identities("iam:GetPolicyVersion", PolicyName=names.ours(name))
-    found = allowed.directory.policy_index.get(names.ours(name))
+    allowed = await call.identities("iam:GetPolicyVersion", PolicyName=names.from_minio(name))
+    found = allowed.directory.policy_index.get(names.from_minio(name))
     if found is None:
         raise NoSuchPolicy(name)
     document = msgspec.Raw(text_of(found).encode())
@@ -62,16 +62,16 @@ async def one(call: Call) -> Any:
 
 
 async def put(call: Call) -> None:
-    name, text = names.ours(call["name"]), taken(call.body)
+    name, text = names.from_minio(call["name"]), to_stored(call.body)
 
     def action(there: Directory) -> str:
         return "iam:CreatePolicyVersion" if name in there.policy_index else "iam:CreatePolicy"
 
     allowed = await call.identities(action, PolicyName=name)
-    judged = action(allowed.directory)
+    authorized = action(allowed.directory)
 
     def store(there: Directory) -> Directory:
-        if action(there) != judged:  # another one came first
+        if action(there) != authorized:  # another one came first
             raise PolicyExists(name)
         if name not in there.policy_index:
             return ops.add_policy(there, Policy(name=name, document=text, created_s=allowed.now_s))
@@ -83,7 +83,7 @@ async def put(call: Call) -> None:
 
 
 async def remove(call: Call) -> None:
-    name = names.ours(call["name"])
+    name = names.from_minio(call["name"])
     allowed = await call.identities("iam:DeletePolicy", PolicyName=name)
     await allowed.change(lambda directory: ops.remove_policy(directory, name))
 
@@ -106,7 +106,7 @@ async def detach(call: Call) -> Any:
 async def _change(call: Call, *, attaches: bool) -> Any:
     wanted = call.read(_Association)
     if bool(wanted.user) == bool(wanted.group):
-        raise wrong("name a user or a group, one of them")
+        raise invalid_argument("name a user or a group, one of them")
     kind = "User" if wanted.user else "Group"
     policies = names.split(",".join(wanted.policies))
     changed = await _associate(call, kind, wanted.user or wanted.group, policies, attaches)
@@ -117,7 +117,7 @@ async def _change(call: Call, *, attaches: bool) -> Any:
         )
     member = "policiesAttached" if attaches else "policiesDetached"
     now_s = call.services.clock.now()
-    return {member: [names.theirs(name) for name in changed], "updatedAt": time(now_s)}
+    return {member: [names.to_minio(name) for name in changed], "updatedAt": time(now_s)}
 
 
 async def _associate(
@@ -163,7 +163,7 @@ async def entities(call: Call) -> Any:
     everything = not (users or groups or policies)
 
     def of(holder: Holder) -> list[str]:
-        return [names.theirs(name) for name in holder.policies]
+        return [names.to_minio(name) for name in holder.policies]
 
     sees_users, sees_groups = (
         [each for each in holders if allowed.may(f"iam:ListAttached{kind}Policies", **{f"{kind}Name": each.name})]
@@ -177,7 +177,7 @@ async def entities(call: Call) -> Any:
         ]
         for user in sees_users
     }
-    found = {names.theirs(name) for name in directory.policy_index}
+    found = {names.to_minio(name) for name in directory.policy_index}
     return {
         "timestamp": time(call.services.clock.now()),
         "userMappings": [

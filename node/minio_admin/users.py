@@ -11,7 +11,7 @@ from iam import policies
 from iam.errors import NoSuchGroup, NoSuchUser
 from iam.model import Directory, User
 from node.minio_admin import names
-from node.minio_admin.shapes import Allowed, Call, Refused, time, wrong
+from node.minio_admin.types import AuthorizedDirectory, Call, Refused, invalid_argument, time
 
 _ENABLED = {"": True, "enabled": True, "disabled": False}
 
@@ -30,12 +30,12 @@ class _Members(msgspec.Struct):
 
 def _enabled(status: str) -> bool:
     if status not in _ENABLED:
-        raise wrong("a status is enabled or disabled")
+        raise invalid_argument("a status is enabled or disabled")
     return _ENABLED[status]
 
 
 # ---- users ------------------------------------------------------------------------------------------
-def _shown(allowed: Allowed, user: User) -> dict[str, Any]:
+def _shown(allowed: AuthorizedDirectory, user: User) -> dict[str, Any]:
     directory = allowed.directory
     sees = allowed.may("iam:ListAttachedUserPolicies", UserName=user.name)
     return {
@@ -46,12 +46,12 @@ def _shown(allowed: Allowed, user: User) -> dict[str, Any]:
     }
 
 
-async def every(call: Call) -> Any:
+async def list_users(call: Call) -> Any:
     allowed = await call.identities("iam:ListUsers")
     return {user.name: _shown(allowed, user) for user in allowed.directory.users}
 
 
-async def one(call: Call) -> Any:
+async def get_user(call: Call) -> Any:
     name = call["accessKey"]
     allowed = await call.identities("iam:GetUser", UserName=name)
     user = allowed.directory.user_index.get(name)
@@ -70,7 +70,7 @@ async def put(call: Call) -> None:
     )
     before = allowed.directory.user_index.get(name)
     if before is None and not wanted.secret_key:
-        raise wrong("a new user needs a secret key")
+        raise invalid_argument("a new user needs a secret key")
     key = allowed.new_key(name, wanted.secret_key)
     if wanted.secret_key:
         allowed.need("iam:CreateAccessKey", UserName=name)

@@ -42,7 +42,7 @@ from node.objects.service import Objects
 from node.observe.log import Log
 from node.protocol.record import Kind, Record
 from node.quorum.sets import SYSTEM_BUCKET, Cluster
-from node.remote_s3.client import Endpoints, Refused
+from node.remote_s3.client import AmbiguousRefusal, Endpoints
 from node.runtime.ports import Rng
 
 MAX_COLD_BYTES = 5 * GIB  # larger objects stay: no endpoint takes more in one piece
@@ -164,7 +164,9 @@ class ColdStorage:
         except (TargetFailed, CodedError) as error:
             failures.count, failures.reason = failures.count + 1, f"{target} {error}"
             # One object that the target refuses must not hold up the others.
-            if failures.count >= COLD_REFUSALS or not isinstance(error, Refused | CodedError):
+            if failures.count >= COLD_REFUSALS or not isinstance(
+                error, AmbiguousRefusal | CodedError
+            ):
                 failures.pause_until = self._clock.monotonic() + min(
                     COLD_INTERVAL_S, self._day_s / 50
                 )

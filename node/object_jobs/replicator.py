@@ -45,8 +45,8 @@ from node.model.versions import public_id, sort_key_of
 from node.object_jobs.delivery import Failure
 from node.objects.service import Objects
 from node.protocol.record import Kind, Part, Record
-from node.remote_s3.client import Endpoints, Refused, RemoteBucket, UnknownEndpoint
-from node.remote_s3.object_metadata import Canned, Description, digests, headers_of, unexpired
+from node.remote_s3.client import AmbiguousRefusal, Endpoints, RemoteBucket, UnknownEndpoint
+from node.remote_s3.object_metadata import Canned, RemoteMetadata, digests, headers_of, unexpired
 from node.runtime.http import HttpResponse
 from node.runtime.ports import Clock
 
@@ -128,7 +128,7 @@ class Replicator:
     async def _attempt(self, event: Event, there: RemoteBucket) -> None:
         try:
             await self._replicate(event, there)
-        except Refused as error:
+        except AmbiguousRefusal as error:
             await there.check()  # if the target itself is usable, only this key has to wait
             raise CodedError("InvalidRequest", str(error)) from None
 
@@ -205,7 +205,9 @@ class Replicator:
             aspects -= {Subresource.ACL}  # MinIO has no ACLs, and denies the request
         named = (("versionId", remote_id),) if remote_id else ()
         protection = await self._protection(event, record)
-        await Description(there, event.key, named).tell(record, protection, aspects, self._canned)
+        await RemoteMetadata(there, event.key, named).tell(
+            record, protection, aspects, self._canned
+        )
 
     async def _protection(self, event: Event, record: Record) -> Protection:
         protection = await self._objects.protection(

@@ -27,8 +27,8 @@ from node.remote_s3.target_file import TargetFile
 from node.runtime.http import HttpResponse
 from node.runtime.ports import Clock
 
-REPLICATION_ANSWER_BYTES = 64 * KIB
-REMOTE_CHECK_S = 15.0  # for the request that checks a target's credentials and region
+MAX_RESPONSE_BYTES = 64 * KIB
+PROBE_TIMEOUT_S = 15.0  # for the request that checks a target's credentials and region
 
 Pairs = Sequence[tuple[str, str]]
 # (method, url, headers, body, max_bytes=...) -> the answer; Unavailable where there is none.
@@ -48,7 +48,7 @@ _WRONG_REGION = frozenset(
     }
 )
 # Errors of the endpoint, its credentials or the bucket, not of the object.
-_OF_ALL = _WRONG_REGION | {
+_TARGET_ERRORS = _WRONG_REGION | {
     "AccountProblem",
     "AllAccessDisabled",
     "ExpiredToken",
@@ -63,19 +63,19 @@ _OF_ALL = _WRONG_REGION | {
     "TokenRefreshRequired",
 }
 # A policy on one prefix, or one unusual header, causes these as well.
-_OF_ONE_OR_ALL = frozenset({"AccessDenied", "NotImplemented", "SignatureDoesNotMatch"})
+_AMBIGUOUS_ERRORS = frozenset({"AccessDenied", "NotImplemented", "SignatureDoesNotMatch"})
 
-_PASSING = frozenset({408, 429, 500, 502, 503, 504})  # SlowDown is one of them
+_TRANSIENT_STATUSES = frozenset({408, 429, 500, 502, 503, 504})  # SlowDown is one of them
 _ASPECTS = frozenset(Subresource)
 _NO_KEYS = (("max-keys", "0"),)
 # Every version of Holdfast refuses this query parameter by name, before it checks permissions. Other servers ignore it.
-_SIGN = "holdfast"
-_REFUSAL = f"<Message>The query parameter {_SIGN} implies".encode()
+_PROBE_PARAMETER = "holdfast"
+_REFUSAL = f"<Message>The query parameter {_PROBE_PARAMETER} implies".encode()
 _ADMIN = "/minio/admin/v3/"  # RustFS and Holdfast have it, too
 _EMPTY_SHA256 = hashlib.sha256(b"").hexdigest()
 
 
-class Refused(TargetFailed):
+class AmbiguousRefusal(TargetFailed):
     """A failure that may concern one request or all of them. RemoteBucket.check tells which."""
 
 
@@ -86,9 +86,13 @@ def refusal(answer: HttpResponse, query: Pairs = ()) -> TargetFailed | CodedErro
     text = f"answered {answer.status} {code}".rstrip() + _explanation(answer, code)
     if code in ("AccessDenied", "NotImplemented") and query and query[0][0] in _ASPECTS:
         return CodedError(code, text)  # the key may still be allowed to write objects
-    if code in _OF_ONE_OR_ALL:
-        return Refused(text)
-    if code in _OF_ALL or not 400 <= answer.status < 500 or answer.status in (401, 407, 408, 429):
+    if code in _AMBIGUOUS_ERRORS:
+        return AmbiguousRefusal(text)
+    if (
+        code in _TARGET_ERRORS
+        or not 400 <= answer.status < 500
+        or answer.status in (401, 407, 408, 429)
+    ):
         return TargetFailed(text)
     return CodedError(code or "InvalidRequest", text)
 
@@ -120,7 +124,7 @@ class _Upload:
 
 
 @dataclass(frozen=True, slots=True)
-class Patience:
+class RequestPolicy:
     """Each request has a bound, is repeated, and counts for the breaker of the endpoint, as `row` of the jobs says."""
 
     guard: Guard
@@ -155,20 +159,20 @@ class RemoteBucket:
         bucket: str,
         send: Send,
         clock: Clock,
-        patience: Patience | None = None,
+        request_policy: RequestPolicy | None = None,
         renewed: Callable[[RemoteTargetConfig], Awaitable[RemoteTargetConfig]] | None = None,
     ) -> None:
-        """`patience`: None where the caller guards a whole piece of work. `renewed`: returns current credentials."""
+        """`request_policy`: None where the caller guards a whole piece of work. `renewed`: returns current credentials."""
         self._renewed = renewed
         self._remote = remote
         self._bucket = bucket  # "": the endpoint itself
         self._send = send
         self._clock = clock
-        self._patience = patience
+        self._policy = request_policy
 
     async def check(self) -> None:
         """Raises TargetFailed if the address, region or credentials are wrong. The key needs no permission for it."""
-        _raise_if_of_all(await self._probe("GET", _NO_KEYS))
+        _raise_if_target_error(await self._probe("GET", _NO_KEYS))
 
     async def keeps_ids(self) -> bool:
         """Returns whether the server is a Holdfast, which keeps version ids and sorts a late version into place.
@@ -177,10 +181,10 @@ class RemoteBucket:
         """
         if (await self._server()).startswith("Holdfast"):
             return True
-        answer = await self._probe("GET", (*_NO_KEYS, (_SIGN, "")))
+        answer = await self._probe("GET", (*_NO_KEYS, (_PROBE_PARAMETER, "")))
         if _REFUSAL in answer.body:
             return True
-        _raise_if_of_all(answer)
+        _raise_if_target_error(answer)
         return False
 
     async def is_minio(self) -> bool:
@@ -188,7 +192,7 @@ class RemoteBucket:
         server = await self._server()
         if server.startswith(("MinIO", "AmazonS3")) or await self.keeps_ids():
             return server.startswith("MinIO")
-        return (await self.ask_admin("get-bucket-quota")).body.startswith(b"{")
+        return (await self.admin_request("get-bucket-quota")).body.startswith(b"{")
 
     async def _server(self) -> str:
         """Returns the Server header, which a refusal has too."""
@@ -197,10 +201,10 @@ class RemoteBucket:
     async def _probe(self, method: str, query: Pairs) -> HttpResponse:
         path = f"/{_segment(self._bucket)}"
         try:
-            async with asyncio.timeout(REMOTE_CHECK_S):
-                return await self._request(method, path, query, {}, b"", REPLICATION_ANSWER_BYTES)
+            async with asyncio.timeout(PROBE_TIMEOUT_S):
+                return await self._request(method, path, query, {}, b"", MAX_RESPONSE_BYTES)
         except TimeoutError:
-            raise TargetFailed(f"did not answer within {REMOTE_CHECK_S:.0f} s") from None
+            raise TargetFailed(f"did not answer within {PROBE_TIMEOUT_S:.0f} s") from None
 
     async def call(
         self,
@@ -210,7 +214,7 @@ class RemoteBucket:
         headers: Mapping[str, str] | None = None,
         body: bytes | AsyncIterator[bytes] = b"",
         size: int = 0,
-        max_bytes: int = REPLICATION_ANSWER_BYTES,
+        max_bytes: int = MAX_RESPONSE_BYTES,
     ) -> HttpResponse:
         """`size`: of the body, in bytes. The header x-amz-content-sha256, if given, is signed as the body's digest."""
         answer = await self.ask(method, key, query, headers, body, size, max_bytes)
@@ -219,9 +223,9 @@ class RemoteBucket:
         if 200 <= answer.status < 300 and not failed_late:
             return answer
         error = refusal(answer, query)
-        if self._patience is None:
+        if self._policy is None:
             raise error
-        text = f"{self._patience.name} {error}"
+        text = f"{self._policy.name} {error}"
         raise CodedError(error.code, text) if isinstance(error, CodedError) else TargetFailed(text)
 
     async def ask(
@@ -232,7 +236,7 @@ class RemoteBucket:
         headers: Mapping[str, str] | None = None,
         body: bytes | AsyncIterator[bytes] = b"",
         size: int = 0,
-        max_bytes: int = REPLICATION_ANSWER_BYTES,
+        max_bytes: int = MAX_RESPONSE_BYTES,
     ) -> HttpResponse:
         """Any answer. TargetFailed where there is none; with patience also where it says to come again."""
         parts = f"{self._bucket}/{key}".split("/") if key else [self._bucket]
@@ -243,19 +247,19 @@ class RemoteBucket:
 
         async def attempt(_deadline: float = 0.0) -> HttpResponse:
             answer = await self._request(method, path, query, given, body, max_bytes)
-            if self._patience is not None and answer.status in _PASSING:
+            if self._policy is not None and answer.status in _TRANSIENT_STATUSES:
                 raise refusal(answer)
             return answer
 
-        if self._patience is None:
+        if self._policy is None:
             return await attempt()
-        return await self._patience.run(attempt, self._clock.monotonic())
+        return await self._policy.run(attempt, self._clock.monotonic())
 
-    async def ask_admin(self, what: str) -> HttpResponse:
+    async def admin_request(self, what: str) -> HttpResponse:
         """A question of MinIO's administration protocol about this bucket. TargetFailed where there is no answer."""
         query = (("bucket", self._bucket),)
         return await self._request(
-            "GET", _ADMIN + what, query, {}, b"", REPLICATION_ANSWER_BYTES, region="", payload=_EMPTY_SHA256
+            "GET", _ADMIN + what, query, {}, b"", MAX_RESPONSE_BYTES, region="", payload=_EMPTY_SHA256
         )  # fmt: skip
 
     async def _request(
@@ -299,7 +303,7 @@ class RemoteBucket:
                 raise
             # A server that refuses a large upload resets the connection, and its response is lost.
             await self.check()
-            raise Refused(
+            raise AmbiguousRefusal(
                 "closed the connection during an upload: check that the bucket exists and that the access key "
                 "may write this object"
             ) from None
@@ -308,7 +312,7 @@ class RemoteBucket:
         return answer
 
 
-def _raise_if_of_all(probed: HttpResponse) -> None:
+def _raise_if_target_error(probed: HttpResponse) -> None:
     """A listing may be denied or not implemented at a target that accepts objects."""
     if probed.status in (200, 501):
         return
@@ -347,9 +351,9 @@ class Endpoints:
             raise UnknownEndpoint(
                 f"the target {name} is not in HOLDFAST_REPLICATION_TARGETS of this node"
             )
-        patience = Patience(self._guard, row, f"{name}/{bucket}") if row else None
+        request_policy = RequestPolicy(self._guard, row, f"{name}/{bucket}") if row else None
         renewed = None if self._file is None else partial(self._file.renewed, name)
-        return RemoteBucket(remote, bucket, self._send, self._clock, patience, renewed)
+        return RemoteBucket(remote, bucket, self._send, self._clock, request_policy, renewed)
 
 
 def _segment(part: str) -> str:

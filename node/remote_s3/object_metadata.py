@@ -54,11 +54,11 @@ def digests(etag: str, checksums: Mapping[str, str]) -> dict[str, str]:
     return found
 
 
-class Description:
+class RemoteMetadata:
     """One version there, which is told what it is to have. `version`: the query that names it."""
 
     def __init__(self, there: RemoteBucket, key: str, version: Pairs) -> None:
-        self._there = there
+        self._bucket = there
         self._key = key
         self._version = version
 
@@ -113,7 +113,7 @@ class Description:
     ) -> None:
         data = document.encode()
         digest = base64.b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
-        await self._there.call(
+        await self._bucket.call(
             "PUT",
             self._key,
             ((aspect, ""), *self._version),

@@ -9,7 +9,7 @@ from iam.model import canonical_id
 from iam.sigv4 import AuthKind
 from node.model.buckets import BucketInfo
 from node.s3.messages import codec
-from node.s3.shapes import Level, Request
+from node.s3.types import Level, Request
 
 _SECRETS = re.compile(r"(?i)\b(x-amz-signature|x-amz-security-token|signature)=[^&]*")
 _KINDS = {

@@ -29,7 +29,7 @@ from node.errors import Shed
 from node.guard.bulkhead import Bulkhead
 from node.guard.policy import S3_LANES, AdmissionClass
 from node.runtime.ports import Clock
-from node.s3.shapes import BodyKind, Operation
+from node.s3.types import BodyKind, Operation
 
 BODY_COPIES = 3  # of a body that is taken or given in one piece: itself, its shards, on their way
 LIST_BYTES = 2 * limits.MIB  # a page of MAX_LIST_KEYS as several drives tell it
@@ -37,7 +37,7 @@ LEND_AFTER_S = 1.0  # after a request needed lent memory, nothing is lent for so
 NODE_BYTES_PER_S = 1 * limits.GIB  # no node moves more for all of its clients
 T = TypeVar("T")
 
-_COUNTED_S = 1.0  # permits that came free are counted over the last one or two of these
+_RATE_WINDOW_S = 1.0  # permits that came free are counted over the last one or two of these
 _FOREVER_S = float("inf")
 
 
@@ -56,7 +56,7 @@ class Traffic(StrEnum):
 _TRANSFERS = frozenset({Traffic.UPLOAD, Traffic.DOWNLOAD})
 
 
-def demand(operation: Operation, body_bytes: int) -> tuple[Traffic, int]:
+def classify(operation: Operation, body_bytes: int) -> tuple[Traffic, int]:
     """The class of a request and what it may hold in memory. What a GET gives is known only when it is found."""
     takes_data = operation.body is BodyKind.PAYLOAD
     if (takes_data and body_bytes > limits.MIB) or "x-amz-copy-source" in operation.headers:
@@ -78,7 +78,7 @@ class Observer(Protocol):
         ...
 
 
-class Client:
+class Permit:
     """One request's permit, what it waited for its client, and what came of it. Also its MemoryCredit."""
 
     __slots__ = (
@@ -153,7 +153,7 @@ class Client:
         return self._clock.monotonic() if self._since is None else self._since
 
     # ---- speed -----------------------------------------------------------------------------------
-    def pace(self) -> float | None:
+    def bytes_per_s(self) -> float | None:
         """Bytes a second of the client's own time; None: it has not had much of it, or is not waited for now."""
         if self._since is None:
             return None
@@ -181,13 +181,13 @@ class ClassQueue:
     def __init__(
         self, traffic: Traffic, lane: AdmissionClass, memory_bytes: int, clock: Clock
     ) -> None:
-        room = int(memory_bytes * lane.share)
+        capacity = int(memory_bytes * lane.share)
         self.traffic = traffic
         self.wait_s = lane.wait_s
-        self.permits = Bulkhead(f"{traffic} requests", room, lane.waiting)
-        self.clients: set[Client] = set()
-        self._room = room
-        self._least = room // lane.most
+        self.permits = Bulkhead(f"{traffic} requests", capacity, lane.waiting)
+        self.clients: set[Permit] = set()
+        self._capacity = capacity
+        self._least = capacity // lane.most
         self._clock = clock
         self._lends_from = 0.0
         self.freed = 0
@@ -195,12 +195,12 @@ class ClassQueue:
         self._counts: list[tuple[float, int]] = []
 
     def weight_of(self, cost_bytes: int) -> int:
-        return min(max(cost_bytes, self._least, 1), self._room)
+        return min(max(cost_bytes, self._least, 1), self._capacity)
 
     def try_enter(self, cost_bytes: int) -> int:
         """-> the weight that was taken; 0: there is no room now."""
         weight = self.weight_of(cost_bytes)
-        if self.permits.running + weight > self._room:
+        if self.permits.running + weight > self._capacity:
             self._recall(weight)
         if not self.permits.try_enter(weight):
             return 0
@@ -220,14 +220,14 @@ class ClassQueue:
                 return
             client.recall()
 
-    def is_hopeless(self, weight: int) -> bool:
+    def would_reject(self, weight: int) -> bool:
         """Whether a request would be refused as soon as it asked."""
         if self.permits.free >= weight and not self.permits.waiting:
             return False
         position = self.permits.waiting + 1
         return (
             self._being_evicted() + len(self.slow()) < position
-            and self._turn_s(position) > self.wait_s
+            and self._estimated_wait_s(position) > self.wait_s
         )
 
     async def wait(self, weight: int) -> None:
@@ -235,42 +235,42 @@ class ClassQueue:
         position = self.permits.waiting + 1
         given = self._being_evicted()
         given += self.evict(position - given)
-        if given < position and self._turn_s(position) > self.wait_s:
+        if given < position and self._estimated_wait_s(position) > self.wait_s:
             raise Shed(f"{position} {self.traffic} requests would have to wait for a permit")
         loop = asyncio.get_running_loop()
         bound = asyncio.timeout(self.wait_s)
-        look: asyncio.TimerHandle
+        timer: asyncio.TimerHandle
 
         def look_again() -> None:
             # Of transfers it is known whose end each in the queue waits for; of others, whether it moves at all.
             ahead = position if self.traffic in _TRANSFERS else 1
-            if not bound.expired() and self._turn_s(ahead) > self.wait_s:
+            if not bound.expired() and self._estimated_wait_s(ahead) > self.wait_s:
                 bound.reschedule(loop.time())
             else:
                 evict_on()
 
         def evict_on() -> None:
-            nonlocal look
+            nonlocal timer
             self.evict(1)
-            look = loop.call_later(_COUNTED_S, evict_on)
+            timer = loop.call_later(_RATE_WINDOW_S, evict_on)
 
-        look = loop.call_later(1.1 * limits.STUCK_AFTER_S, look_again)
+        timer = loop.call_later(1.1 * limits.STUCK_AFTER_S, look_again)
         try:
             async with bound:
                 await self.permits.enter(weight)
         except TimeoutError:
             raise Shed("no permit came free in time") from None
         finally:
-            look.cancel()
+            timer.cancel()
 
     # ---- how long it would take ------------------------------------------------------------------
-    def _turn_s(self, position: int) -> float:
+    def _estimated_wait_s(self, position: int) -> float:
         """When the request at this position in the queue would have its turn; as long as that is not known, the
         soonest.
         """
         now = self._clock.monotonic()
         counts = self._counts
-        if not counts or now - counts[-1][0] >= _COUNTED_S:
+        if not counts or now - counts[-1][0] >= _RATE_WINDOW_S:
             counts.append((now, self.freed))
             del counts[:-2]
         since, before = counts[0]
@@ -297,13 +297,13 @@ class ClassQueue:
         return left[min(position, len(left)) - 1] * len(left) / NODE_BYTES_PER_S
 
     # ---- clients -----------------------------------------------------------------------------------
-    def slow(self) -> list[Client]:
+    def slow(self) -> list[Permit]:
         """Those who would be evicted, the slowest first."""
-        paces = [(client.pace(), client) for client in self.clients]
+        rates = [(client.bytes_per_s(), client) for client in self.clients]
         slow = [
-            (pace, client.began, number, client)
-            for number, (pace, client) in enumerate(paces)
-            if pace is not None and pace < limits.MIN_CLIENT_BYTES_PER_S and not client.evicted
+            (rate, client.began, number, client)
+            for number, (rate, client) in enumerate(rates)
+            if rate is not None and rate < limits.MIN_CLIENT_BYTES_PER_S and not client.evicted
         ]
         return [client for *_, client in sorted(slow)]
 
@@ -347,7 +347,7 @@ class Admission:
         """Requests whose clients would be evicted for others."""
         return sum(len(queue.slow()) for queue in self.queues.values())
 
-    async def enter(self, traffic: Traffic, cost_bytes: int, size_bytes: int) -> Client:
+    async def enter(self, traffic: Traffic, cost_bytes: int, size_bytes: int) -> Permit:
         """A permit for the request that runs in this task; Shed when none is to be had in time.
 
         `cost_bytes`: what it may hold in memory; `size_bytes`: what its client sends or takes.
@@ -355,14 +355,14 @@ class Admission:
         queue = self.queues[traffic]
         weight = queue.try_enter(cost_bytes) or await self._wait(queue, cost_bytes)
         self._observer.admission(traffic, "running", 1)
-        client = Client(self._clock, queue, weight, size_bytes)
+        client = Permit(self._clock, queue, weight, size_bytes)
         queue.clients.add(client)
         return client
 
-    def is_hopeless(self, traffic: Traffic, cost_bytes: int) -> bool:
+    def would_reject(self, traffic: Traffic, cost_bytes: int) -> bool:
         """Whether `enter` would refuse the request at once."""
         queue = self.queues[traffic]
-        return queue.is_hopeless(queue.weight_of(cost_bytes))
+        return queue.would_reject(queue.weight_of(cost_bytes))
 
     def refusal(self, traffic: Traffic) -> Shed:
         """For a request that was hopeless."""
@@ -370,7 +370,7 @@ class Admission:
         return Shed(f"no permit for {traffic} requests is in prospect")
 
     async def move(
-        self, client: Client, traffic: Traffic, cost_bytes: int, size_bytes: int
+        self, client: Permit, traffic: Traffic, cost_bytes: int, size_bytes: int
     ) -> None:
         """The request turns out to be of another class. It keeps its permit until it has one there."""
         queue = self.queues[traffic]
@@ -392,7 +392,7 @@ class Admission:
             self._observer.admission(queue.traffic, "waiting", -1)
         return weight
 
-    def leave(self, client: Client) -> None:
+    def leave(self, client: Permit) -> None:
         if client.lent_bytes:
             client.keep(0)
         client.queue.clients.discard(client)

@@ -24,12 +24,12 @@ from node.objects.api import ObjectStore
 from node.observe.recent import Ring, TracedRequest
 from node.runtime.ports import Clock, Rng
 from node.s3.authorization.access import Access
-from node.s3.inside import Inside
+from node.s3.local_client import LocalS3Client
 from node.s3.operations.table import CONTROL, OPERATIONS, PAGES, policy_names
 from node.s3.pipeline import S3Pipeline, host_id
 from node.s3.ports import Health, Identity, Metrics
 from node.s3.routing import Router, virtual_bucket
-from node.s3.shapes import Services
+from node.s3.types import Services
 
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -37,7 +37,7 @@ _OF_MINIO = b"/minio/"
 _READS = frozenset({"GET", "HEAD"})
 _NO = frozenset({"", "0", "false", "no", "off"})
 
-Answer = tuple[bool, dict[str, Any]]
+HealthResult = tuple[bool, dict[str, Any]]
 
 
 class Settings(Protocol):
@@ -77,7 +77,7 @@ class S3App(FastAPI):
 
     pipeline: S3Pipeline
     services: Services
-    inside: Inside  # for the other API layers of this node
+    inside: LocalS3Client  # for the other API layers of this node
     query: OtherApi | None = None
     madmin: OtherApi | None = None
     own_paths: frozenset[str]
@@ -188,7 +188,7 @@ def create_app(
         trace,
     )
     app.services = services
-    app.inside = Inside(services)
+    app.inside = LocalS3Client(services)
     app.domains = (domain, website_domain)
     app.own_paths = frozenset(route.path for route in app.routes if isinstance(route, Route))
     app.mount("/", app.pipeline)
@@ -196,7 +196,7 @@ def create_app(
 
 
 def _add_health(app: FastAPI, health: Health) -> None:
-    def answer(found: Answer, otherwise: int = 503) -> JSONResponse:
+    def answer(found: HealthResult, otherwise: int = 503) -> JSONResponse:
         fine, details = found
         return JSONResponse(details, status_code=200 if fine else otherwise)
 

@@ -53,7 +53,7 @@ class _Quota(msgspec.Struct):
     requests: int = 0
 
 
-class Draft:
+class DraftStore:
     """The store as it is, but for changes of buckets, which stay in here."""
 
     def __init__(self, store: ObjectStore) -> None:
@@ -98,7 +98,7 @@ class Draft:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Import:
+class ImportResult:
     """What was done, or would be, and what has no counterpart here."""
 
     done: tuple[str, ...]
@@ -120,7 +120,7 @@ def settings_in(archive: bytes) -> dict[str, dict[str, str]]:
     return dict(sorted(found.items()))
 
 
-def _in_doubt(buckets: Mapping[str, Mapping[str, str]]) -> set[str]:
+def _ambiguous_buckets(buckets: Mapping[str, Mapping[str, str]]) -> set[str]:
     """Returns the buckets of which the archive does not reveal whether they have versioning and object lock.
 
     Some MinIO releases export both as enabled for every bucket, whatever is set. Their archives look like those of a
@@ -147,16 +147,16 @@ def _has(text: str, path: str) -> bool:
 def quota_in(files: Mapping[str, str]) -> Quota:
     """CodedError for what a quota cannot limit here."""
     try:
-        said = msgspec.json.decode(files.get(_QUOTA, "{}"), type=_Quota)
+        quota = msgspec.json.decode(files.get(_QUOTA, "{}"), type=_Quota)
     except msgspec.DecodeError as error:
         raise CodedError("InvalidArchive", f"it is not as MinIO writes it: {error}") from None
-    if said.rate or said.requests:
+    if quota.rate or quota.requests:
         raise CodedError("NotImplemented", "a quota limits bytes here, not rates and requests")
-    return Quota(size_bytes=said.size or said.quota or 0)
+    return Quota(size_bytes=quota.size or quota.quota or 0)
 
 
-class Doors(Protocol):
-    """Buckets by S3's own operations (node.s3.inside)."""
+class BucketClient(Protocol):
+    """Buckets by S3's own operations (node.s3.local_client)."""
 
     async def create_bucket(
         self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
@@ -173,20 +173,20 @@ class Doors(Protocol):
     ) -> None: ...
 
 
-class Drafting:
-    """An import that is applied to drafts. `doors` operate on `draft`."""
+class BucketImporter:
+    """An import that is applied to drafts. `client` operate on `draft`."""
 
     def __init__(
         self,
-        draft: Draft,
-        doors: Doors,
+        draft: DraftStore,
+        client: BucketClient,
         scope: Scope,
         caller: Caller,
         options: ImportOptions,
         deadline: float,
     ) -> None:
         self._draft = draft
-        self._doors = doors
+        self._client = client
         self._scope = scope
         self._caller = caller
         self._options = options
@@ -196,13 +196,13 @@ class Drafting:
         self.done: list[str] = []
         self.lost: list[str] = []
 
-    async def take(self, archive: bytes) -> None:
+    async def stage(self, archive: bytes) -> None:
         """Raises InvalidArchive, and AuthError if the caller may not do what the archive asks for."""
         buckets = settings_in(archive)
-        in_doubt = set() if self._options.all_locked else _in_doubt(buckets)
+        ambiguous = set() if self._options.all_locked else _ambiguous_buckets(buckets)
         for bucket, files in buckets.items():
             await self._open(bucket)
-            if bucket in in_doubt:
+            if bucket in ambiguous:
                 await self._take_files(bucket, self._without_lock(bucket, files))
             else:
                 await self._take_files(bucket, files)
@@ -212,7 +212,7 @@ class Drafting:
             self._before[bucket] = await self._draft.head_bucket(bucket, deadline=self._deadline)
         except NoSuchBucket:
             self._before[bucket] = None
-            await self._doors.create_bucket(
+            await self._client.create_bucket(
                 self._scope, self._caller, bucket, deadline=self._deadline
             )
             self.done.append(f"bucket {bucket}")
@@ -261,7 +261,7 @@ class Drafting:
         self, bucket: str, setting: Setting, text: bytes, of_minio: bool
     ) -> list[Loss]:
         async def put(operation: str, document: bytes) -> None:
-            await self._doors.configure(
+            await self._client.configure(
                 self._scope, self._caller, operation, bucket, document, deadline=self._deadline
             )
 
@@ -296,7 +296,7 @@ class Drafting:
             )
         return []
 
-    async def carry_out(self, store: ObjectStore) -> None:
+    async def commit(self, store: ObjectStore) -> None:
         """Creates the master keys, then makes one change to each bucket. Raises CodedError if something is lost."""
         if self.lost and not self._options.partial:
             more = len(self.lost[_LOST_SHOWN:])

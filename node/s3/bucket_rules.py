@@ -29,4 +29,4 @@ class BucketRules:
         return self.ownership not in ("", ENFORCED)
 
 
-SILENT = BucketRules()
+NO_RULES = BucketRules()

@@ -54,12 +54,12 @@ class Rule:
         return [*found, (b"Vary", vary)]
 
 
-OF_URL = Rule(
+PRESIGNED_RULE = Rule(
     origins=(), methods=("GET", "PUT"), headers=("*",), exposed=("ETag",), max_age_s="600"
 )
 
 
-def is_let_in(query: Mapping[str, str], origin: str | None) -> bool:
+def is_presigned_origin(query: Mapping[str, str], origin: str | None) -> bool:
     """Whether the request's URL says so. What it says counts only where its signature holds."""
     return bool(origin) and query.get(ORIGIN) == origin and "X-Amz-Signature" in query
 
@@ -105,7 +105,7 @@ def requested_headers(headers: Mapping[str, str]) -> list[str]:
     return [name for item in text.split(",") if (name := item.strip())]
 
 
-def fitting(
+def matching_rule(
     rules: Iterable[Rule], origin: str, method: str, requested: Iterable[str]
 ) -> Rule | None:
     names = [name.lower() for name in requested]

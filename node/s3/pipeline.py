@@ -24,15 +24,15 @@ from node.guard.guard import Guard
 from node.http.asgi import (
     ABORT,
     BEGAN,
-    HOPELESS,
     RECEIVE_INTO,
+    REJECTED_EARLY,
     TLS,
     Message,
     Receive,
     ReceiveInto,
     Scope,
     Send,
-    bounded,
+    with_receive_timeout,
 )
 from node.http.proxies import sender
 from node.model.objects import ObjectReader
@@ -42,9 +42,9 @@ from node.observe.log import request_id as request_ids
 from node.observe.recent import Ring, TracedRequest
 from node.s3 import errors
 from node.s3.access_log import line_of
-from node.s3.admission import Admission, Client, Traffic, demand
+from node.s3.admission import Admission, Permit, Traffic, classify
 from node.s3.errors import Fault
-from node.s3.handlers.steps.performing import authorize, perform
+from node.s3.handlers.steps.execution import authorize, perform
 from node.s3.messages import codec
 from node.s3.messages.body import open_body
 from node.s3.messages.codec import text_header
@@ -52,7 +52,7 @@ from node.s3.messages.headers import CHECKSUM_HEADERS, checksum_algorithm
 from node.s3.ports import Metrics
 from node.s3.responder import XML, Responder
 from node.s3.routing import Router, is_control
-from node.s3.shapes import BodyKind, Operation, Reply, Request, Services
+from node.s3.types import BodyKind, Operation, Reply, Request, Services
 
 SLOW_REQUEST_S = 3.0  # beyond it a request is logged though it went well
 SLOW_BYTES_PER_S = 4 * limits.MIB  # and a transfer below this rate
@@ -107,7 +107,7 @@ class S3Pipeline:
         return (
             scope["method"] == "PUT"
             and _length(dict(scope["headers"]).get(b"content-length", b"")) > limits.MIB
-            and self._admission.is_hopeless(Traffic.UPLOAD, limits.UPLOAD_BYTES)
+            and self._admission.would_reject(Traffic.UPLOAD, limits.UPLOAD_BYTES)
         )
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -120,7 +120,7 @@ class S3Pipeline:
             raw_path=scope["raw_path"],
             raw_query=scope["query_string"],
             header_list=scope["headers"],
-            receive=receive if ABORT in extensions else bounded(receive),
+            receive=receive if ABORT in extensions else with_receive_timeout(receive),
             services=services,
             request_id=services.rng.bytes(8).hex().upper(),
             client_ip=client_ip,
@@ -141,13 +141,13 @@ class S3Pipeline:
         try:
             operation = self._router.route(request)
             name = operation.name if operation.implemented else "NotImplemented"
-            if HOPELESS in extensions:
+            if REJECTED_EARLY in extensions:
                 raise self._admission.refusal(Traffic.UPLOAD)
             await self._admitted(request, operation, responder, began)
         except asyncio.CancelledError:
             # The server stops, and its grace is over.
             if responder.status:
-                self._break_off(scope, responder)
+                self._abort(scope, responder)
                 raise
             fault = errors.translate(Unavailable("the node is stopping"))
             await self._refuse(scope, request, responder, fault)
@@ -169,7 +169,7 @@ class S3Pipeline:
     ) -> None:
         admission = self._admission
         size_bytes = _announced(request)
-        client = await admission.enter(*demand(operation, size_bytes), size_bytes)
+        client = await admission.enter(*classify(operation, size_bytes), size_bytes)
         name = operation.name if operation.implemented else "NotImplemented"
         self._metrics.in_flight(name, 1)
         request.receive = partial(self._receive, client, request.receive)
@@ -177,10 +177,10 @@ class S3Pipeline:
             request.receive_into = partial(self._receive_into, client, request.receive_into)
         responder.client = client
         try:
-            bound = self._bound(request, operation, size_bytes, began)
+            bound = self._set_deadline(request, operation, size_bytes, began)
             serving = self._serve(request, operation)
             work = self._guard.within("s3", operation.name, serving, deadline=bound)
-            reply = await (responder.patiently(work) if operation.slow else work)
+            reply = await (responder.with_keepalive(work) if operation.slow else work)
             await self._reply(responder, reply)
         except asyncio.CancelledError:
             if not client.evicted:
@@ -194,13 +194,13 @@ class S3Pipeline:
             self._metrics.in_flight(name, -1)
             admission.leave(client)
 
-    def _receive(self, client: Client, receive: Receive) -> Awaitable[Message]:
+    def _receive(self, client: Permit, receive: Receive) -> Awaitable[Message]:
         return client.watch(receive(), lambda it: self._metrics.received(len(it.get("body", b""))))
 
-    def _receive_into(self, client: Client, into: ReceiveInto, view: memoryview) -> Awaitable[int]:
+    def _receive_into(self, client: Permit, into: ReceiveInto, view: memoryview) -> Awaitable[int]:
         return client.watch(into(view), self._metrics.received)
 
-    def _bound(
+    def _set_deadline(
         self, request: Request, operation: Operation, size_bytes: int, began: float
     ) -> float:
         """Until when there must be a reply; sets the deadline that the store is given.
@@ -333,7 +333,7 @@ class S3Pipeline:
         self, scope: Scope, request: Request, responder: Responder, fault: Fault
     ) -> None:
         if responder.status and not responder.is_late:
-            self._break_off(scope, responder)
+            self._abort(scope, responder)
             if ABORT not in scope.get("extensions", {}):
                 raise BrokenBody(fault.code)
             return
@@ -365,7 +365,7 @@ class S3Pipeline:
             )
         await responder.whole(fault.status, headers, body)
 
-    def _break_off(self, scope: Scope, responder: Responder) -> None:
+    def _abort(self, scope: Scope, responder: Responder) -> None:
         abort = scope.get("extensions", {}).get(ABORT)
         if abort is not None and responder.status:
             abort()

@@ -17,7 +17,7 @@ from node.remote_s3.object_metadata import text_of
 from node.s3.messages import codec
 from node.s3.messages.codec import Headers, text_header
 from node.s3.messages.encryption import encryption_headers
-from node.s3.shapes import Request
+from node.s3.types import Request
 
 _OVERRIDES = (
     "cache-control",
@@ -133,7 +133,7 @@ def owner_element(owner: str, tag: str = "Owner") -> str:
     return f"<{tag}><ID>{canonical_id(owner)}</ID><DisplayName>{name}</DisplayName></{tag}>"
 
 
-def version_asked(version_id: str | None) -> str:
+def requested_version(version_id: str | None) -> str:
     """The version a request names, "" for the current one. InvalidArgument for what never was an id."""
     if version_id is None:
         return ""

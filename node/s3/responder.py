@@ -8,10 +8,10 @@ from typing import Any
 
 from node import limits
 from node.http.asgi import Send
-from node.s3.admission import Client
+from node.s3.admission import Permit
 from node.s3.messages import codec
 from node.s3.ports import Metrics
-from node.s3.shapes import Reply
+from node.s3.types import Reply
 
 XML = (b"Content-Type", b"application/xml")
 _DECLARATION = codec.XML_DECLARATION.encode()
@@ -34,17 +34,17 @@ class Responder:
         self.status = 0  # until it has begun
         self.sent_bytes = 0
         self.first_byte_at = 0.0
-        self.client: Client | None = None
+        self.client: Permit | None = None
         self.is_late = False  # the client was told to wait on, by the beginning of a document
 
-    async def patiently(self, work: Coroutine[Any, Any, Reply]) -> Reply:
+    async def with_keepalive(self, work: Coroutine[Any, Any, Reply]) -> Reply:
         """Has the client wait for a slow operation as long as it takes."""
-        beat = asyncio.create_task(self._keep_waiting())
+        keepalive = asyncio.create_task(self._keep_waiting())
         try:
             return await work
         finally:
-            beat.cancel()
-            await asyncio.wait({beat})
+            keepalive.cancel()
+            await asyncio.wait({keepalive})
 
     async def _keep_waiting(self) -> None:
         """Says again and again that an answer will come: blanks in front of the document's root."""

@@ -16,10 +16,10 @@ from iam import sigv2
 from node.errors import CodedError
 from node.model.checksums import new_digest
 from node.model.names import check_bucket_name, check_key
-from node.s3.messages import codec, members
+from node.s3.messages import codec, header_support
 from node.s3.messages.headers import CHECKSUM_HEADERS
 from node.s3.operations.unsupported import FOREIGN_SUBRESOURCES
-from node.s3.shapes import Level, Operation, Request
+from node.s3.types import Level, Operation, Request
 
 _CHECKSUMS_OF_NOTHING = {
     header: b64encode(new_digest(algorithm).digest()).decode()
@@ -104,7 +104,7 @@ def header_map(header_list: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
 
 
 @dataclass(frozen=True, slots=True)
-class _Slot:
+class _Candidates:
     """The rows of one level and method, most demanding first."""
 
     rows: tuple[Operation, ...]
@@ -118,7 +118,7 @@ class Router:
         rows = sorted(operations, key=lambda row: len(row.query) + len(row.headers), reverse=True)
         self._domain = domain.lower()
         self._website_domain = website_domain.lower()
-        self._slots: dict[tuple[Level, str], _Slot] = {}
+        self._slots: dict[tuple[Level, str], _Candidates] = {}
         self._subresources: dict[Level, frozenset[str]] = {}
         # `id` means something only beside a subresource, and applications use that name, too.
         required = frozenset().union(*(row.required_keys for row in rows)) - {"id"}
@@ -133,7 +133,7 @@ class Router:
             for method in {row.method for row in here}:
                 mine = tuple(row for row in here if row.method == method)
                 plain = tuple(row for row in mine if not row.query)
-                self._slots[level, method] = _Slot(mine, plain)
+                self._slots[level, method] = _Candidates(mine, plain)
 
     def route(self, request: Request) -> Operation:
         """Fill bucket, key, query and headers of `request`; returns its row. Raises ClientError."""
@@ -163,8 +163,8 @@ class Router:
             used = name in row.optional or name in row.required_keys
             if used or name in self._defined or name.lower().startswith("x-amz-"):
                 raise error
-        if not members.are_routine(request.headers):
-            members.check(request.headers)
+        if not header_support.are_routine(request.headers):
+            header_support.check(request.headers)
         if request.bucket:
             check_bucket_name(request.bucket)
             check_key(request.key)
@@ -252,7 +252,7 @@ class Router:
                     )
                 raise _method_not_allowed(request)
             if name[:2].lower() == "x-":  # x-id, clients' own marks, and headers of S3
-                members.check({name.lower(): request.query[name]})
+                header_support.check({name.lower(): request.query[name]})
                 continue
             if name in FOREIGN_SUBRESOURCES or (
                 name.lower() in self._selectors

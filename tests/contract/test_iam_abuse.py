@@ -19,7 +19,7 @@ from iam.signer import sign_headers
 from node import limits
 from node.guard.policy import ADMIN
 from node.iam_api.actions import ACTIONS, VERSIONS
-from node.iam_api.shapes import Action
+from node.iam_api.types import Action
 from tests.contract.test_iam_botocore import ACCOUNT, document, trust
 from tests.fakes.query_world import QueryWorld
 from tests.fakes.s3_world import ROOT, ROOT_SECRET

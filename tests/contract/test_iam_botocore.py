@@ -14,12 +14,12 @@ import botocore.session
 import pytest
 from botocore.exceptions import ClientError
 
-from node.iam_api import answers
 from node.iam_api import api as face
+from node.iam_api import responses
 from node.iam_api.actions import ACTIONS, VERSIONS
-from node.iam_api.answers import Entries
 from node.iam_api.errors import Refused
 from node.iam_api.parameters import READERS
+from node.iam_api.responses import Entries
 from tests.fakes.query_world import QueryWorld
 from tests.fakes.s3_world import listening
 from tests.unit.identity_world import REGION
@@ -72,7 +72,7 @@ def check_shape(value: Any, shape: Any, where: str) -> None:
 @contextmanager
 def checked_answers() -> Iterator[set[str]]:
     """Each answer on its way out is held against the model. Gives the actions that were asked."""
-    write = answers.document
+    write = responses.document
     asked: set[str] = set()
 
     def checked(action: str, service: str, result: Any, request_id: str) -> bytes:
@@ -84,7 +84,7 @@ def checked_answers() -> Iterator[set[str]]:
         return write(action, service, result, request_id)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(answers, "document", checked)
+        patch.setattr(responses, "document", checked)
         yield asked
 
 
@@ -111,8 +111,8 @@ def test_every_row_is_an_operation_of_aws_with_its_parameters() -> None:
         shape = model.operation_model(row.name).input_shape
         members = dict(shape.members) if shape is not None else {}
         # A parameter that a new SDK brings is to be carried out, or to be named among those that are not.
-        assert set(row.parameters) | row.undone == set(members), row.name
-        assert not set(row.parameters) & row.undone, row.name
+        assert set(row.parameters) | row.unsupported == set(members), row.name
+        assert not set(row.parameters) & row.unsupported, row.name
         required = {name for name, needed in row.parameters.items() if needed}
         assert required == set(shape.required_members if shape is not None else ()), row.name
         assert set(row.parameters) <= set(READERS), row.name

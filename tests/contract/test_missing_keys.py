@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from node.s3.operations.table import IMPLEMENTED
-from node.s3.shapes import Level, Operation
+from node.s3.types import Level, Operation
 from tests.contract.test_s3_strangers import Keys, Stage
 from tests.fakes.query_world import QueryWorld
 from tests.fakes.s3_abuse import BUCKET, Asker, good, ids

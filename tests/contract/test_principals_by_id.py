@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from iam.model import canonical_id
-from node.s3.authorization.principals import Conversion
+from node.s3.authorization.principals import PrincipalIdBackfill
 from tests.contract.test_iam_botocore import code_of
 from tests.fakes.query_world import QueryWorld
 from tests.fakes.s3_world import listening
@@ -106,7 +106,7 @@ def test_what_nobody_reads_is_converted_soon_after_a_start(
     world: QueryWorld, iam: Any, bucket: str
 ) -> None:
     made(world, iam, "ann")
-    conversion = Conversion(world.store, world.identities)
+    conversion = PrincipalIdBackfill(world.store, world.identities)
 
     async def upgrade() -> None:
         deadline = world.clock.monotonic() + 10

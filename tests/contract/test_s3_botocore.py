@@ -27,7 +27,7 @@ from node import limits
 from node.errors import QuorumLost
 from node.s3.messages.codec import XML_DECLARATION
 from node.s3.operations.table import IMPLEMENTED, OPERATIONS
-from node.s3.shapes import Level
+from node.s3.types import Level
 from tests.contract import encryption_story, versioning_story
 from tests.fakes.memory_store import checksum
 from tests.fakes.s3_model import check_answer

@@ -13,7 +13,7 @@ import pytest
 from iam.sigv4 import encode_pairs, sign_headers
 from node.errors import CodedError
 from node.s3 import routing
-from node.s3.messages import members
+from node.s3.messages import header_support
 from node.s3.operations.table import IMPLEMENTED
 from tests.fakes.s3_world import ROOT, ROOT_SECRET, World, client_of, listening
 from tests.sim.asks import Ask, s3_asks
@@ -157,7 +157,11 @@ def test_each_member_of_a_request_is_done_or_refused_or_harmless(
     world, wanted = example(operation)
     asked.clear()
     fine = send(world, wanted).status_code
-    harmless = members.HARMLESS.keys() | members.HARMLESS_IN.get(operation, {}).keys() | ELSEWHERE
+    harmless = (
+        header_support.IGNORED.keys()
+        | header_support.IGNORED_IN.get(operation, {}).keys()
+        | ELSEWHERE
+    )
     for name, where in said(operation).items():
         if name.lower() in asked | harmless:
             continue
@@ -167,7 +171,11 @@ def test_each_member_of_a_request_is_done_or_refused_or_harmless(
         else:
             changed = replace(wanted, query=(*wanted.query, (name, "?")))
         answer = send(world, changed)
-        if name.lower() not in members.DONE and where == "header" and name.startswith("x-amz-"):
+        if (
+            name.lower() not in header_support.SUPPORTED
+            and where == "header"
+            and name.startswith("x-amz-")
+        ):
             assert (answer.status_code, name in answer.text) == (501, True), name
             continue
         refused = answer.status_code >= 400 > fine
@@ -175,18 +183,24 @@ def test_each_member_of_a_request_is_done_or_refused_or_harmless(
 
 
 def test_the_table_says_each_thing_once() -> None:
-    tables = (members.DONE, members.REFUSED.keys(), members.HARMLESS.keys())
+    tables = (
+        header_support.SUPPORTED,
+        header_support.REFUSED.keys(),
+        header_support.IGNORED.keys(),
+    )
     assert sum(map(len, tables)) == len(frozenset[str]().union(*tables))
     known = {name.lower() for row in IMPLEMENTED for name in said(row.name)}
-    assert members.REFUSED.keys() | members.HARMLESS.keys() <= known, "S3 has no such header"
+    assert header_support.REFUSED.keys() | header_support.IGNORED.keys() <= known, (
+        "S3 has no such header"
+    )
 
 
-@pytest.mark.parametrize("name", members.REFUSED)
+@pytest.mark.parametrize("name", header_support.REFUSED)
 def test_a_value_that_asks_for_nothing_is_taken(name: str) -> None:
-    nothing = members.REFUSED[name]
-    members.check({name: nothing} if nothing else {})
+    nothing = header_support.REFUSED[name]
+    header_support.check({name: nothing} if nothing else {})
     with pytest.raises(CodedError, match=name):
-        members.check({name: "1"})
+        header_support.check({name: "1"})
 
 
 @pytest.mark.parametrize(

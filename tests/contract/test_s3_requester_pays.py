@@ -17,7 +17,7 @@ from botocore.config import Config
 from iam.signer import presign
 from node.s3.authorization import requester_pays
 from node.s3.operations.table import IMPLEMENTED
-from node.s3.shapes import Level
+from node.s3.types import Level
 from tests.contract.test_iam_botocore import document
 from tests.contract.test_s3_configuration import refused
 from tests.fakes.query_world import QueryWorld
@@ -210,4 +210,4 @@ def test_the_operations_are_those_of_the_model() -> None:
         if row.name.startswith("List") and charged and row.level is Level.BUCKET:
             listings.add(row.name)
     assert listings == requester_pays.LISTINGS
-    assert silent == requester_pays.SILENT
+    assert silent == requester_pays.WITHOUT_CHARGED_HEADER

@@ -12,7 +12,7 @@ import pytest
 
 from iam.signer import presign, sign_headers
 from node.s3.operations.table import IMPLEMENTED
-from node.s3.shapes import Operation
+from node.s3.types import Operation
 from tests.fakes.query_world import QueryWorld
 from tests.fakes.s3_abuse import BUCKET, KEY, Asker, Case, good, ids
 from tests.fakes.s3_world import ROOT, ROOT_SECRET, listening

@@ -16,7 +16,7 @@ from node.admin_api import models
 from node.console.app import create_console
 from node.errors import CodedError
 from node.guard.guard import Guard
-from node.iam_api.inside import Inside
+from node.iam_api.local_client import LocalIamClient
 from node.identity.openid import TokenVerifier
 from node.runtime.http import fetch
 from node.s3.app import create_app
@@ -352,7 +352,7 @@ class Console:
             self.store,
             identity,
             self.s3.inside,
-            Inside(identity, issuers, self.clock, proxies),
+            LocalIamClient(identity, issuers, self.clock, proxies),
             self.identities.store,
             self.view,
             self.migrations,

@@ -10,12 +10,12 @@ import httpx
 
 from iam.sigv4 import encode_pairs, sign_headers
 from node.guard.guard import Guard
-from node.iam_api.inside import Inside
+from node.iam_api.local_client import LocalIamClient
 from node.identity.openid import TokenVerifier
-from node.minio_admin.api import MadminApi
-from node.minio_admin.door import PREFIX, Door
-from node.minio_admin.sealing import Sealer, seal, unseal
-from node.minio_admin.shapes import Services
+from node.minio_admin.api import MinioAdminApi
+from node.minio_admin.body_encryption import BodyCipher, seal, unseal
+from node.minio_admin.dispatch import PREFIX, MinioAdminDispatcher
+from node.minio_admin.types import Services
 from node.runtime.http import fetch
 from tests.fakes.console_world import Console, FakeSettings
 from tests.fakes.s3_world import FakeMetrics
@@ -49,7 +49,7 @@ class Madmin(Console):
         self.restarts = Restarted()
         identity = self.identities.identity(1)
         guard = Guard(self.clock, SeededRng())
-        judge = Inside(
+        judge = LocalIamClient(
             identity,
             TokenVerifier(fetch, guard, self.clock),
             self.clock,
@@ -64,10 +64,10 @@ class Madmin(Console):
             region=REGION,
         )
         rng = SeededRng()
-        api = MadminApi(
-            services, identity, Sealer(AtOnce(), rng), guard, FakeMetrics(), self.clock, rng
+        api = MinioAdminApi(
+            services, identity, BodyCipher(AtOnce(), rng), guard, FakeMetrics(), self.clock, rng
         )
-        self.s3.madmin = Door(api)
+        self.s3.madmin = MinioAdminDispatcher(api)
 
     async def ask(
         self,

@@ -24,7 +24,7 @@ from iam.model import canonical_id
 from iam.signer import encode_pairs, sign_headers
 from node.s3.errors import known_codes, status_of
 from node.s3.operations.table import OPERATIONS
-from node.s3.shapes import BodyKind, Level, Operation
+from node.s3.types import BodyKind, Level, Operation
 
 BUCKET, EMPTY_BUCKET, KEY = "abused-bucket", "empty-bucket", "abused-key"
 ANSWER_S = 60.0  # a bound against hanging

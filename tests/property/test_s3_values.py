@@ -27,7 +27,7 @@ from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body
 from node.s3.operations.table import IMPLEMENTED, OPERATIONS
 from node.s3.operations.unsupported import FOREIGN_SUBRESOURCES
-from node.s3.shapes import Operation, Request
+from node.s3.types import Operation, Request
 
 KEYS = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\0"), min_size=1)
 # What XML 1.0 can hold at all; S3 writes the rest as references that lenient parsers take.

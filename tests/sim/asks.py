@@ -19,7 +19,7 @@ from node import limits
 from node.console.edge import row_of
 from node.guard.policy import ADMIN, S3_OPERATIONS
 from node.s3.operations.table import IMPLEMENTED
-from node.s3.shapes import BodyKind, Level, Operation
+from node.s3.types import BodyKind, Level, Operation
 
 S3_PORT, CONSOLE_PORT = 9000, 9001
 LARGE_BYTES = 2 * limits.MIB  # its shards are files, and travel in streams

@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 
 from node.guard.policy import ADMIN
 from node.iam_api.actions import ACTIONS
-from node.iam_api.shapes import Action
+from node.iam_api.types import Action
 from node.limits import KEY_USE_STORE_INTERVAL_S
 from tests.sim.client import Answer, Client
 from tests.sim.silence import Silence, ports

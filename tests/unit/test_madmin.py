@@ -9,9 +9,9 @@ import pytest
 
 from node.admin_api import models
 from node.errors import CodedError, Unavailable
-from node.minio_admin.restarting import Restarts
-from node.minio_admin.sealing import Unopened, seal, unseal
-from node.minio_admin.table import ROUTES
+from node.minio_admin.body_encryption import DecryptionFailed, seal, unseal
+from node.minio_admin.rolling_restart import RollingRestart
+from node.minio_admin.routes import ROUTES
 from tests.fakes.console_world import FakeView
 from tests.fakes.foreign_archives import allow, iam_archive, identities
 from tests.fakes.madmin_world import Madmin, code_of
@@ -312,9 +312,9 @@ def test_bodies_open_with_their_secret_alone() -> None:
         data = seal("secret", head, bytes(size))
         assert unseal("secret", data) == bytes(size)
         for broken in (data[:-1], data[:41], data[:20], data + b"x", b"\1" + data[1:]):
-            with pytest.raises(Unopened):
+            with pytest.raises(DecryptionFailed):
                 unseal("secret", broken)
-        with pytest.raises(Unopened):
+        with pytest.raises(DecryptionFailed):
             unseal("Secret", data)
 
 
@@ -359,7 +359,7 @@ async def test_nodes_restart_one_after_another(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr("node.limits.NODE_LOOK_S", 0.001)
     monkeypatch.setattr("node.limits.REPAIR_SEEN_S", 0.002)
     view = Restarting()
-    restarts = Restarts(view, LoopClock(), _Silent())
+    restarts = RollingRestart(view, LoopClock(), _Silent())
     with pytest.raises(CodedError, match="misses"):
         await restarts.begin(("a", "b"), deadline=9.0)
     await restarts.begin(("a", "b"), deadline=9.0)

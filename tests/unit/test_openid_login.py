@@ -12,7 +12,7 @@ import pytest
 
 from node.config.options import BY_NAME, OpenIdLogin
 from node.console.app import create_console
-from node.iam_api.inside import Inside
+from node.iam_api.local_client import LocalIamClient
 from node.identity.openid import TokenVerifier
 from node.identity.openid_login import CodeFlow
 from node.runtime.http import HttpClient, fetch
@@ -42,11 +42,11 @@ async def console(issuer: Issuer) -> Console:
     flow = CodeFlow(logins, issuers, HttpClient().send, found.guard, found.clock, SeededRng(7))
     found.app = create_console(
         found.store, identity, found.s3.inside,
-        Inside(identity, issuers, found.clock, proxies, flow), found.identities.store,
+        LocalIamClient(identity, issuers, found.clock, proxies, flow), found.identities.store,
         found.view, found.migrations, found.metrics, found.clock, SeededRng(8), settings, found.guard,
     )  # fmt: skip
     root = await found.logged_in()
-    inside = Inside(identity, issuers, found.clock, proxies)
+    inside = LocalIamClient(identity, issuers, found.clock, proxies)
     caller = (await identity.credential("root-user", deadline=found.identities.by(5))).caller
     scope: Any = {"headers": [], "client": ("127.0.0.1", 1), "scheme": "http"}
     await inside.perform(

@@ -14,7 +14,7 @@ from node.guard.bulkhead import Bulkhead
 from node.guard.memory import divide
 from node.guard.policy import S3_LANES
 from node.observe.catalog import S3_CLASSES
-from node.s3.admission import Admission, Client, Traffic, demand
+from node.s3.admission import Admission, Permit, Traffic, classify
 from node.s3.operations.table import OPERATIONS
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
@@ -64,7 +64,7 @@ class Port:
             self.admission.leave(client)
         return waited
 
-    async def _transfer(self, client: Client, size: int, bytes_per_s: float) -> None:
+    async def _transfer(self, client: Permit, size: int, bytes_per_s: float) -> None:
         moved = 0
         while moved < size:
             step = min(size - moved, max(int(bytes_per_s / 20), 1))
@@ -224,7 +224,7 @@ def test_clients_that_are_slow_are_evicted_also_for_those_who_wait_already() -> 
 )
 def test_classes_of_operations(name: str, size: int, traffic: Traffic) -> None:
     operation = next(each for each in OPERATIONS if each.name == name)
-    assert demand(operation, size)[0] is traffic
+    assert classify(operation, size)[0] is traffic
 
 
 def test_every_class_has_its_lane_and_its_metrics() -> None:

@@ -9,7 +9,7 @@ from hashlib import sha256
 import pytest
 
 from node import limits
-from node.http.inlet import Inlet
+from node.http.body_reader import DirectBodyReader
 from node.model.objects import Body, BodyResult
 from tests.fakes.memory_store import MemoryStore
 from tests.fakes.s3_world import World, listening
@@ -36,22 +36,22 @@ class RowStore(MemoryStore):
 
 
 @pytest.fixture
-def opened(monkeypatch: pytest.MonkeyPatch) -> list[Inlet]:
+def opened(monkeypatch: pytest.MonkeyPatch) -> list[DirectBodyReader]:
     """The inlets that were used."""
-    found: list[Inlet] = []
-    begin = Inlet.offer
+    found: list[DirectBodyReader] = []
+    begin = DirectBodyReader.offer
 
-    def offer(self: Inlet, view: memoryview) -> None:
+    def offer(self: DirectBodyReader, view: memoryview) -> None:
         if self not in found:
             found.append(self)
         begin(self, view)
 
-    monkeypatch.setattr(Inlet, "offer", offer)
+    monkeypatch.setattr(DirectBodyReader, "offer", offer)
     return found
 
 
 @pytest.fixture
-def wire(opened: list[Inlet]) -> Iterator[Wire]:
+def wire(opened: list[DirectBodyReader]) -> Iterator[Wire]:
     world = World(store=RowStore)
     with listening(world):
         found = Wire(world)
@@ -76,7 +76,7 @@ def data_of(size: int) -> bytes:
 
 @pytest.mark.parametrize("size", [limits.SMALL_BODY_BYTES + 1, ROW, 2 * ROW, 3_000_000])
 def test_every_byte_arrives_and_the_next_request_too(
-    wire: Wire, opened: list[Inlet], size: int
+    wire: Wire, opened: list[DirectBodyReader], size: int
 ) -> None:
     body = data_of(size)
     with wire.connect() as connection:
@@ -90,7 +90,9 @@ def test_every_byte_arrives_and_the_next_request_too(
     assert opened, "the socket was never read into the buffer"
 
 
-def test_what_follows_the_body_is_the_next_request(wire: Wire, opened: list[Inlet]) -> None:
+def test_what_follows_the_body_is_the_next_request(
+    wire: Wire, opened: list[DirectBodyReader]
+) -> None:
     body = data_of(1_000_000)
     with wire.connect() as connection:
         connection.settimeout(10)
@@ -111,7 +113,9 @@ def test_what_follows_the_body_is_the_next_request(wire: Wire, opened: list[Inle
     assert (stored(wire, "first"), stored(wire, "second")) == (body, b"two")
 
 
-def test_an_upload_that_breaks_off_is_not_stored(wire: Wire, opened: list[Inlet]) -> None:
+def test_an_upload_that_breaks_off_is_not_stored(
+    wire: Wire, opened: list[DirectBodyReader]
+) -> None:
     body = data_of(1_000_000)
     for missing in (1, 400_000, len(body)):
         with wire.connect() as connection:
@@ -127,7 +131,7 @@ def test_an_upload_that_breaks_off_is_not_stored(wire: Wire, opened: list[Inlet]
 
 
 def test_an_upload_that_stalls_in_the_middle_is_given_up(
-    wire: Wire, opened: list[Inlet], monkeypatch: pytest.MonkeyPatch
+    wire: Wire, opened: list[DirectBodyReader], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "BODY_PROGRESS_TIMEOUT_S", 0.3)
     with wire.connect() as connection:
@@ -141,7 +145,7 @@ def test_an_upload_that_stalls_in_the_middle_is_given_up(
 
 @pytest.mark.parametrize("left", [ROW, limits.DISCARDED_BODY_BYTES // 2])
 def test_a_request_that_gives_up_ends_its_connection(
-    wire: Wire, opened: list[Inlet], left: int
+    wire: Wire, opened: list[DirectBodyReader], left: int
 ) -> None:
     """Even with little to come: the parser would take the rest of the body for more than it is."""
     size = 3 * ROW + left
@@ -158,7 +162,9 @@ def test_a_request_that_gives_up_ends_its_connection(
     assert opened
 
 
-def test_continue_is_said_when_the_body_is_asked_for(wire: Wire, opened: list[Inlet]) -> None:
+def test_continue_is_said_when_the_body_is_asked_for(
+    wire: Wire, opened: list[DirectBodyReader]
+) -> None:
     body = data_of(500_000)
     with wire.connect() as connection:
         connection.sendall(head(wire, "PUT", "/bucket/k", len(body), expect="100-continue"))
@@ -169,7 +175,7 @@ def test_continue_is_said_when_the_body_is_asked_for(wire: Wire, opened: list[In
     assert opened
 
 
-def test_digests_are_checked(wire: Wire, opened: list[Inlet]) -> None:
+def test_digests_are_checked(wire: Wire, opened: list[DirectBodyReader]) -> None:
     body = data_of(500_000)
 
     def put(claimed: bytes) -> Answer:

@@ -158,7 +158,7 @@ def test_an_open_that_never_answers_ends(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_idle_connections_give_way_to_new_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     """Those idle for longest, and no more than are looked for at once; one with a request under way stays."""
     monkeypatch.setattr(limits, "MAX_CONNECTIONS", 3)
-    monkeypatch.setattr(connection, "DISPLACED_AT_ONCE", 1)
+    monkeypatch.setattr(connection, "IDLE_CLOSE_BATCH", 1)
     with listening(World()) as world:
         address = ("127.0.0.1", world.port)
         wire = Wire(world)

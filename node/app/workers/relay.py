@@ -18,7 +18,7 @@ from node.app.workers.letters import (
 )
 from node.errors import HoldfastError, Shed
 from node.guard.bulkhead import Bulkhead
-from node.http.asgi import STALLED, TLS, Message, Receive, Scope, Send, bounded
+from node.http.asgi import STALLED, TLS, Message, Receive, Scope, Send, with_receive_timeout
 from node.limits import FORMS_AT_ONCE, FORMS_WAITING
 
 RELAY_S = 60.0  # for what the node's own process answers in a worker's place
@@ -55,7 +55,7 @@ class Relay:
             await _say(_REFUSED, send)
             return
         try:
-            body, ending = await _whole(bounded(receive), self._most_bytes)
+            body, ending = await _whole(with_receive_timeout(receive), self._most_bytes)
             await self._pass_on(scope, body, ending, send)
         finally:
             self._places.leave()

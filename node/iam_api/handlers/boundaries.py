@@ -6,10 +6,10 @@ from iam import policies
 from iam.model import Directory, Group, Role, User
 from node.iam_api.handlers.inline import holder
 from node.iam_api.handlers.policies import by_arn
-from node.iam_api.shapes import Call
+from node.iam_api.types import Call
 
 
-def asked(call: Call, directory: Directory) -> str:
+def requested_boundary(call: Call, directory: Directory) -> str:
     """The name of the policy that the request gives as a boundary, "" when it gives none."""
     arn = call.get("PermissionsBoundary")
     return by_arn(directory, arn).name if arn else ""
@@ -18,7 +18,7 @@ def asked(call: Call, directory: Directory) -> str:
 async def put(call: Call) -> None:
     await call.change(
         lambda directory: policies.set_boundary(
-            directory, _bounded(call, directory), asked(call, directory)
+            directory, _bounded(call, directory), requested_boundary(call, directory)
         )
     )
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from iam import directory as ops
 from iam.model import Directory, Group
-from node.iam_api import answers
-from node.iam_api.answers import Element
+from node.iam_api import responses
 from node.iam_api.errors import Refused
-from node.iam_api.shapes import Call
+from node.iam_api.responses import Element
+from node.iam_api.types import Call
 
 
 async def create(call: Call) -> Element:
@@ -17,19 +17,19 @@ async def create(call: Call) -> Element:
             directory, name, now_s=call.now_s, path=call.get("Path", "/")
         )
     )
-    return {"Group": answers.group(made, made.group_index[name])}
+    return {"Group": responses.group(made, made.group_index[name])}
 
 
 async def get(call: Call) -> Element:
     directory = call.identities
     group = ops.holder_of(directory, group=call["GroupName"])
     assert isinstance(group, Group)
-    found, rest = answers.page(group.members, str, call.get("Marker"), call.get("MaxItems", 100))
-    users = [answers.user(directory, directory.user_index[name]) for name in found]
-    return {"Group": answers.group(directory, group), "Users": users, **rest}
+    found, rest = responses.page(group.members, str, call.get("Marker"), call.get("MaxItems", 100))
+    users = [responses.user(directory, directory.user_index[name]) for name in found]
+    return {"Group": responses.group(directory, group), "Users": users, **rest}
 
 
-async def every(call: Call) -> Element:
+async def list_groups(call: Call) -> Element:
     prefix = call.get("PathPrefix")
     return _listed(
         call, [group for group in call.identities.groups if group.path.startswith(prefix)]
@@ -42,10 +42,10 @@ async def of_user(call: Call) -> Element:
 
 
 def _listed(call: Call, groups: list[Group] | tuple[Group, ...]) -> Element:
-    found, rest = answers.page(
+    found, rest = responses.page(
         groups, lambda group: group.name, call.get("Marker"), call.get("MaxItems", 100)
     )
-    return {"Groups": [answers.group(call.identities, group) for group in found], **rest}
+    return {"Groups": [responses.group(call.identities, group) for group in found], **rest}
 
 
 async def add_user(call: Call) -> None:

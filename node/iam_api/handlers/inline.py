@@ -8,9 +8,9 @@ from iam import directory as ops
 from iam import policies
 from iam.errors import NoSuchInlinePolicy
 from iam.model import Directory, Holder
-from node.iam_api import answers
-from node.iam_api.answers import Element
-from node.iam_api.shapes import Call
+from node.iam_api import responses
+from node.iam_api.responses import Element
+from node.iam_api.types import Call
 
 
 def holder_name(call: Call) -> dict[str, Any]:
@@ -36,7 +36,7 @@ async def get(call: Call) -> Element:
     for policy in found.inline:
         if policy.name == name:
             given = {key: value for key, value in call.given.items() if key != "PolicyName"}
-            document = answers.policy_text(policy.document)
+            document = responses.policy_text(policy.document)
             return {**given, "PolicyName": name, "PolicyDocument": document}
     raise NoSuchInlinePolicy(name, found.name)
 
@@ -50,7 +50,7 @@ async def delete(call: Call) -> None:
 
 
 async def names(call: Call) -> Element:
-    found, rest = answers.page(
+    found, rest = responses.page(
         (policy.name for policy in holder(call, call.identities).inline),
         str,
         call.get("Marker"),

@@ -9,9 +9,9 @@ import msgspec
 from iam import directory as ops
 from iam.errors import NoSuchAccessKey
 from iam.model import AccessKey, Directory, KeyStatus, PrincipalKind, User
-from node.iam_api import answers
-from node.iam_api.answers import Element
-from node.iam_api.shapes import Call
+from node.iam_api import responses
+from node.iam_api.responses import Element
+from node.iam_api.types import Call
 
 
 def _is_owners(call: Call) -> bool:
@@ -32,7 +32,7 @@ async def create(call: Call) -> Element:
     return {"AccessKey": {**_element(name, key), "SecretAccessKey": key.secret}}
 
 
-async def every(call: Call) -> Element:
+async def list_keys(call: Call) -> Element:
     if _is_owners(call):
         name = call.caller.name
         keys = call.directory.account_index[name].access_keys
@@ -41,7 +41,7 @@ async def every(call: Call) -> Element:
         user = ops.holder_of(call.identities, user=name)
         assert isinstance(user, User)
         keys = user.access_keys
-    found, rest = answers.page(
+    found, rest = responses.page(
         keys, lambda key: key.id, call.get("Marker"), call.get("MaxItems", 100)
     )
     return {"AccessKeyMetadata": [_element(name, key) for key in found], **rest}
@@ -57,16 +57,16 @@ async def last_used(call: Call) -> Element:
     if wanted not in names:
         raise NoSuchAccessKey(wanted)
     use = (await call.identity.uses.known(deadline=call.deadline)).get(wanted)
-    told: Element = (
+    usage: Element = (
         {"ServiceName": "N/A", "Region": "N/A"}
         if use is None
         else {
-            "LastUsedDate": answers.time(use.at_s),
+            "LastUsedDate": responses.time(use.at_s),
             "ServiceName": use.service,
             "Region": use.region,
         }
     )
-    return {"UserName": names[wanted], "AccessKeyLastUsed": told}
+    return {"UserName": names[wanted], "AccessKeyLastUsed": usage}
 
 
 async def update(call: Call) -> None:
@@ -106,7 +106,7 @@ def _element(user: str, key: AccessKey) -> Element:
         "UserName": user,
         "AccessKeyId": key.id,
         "Status": key.status.value,
-        "CreateDate": answers.time(key.created_s),
+        "CreateDate": responses.time(key.created_s),
     }
 
 

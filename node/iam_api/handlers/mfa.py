@@ -7,10 +7,10 @@ import base64
 from iam import mfa
 from iam.errors import NoSuchMfaDevice, WrongCode
 from iam.model import Directory, MfaDevice, PrincipalKind, iam_arn
-from node.iam_api import answers
-from node.iam_api.answers import Element
+from node.iam_api import responses
 from node.iam_api.errors import Refused
-from node.iam_api.shapes import Call
+from node.iam_api.responses import Element
+from node.iam_api.types import Call
 
 
 def device_name(call: Call) -> str:
@@ -77,7 +77,7 @@ async def of_user(call: Call) -> Element:
     """Of the caller where no user is named; the root and owners of accounts have none."""
     above = call.caller.principal.kind in (PrincipalKind.ROOT, PrincipalKind.OWNER)
     name = None if above and "UserName" not in call.given else call.user_name
-    found, rest = answers.page(
+    found, rest = responses.page(
         (device for device in call.identities.mfa_devices if device.user and device.user == name),
         lambda device: device.name,
         call.get("Marker"),
@@ -90,13 +90,13 @@ def _used(directory: Directory, device: MfaDevice) -> Element:
     return {
         "UserName": device.user,
         "SerialNumber": serial_number(directory, device),
-        "EnableDate": answers.time(device.enabled_s),
+        "EnableDate": responses.time(device.enabled_s),
     }
 
 
-async def every(call: Call) -> Element:
+async def list_devices(call: Call) -> Element:
     status = call.get("AssignmentStatus", "Any")
-    found, rest = answers.page(
+    found, rest = responses.page(
         (
             device
             for device in call.identities.mfa_devices
@@ -113,13 +113,13 @@ def _element(directory: Directory, device: MfaDevice) -> Element:
     user = directory.user_index.get(device.user)
     return {
         "SerialNumber": serial_number(directory, device),
-        "User": None if user is None else answers.user(directory, user),
-        "EnableDate": answers.time(device.enabled_s) if user is not None else None,
-        "Tags": answers.tags(device.tags) or None,
+        "User": None if user is None else responses.user(directory, user),
+        "EnableDate": responses.time(device.enabled_s) if user is not None else None,
+        "Tags": responses.tags(device.tags) or None,
     }
 
 
-async def proved(call: Call) -> float:
+async def verify_code(call: Call) -> float:
     """When the caller gave the code of its device with this request; 0.0: it gave none."""
     if "SerialNumber" not in call.given and "TokenCode" not in call.given:
         return 0.0

@@ -9,17 +9,17 @@ import msgspec
 from iam import policies
 from iam.errors import NoSuchPolicy
 from iam.model import Directory, Group, Holder, Policy, PolicyVersion
-from node.iam_api import answers
-from node.iam_api.answers import Element
+from node.iam_api import responses
 from node.iam_api.errors import Refused
 from node.iam_api.handlers.inline import holder, holder_name
-from node.iam_api.shapes import Call
+from node.iam_api.responses import Element
+from node.iam_api.types import Call
 
 
 def by_arn(directory: Directory, arn: str) -> Policy:
     """The policy of exactly this ARN, or NoSuchPolicy."""
     policy = directory.policy_index.get(arn.rpartition("/")[2])
-    if policy is None or answers.policy_arn(directory, policy) != arn:
+    if policy is None or responses.policy_arn(directory, policy) != arn:
         raise NoSuchPolicy(arn)
     return policy
 
@@ -34,15 +34,15 @@ async def create(call: Call) -> Element:
         tags=call.tags,
     )
     made = await call.change(lambda directory: policies.add_policy(directory, policy))
-    return {"Policy": answers.policy(made, policy)}
+    return {"Policy": responses.policy(made, policy)}
 
 
 async def get(call: Call) -> Element:
     found = by_arn(call.identities, call["PolicyArn"])
-    return {"Policy": answers.policy(call.identities, found)}
+    return {"Policy": responses.policy(call.identities, found)}
 
 
-async def every(call: Call) -> Element:
+async def list_policies(call: Call) -> Element:
     directory, scope = call.identities, call.get("Scope", "All")
     prefix = call.get("PathPrefix")
     listed = [
@@ -55,10 +55,10 @@ async def every(call: Call) -> Element:
     if usage or call.get("OnlyAttached", False):
         used = {name for each in directory.holders for name in _used(each, usage)}
         listed = [policy for policy in listed if policy.name in used]
-    found, rest = answers.page(
+    found, rest = responses.page(
         listed, lambda policy: policy.name, call.get("Marker"), call.get("MaxItems", 100)
     )
-    return {"Policies": [answers.policy(directory, policy) for policy in found], **rest}
+    return {"Policies": [responses.policy(directory, policy) for policy in found], **rest}
 
 
 async def delete(call: Call) -> None:
@@ -94,10 +94,10 @@ def _version(policy: Policy, text: str) -> PolicyVersion:
 
 def _element(policy: Policy, version: PolicyVersion, *, with_document: bool) -> Element:
     return {
-        "Document": answers.policy_text(version.document) if with_document else None,
+        "Document": responses.policy_text(version.document) if with_document else None,
         "VersionId": f"v{version.number}",
         "IsDefaultVersion": version.number == policy.number,
-        "CreateDate": answers.time(version.created_s),
+        "CreateDate": responses.time(version.created_s),
     }
 
 
@@ -163,7 +163,7 @@ async def get_version(call: Call) -> Element:
 
 async def versions(call: Call) -> Element:
     policy = by_arn(call.identities, call["PolicyArn"])
-    found, rest = answers.page(
+    found, rest = responses.page(
         _versions(policy).values(),
         lambda version: f"{version.number:09}",
         call.get("Marker"),
@@ -194,14 +194,14 @@ async def detach(call: Call) -> None:
 async def attached(call: Call) -> Element:
     directory, prefix = call.identities, call.get("PathPrefix")
     held = [directory.policy_index[name] for name in holder(call, directory).policies]
-    found, rest = answers.page(
+    found, rest = responses.page(
         (policy for policy in held if policy.path.startswith(prefix)),
         lambda policy: policy.name,
         call.get("Marker"),
         call.get("MaxItems", 100),
     )
     listed = [
-        {"PolicyName": policy.name, "PolicyArn": answers.policy_arn(directory, policy)}
+        {"PolicyName": policy.name, "PolicyArn": responses.policy_arn(directory, policy)}
         for policy in found
     ]
     return {"AttachedPolicies": listed, **rest}
@@ -233,12 +233,12 @@ async def entities(call: Call) -> Element:
         and wanted in ("", kind)
         and each.path.startswith(prefix)
     ]
-    found, rest = answers.page(
+    found, rest = responses.page(
         listed, lambda row: row[0], call.get("Marker"), call.get("MaxItems", 100)
     )
     listed_by_kind = {
         f"Policy{kind}s": [
-            {f"{kind}Name": each.name, f"{kind}Id": answers.id_of(directory, each)}
+            {f"{kind}Name": each.name, f"{kind}Id": responses.id_of(directory, each)}
             for _, of_kind, each in found
             if of_kind == kind
         ]

@@ -7,9 +7,9 @@ import msgspec
 from iam import accounts
 from iam.errors import NoSuchProvider
 from iam.model import Directory, Provider, iam_arn
-from node.iam_api import answers
-from node.iam_api.answers import Element
-from node.iam_api.shapes import Call
+from node.iam_api import responses
+from node.iam_api.responses import Element
+from node.iam_api.types import Call
 
 
 def provider_arn(account: str, provider: Provider) -> str:
@@ -41,11 +41,11 @@ async def get(call: Call) -> Element:
         "Url": provider.name,
         "ClientIDList": provider.clients,
         "ThumbprintList": provider.thumbprints,
-        "CreateDate": answers.time(provider.created_s),
+        "CreateDate": responses.time(provider.created_s),
     }
 
 
-async def every(call: Call) -> Element:
+async def list_providers(call: Call) -> Element:
     arns = [{"Arn": provider_arn(call.account, each)} for each in call.identities.providers]
     return {"OpenIDConnectProviderList": arns}
 

@@ -6,11 +6,11 @@ import msgspec
 
 from iam import directory as ops
 from iam.model import Directory, Role
-from node.iam_api import answers
-from node.iam_api.answers import Element
+from node.iam_api import responses
 from node.iam_api.errors import Refused
-from node.iam_api.handlers.boundaries import asked
-from node.iam_api.shapes import Call
+from node.iam_api.handlers.boundaries import requested_boundary
+from node.iam_api.responses import Element
+from node.iam_api.types import Call
 
 
 def role_of(directory: Directory, name: str) -> Role:
@@ -31,29 +31,29 @@ async def create(call: Call) -> Element:
     )
     made = await call.change(
         lambda directory: ops.add_role(
-            directory, msgspec.structs.replace(role, boundary=asked(call, directory))
+            directory, msgspec.structs.replace(role, boundary=requested_boundary(call, directory))
         )
     )
     return _element(call, made, role.name)
 
 
 def _element(call: Call, directory: Directory, name: str) -> Element:
-    return {"Role": answers.role(directory, role_of(directory, name), call.directory)}
+    return {"Role": responses.role(directory, role_of(directory, name), call.directory)}
 
 
 async def get(call: Call) -> Element:
     return _element(call, call.identities, call["RoleName"])
 
 
-async def every(call: Call) -> Element:
+async def list_roles(call: Call) -> Element:
     prefix = call.get("PathPrefix")
-    found, rest = answers.page(
+    found, rest = responses.page(
         (role for role in call.identities.roles if role.path.startswith(prefix)),
         lambda role: role.name,
         call.get("Marker"),
         call.get("MaxItems", 100),
     )
-    roles = [answers.role(call.identities, role, call.directory) for role in found]
+    roles = [responses.role(call.identities, role, call.directory) for role in found]
     return {"Roles": roles, **rest}
 
 

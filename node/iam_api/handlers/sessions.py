@@ -10,13 +10,13 @@ from iam.effects import parse_new
 from iam.evaluate import Decision, Request, evaluate, load
 from iam.model import Directory, PrincipalKind, Role, iam_arn
 from iam.session import MAX_TOKEN_BYTES, Session
-from node.iam_api import answers
-from node.iam_api.answers import Element
+from node.iam_api import responses
 from node.iam_api.errors import Refused
 from node.iam_api.handlers import mfa
 from node.iam_api.handlers.policies import by_arn
 from node.iam_api.handlers.providers import provider_arn
-from node.iam_api.shapes import Call, request_tags, resource_tags
+from node.iam_api.responses import Element
+from node.iam_api.types import Call, request_tags, resource_tags
 from node.identity.openid import Claims
 from node.identity.sessions import assumed_arn
 
@@ -30,7 +30,7 @@ async def caller_identity(call: Call) -> Element:
     identities, user_id = call.identities, principal.account
     if principal.kind is PrincipalKind.USER:
         user = identities.user_index[principal.name]
-        user_id = answers.id_of(identities, user)
+        user_id = responses.id_of(identities, user)
     elif principal.kind is PrincipalKind.ROLE and principal.session is not None:
         role = identities.role_index[principal.session.role]
         user_id = _role_id(identities, role, principal.session.name)
@@ -45,7 +45,7 @@ async def session_token(call: Call) -> Element:
     if principal.kind is not PrincipalKind.USER:
         duration_s = min(duration_s, _HOUR_S)
     session, token = await call.identity.sessions.of_caller(
-        call.caller, duration_s, mfa_s=await mfa.proved(call), deadline=call.deadline
+        call.caller, duration_s, mfa_s=await mfa.verify_code(call), deadline=call.deadline
     )
     return {"Credentials": _credentials(session, token)}
 
@@ -60,7 +60,7 @@ async def assume_role(call: Call) -> Element:
     context |= resource_tags(() if role is None else role.tags)
     if transitive:
         context["sts:TransitiveTagKeys"] = transitive
-    principal, mfa_s = call.caller.principal, await mfa.proved(call)
+    principal, mfa_s = call.caller.principal, await mfa.verify_code(call)
     if mfa_s:
         principal = msgspec.structs.replace(principal, mfa_s=mfa_s)
     if role is None or not all(
@@ -140,17 +140,19 @@ def _session_tags(call: Call) -> tuple[Claims, tuple[str, ...]]:
     Those that the caller's own session hands on are among them, as they are.
     """
     session = call.caller.principal.session
-    handed_on = () if session is None else session.transitive
-    inherited = {} if session is None else {n: session.claims[_TAG + n] for n in handed_on}
+    inherited_keys = () if session is None else session.transitive
+    inherited = {} if session is None else {n: session.claims[_TAG + n] for n in inherited_keys}
     given: Claims = dict(call.tags)
-    if taken := sorted({name.lower() for name in given} & {name.lower() for name in handed_on}):
+    if taken := sorted(
+        {name.lower() for name in given} & {name.lower() for name in inherited_keys}
+    ):
         raise Refused(
             "InvalidParameterValue", f"Transitive tags keep their value: {', '.join(taken)}"
         )
     wanted: tuple[str, ...] = call.get("TransitiveTagKeys") or ()
-    if missing := sorted({*wanted} - {*given, *handed_on}):
+    if missing := sorted({*wanted} - {*given, *inherited_keys}):
         raise Refused("ValidationError", f"There are no such tags: {', '.join(missing)}")
-    return {**given, **inherited}, tuple(dict.fromkeys((*handed_on, *wanted)))
+    return {**given, **inherited}, tuple(dict.fromkeys((*inherited_keys, *wanted)))
 
 
 def _principal_tags(tags: Claims) -> Claims:
@@ -163,7 +165,7 @@ def _session_name(call: Call) -> str:
 
 
 def _role_id(identities: Directory, role: Role, session_name: str) -> str:
-    return f"{answers.id_of(identities, role)}:{session_name}"
+    return f"{responses.id_of(identities, role)}:{session_name}"
 
 
 def _assumed(
@@ -218,5 +220,5 @@ def _credentials(session: Session, token: str) -> Element:
         "AccessKeyId": session.access_key_id,
         "SecretAccessKey": session.secret,
         "SessionToken": token,
-        "Expiration": answers.time(session.expires_s),
+        "Expiration": responses.time(session.expires_s),
     }

@@ -7,12 +7,12 @@ from collections.abc import Mapping, Sequence
 from iam.document import PolicyKind
 from iam.evaluate import CompiledPolicy, Decision, Request, evaluate, load
 from iam.model import Directory, Group, Holder, iam_arn, principal_id
-from node.iam_api import answers
-from node.iam_api.answers import Element
+from node.iam_api import responses
 from node.iam_api.errors import Refused
-from node.iam_api.shapes import Call
+from node.iam_api.responses import Element
+from node.iam_api.types import Call
 
-SIMULATED_REQUESTS = 500  # decisions of one simulation
+MAX_SIMULATED_REQUESTS = 500  # decisions of one simulation
 
 
 async def custom(call: Call) -> Element:
@@ -60,8 +60,8 @@ def _simulated(
 ) -> Element:
     actions: Sequence[str] = call["ActionNames"]
     resources: Sequence[str] = call.get("ResourceArns") or ("*",)
-    if len(actions) * len(resources) > SIMULATED_REQUESTS:
-        raise Refused("InvalidInput", f"ask for {SIMULATED_REQUESTS} decisions at the most")
+    if len(actions) * len(resources) > MAX_SIMULATED_REQUESTS:
+        raise Refused("InvalidInput", f"ask for {MAX_SIMULATED_REQUESTS} decisions at the most")
     every = [*policies, *(load(text) for text in call.get("PolicyInputList") or ())]
     if call.get("ResourcePolicy"):
         every.append(load(call["ResourcePolicy"], PolicyKind.RESOURCE))
@@ -83,7 +83,7 @@ def _simulated(
         for resource in resources
     ]
     numbered = [(f"{number:06}", result) for number, result in enumerate(results)]
-    found, rest = answers.page(
+    found, rest = responses.page(
         numbered, lambda row: row[0], call.get("Marker"), call.get("MaxItems", 100)
     )
     return {"EvaluationResults": [result for _, result in found], **rest}

@@ -5,11 +5,11 @@ from __future__ import annotations
 from iam import directory as ops
 from iam import policies
 from iam.model import Directory, Group, Policy, Role, User
-from node.iam_api import answers
-from node.iam_api.answers import Element
+from node.iam_api import responses
 from node.iam_api.handlers.inline import holder
 from node.iam_api.handlers.policies import by_arn
-from node.iam_api.shapes import Call
+from node.iam_api.responses import Element
+from node.iam_api.types import Call
 
 
 def _tagged(call: Call, directory: Directory) -> User | Role | Policy:
@@ -23,26 +23,26 @@ def _tagged(call: Call, directory: Directory) -> User | Role | Policy:
 
 async def tag(call: Call) -> None:
     def change(directory: Directory) -> Directory:
-        there = _tagged(call, directory)
-        return ops.set_tags(directory, there, tuple((dict(there.tags) | dict(call.tags)).items()))
+        entity = _tagged(call, directory)
+        return ops.set_tags(directory, entity, tuple((dict(entity.tags) | dict(call.tags)).items()))
 
     await call.change(change)
 
 
 async def untag(call: Call) -> None:
     def change(directory: Directory) -> Directory:
-        there = _tagged(call, directory)
-        left = tuple(pair for pair in there.tags if pair[0] not in call["TagKeys"])
-        return ops.set_tags(directory, there, left)
+        entity = _tagged(call, directory)
+        left = tuple(pair for pair in entity.tags if pair[0] not in call["TagKeys"])
+        return ops.set_tags(directory, entity, left)
 
     await call.change(change)
 
 
-async def every(call: Call) -> Element:
-    found, rest = answers.page(
+async def list_tags(call: Call) -> Element:
+    found, rest = responses.page(
         _tagged(call, call.identities).tags,
         lambda pair: pair[0],
         call.get("Marker"),
         call.get("MaxItems", 100),
     )
-    return {"Tags": answers.tags(tuple(found)), **rest}
+    return {"Tags": responses.tags(tuple(found)), **rest}

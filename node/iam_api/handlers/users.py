@@ -5,11 +5,11 @@ from __future__ import annotations
 from iam import directory as ops
 from iam import policies
 from iam.model import Directory, PrincipalKind, User
-from node.iam_api import answers
-from node.iam_api.answers import Element, Entries
+from node.iam_api import responses
 from node.iam_api.errors import Refused
-from node.iam_api.handlers.boundaries import asked
-from node.iam_api.shapes import Call, Handler
+from node.iam_api.handlers.boundaries import requested_boundary
+from node.iam_api.responses import Element, Entries
+from node.iam_api.types import Call, Handler
 
 
 async def create(call: Call) -> Element:
@@ -22,11 +22,11 @@ async def create(call: Call) -> Element:
             now_s=call.now_s,
             path=call.get("Path", "/"),
             tags=call.tags,
-            boundary=asked(call, directory),
+            boundary=requested_boundary(call, directory),
         )
 
     made = await call.change(add)
-    return {"User": answers.user(made, made.user_index[name])}
+    return {"User": responses.user(made, made.user_index[name])}
 
 
 async def get(call: Call) -> Element:
@@ -38,22 +38,22 @@ async def get(call: Call) -> Element:
                 "UserName": principal.name,
                 "UserId": principal.account,
                 "Arn": principal.arn,
-                "CreateDate": answers.time(0),
+                "CreateDate": responses.time(0),
             }
         }
     found = ops.holder_of(call.identities, user=call.user_name)
     assert isinstance(found, User)
-    return {"User": answers.user(call.identities, found)}
+    return {"User": responses.user(call.identities, found)}
 
 
-async def every(call: Call) -> Element:
-    found, rest = answers.page(
+async def list_users(call: Call) -> Element:
+    found, rest = responses.page(
         (user for user in call.identities.users if user.path.startswith(call.get("PathPrefix"))),
         lambda user: user.name,
         call.get("Marker"),
         call.get("MaxItems", 100),
     )
-    return {"Users": [answers.user(call.identities, user) for user in found], **rest}
+    return {"Users": [responses.user(call.identities, user) for user in found], **rest}
 
 
 async def update(call: Call) -> None:
@@ -129,7 +129,7 @@ async def delete_alias(call: Call) -> None:
     await call.identity.changes.set_account_alias(call.account, "", deadline=call.deadline)
 
 
-def without(element: str) -> Handler:
+def empty_listing(element: str) -> Handler:
     """Users have none of these here; whoever deletes a user asks for them first."""
 
     async def none(call: Call) -> Element:

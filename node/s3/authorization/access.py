@@ -32,13 +32,13 @@ from node.protocol.record import Record
 from node.s3 import cors
 from node.s3.authorization import acl, principals, requester_pays
 from node.s3.authorization.principals import POLICY
-from node.s3.bucket_rules import SILENT, WRITER, BucketRules
+from node.s3.bucket_rules import NO_RULES, WRITER, BucketRules
 from node.s3.messages import documents
 from node.s3.ports import Caller, Identity
-from node.s3.replies import version_asked
+from node.s3.replies import requested_version
 
 if TYPE_CHECKING:
-    from node.s3.shapes import Request
+    from node.s3.types import Request
 
 # Settings of a bucket.
 PUBLIC_ACCESS_BLOCK, CORS = "publicAccessBlock", "cors"
@@ -83,14 +83,14 @@ class Target:
 
 
 # What a list grants, said as a policy.
-_LISTED = load(
+_ACL_AS_POLICY = load(
     '{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::*"}}',
     PolicyKind.RESOURCE,
 )
 
 
 @lru_cache(maxsize=1024)
-def _silent(owner: str) -> BucketRules:
+def _default_rules(owner: str) -> BucketRules:
     """What a bucket without settings says: whose it is."""
     return BucketRules(owner=owner)
 
@@ -109,7 +109,7 @@ class Access:
 
     async def rules_of(self, info: BucketInfo, *, deadline: float) -> BucketRules:
         if not info.settings:
-            return _silent(info.owner)
+            return _default_rules(info.owner)
         known = self._rules.get(info.name)
         if known is None or known.generation != info.generation:
             if len(self._rules) >= limits.BUCKET_CACHE_ENTRIES:
@@ -126,7 +126,9 @@ class Access:
             except MalformedPolicy as error:  # written by a newer version: neither yes nor no
                 problem = f"the policy of {info.name} cannot be read here: {error}"
                 raise Unavailable(problem) from error
-            ids = await principals.named_by(self._store, self._identity, info, document, deadline)
+            ids = await principals.resolve_ids(
+                self._store, self._identity, info, document, deadline
+            )
             policy, public = compiled(with_ids(document, ids)), is_public(document)
         return BucketRules(
             generation=info.generation,
@@ -143,12 +145,12 @@ class Access:
     async def cors_headers(self, request: Request) -> list[tuple[bytes, bytes]]:
         """For the answer to a request that a page of another site sent."""
         origin = request.headers["origin"]
-        if cors.is_let_in(request.query, origin):
-            return cors.OF_URL.headers_for(origin, ())
+        if cors.is_presigned_origin(request.query, origin):
+            return cors.PRESIGNED_RULE.headers_for(origin, ())
         rules = await self.rules(request.bucket, deadline=request.deadline)
         method = request.headers.get("access-control-request-method") or request.method
         requested = cors.requested_headers(request.headers)
-        rule = cors.fitting(rules.cors_rules, origin, method, requested)
+        rule = cors.matching_rule(rules.cors_rules, origin, method, requested)
         return [] if rule is None else rule.headers_for(origin, requested)
 
     async def check(
@@ -160,22 +162,22 @@ class Access:
         if caller.is_root:
             return
         if version is None:
-            version = version_asked(request.query.get("versionId"))
+            version = requested_version(request.query.get("versionId"))
         target = Target(bucket, key, version)
-        rules = SILENT
+        rules = NO_RULES
         if action not in _WITHOUT_BUCKET and bucket == request.bucket:
             rules = await self.rules_of(await request.info(), deadline=request.deadline)
         elif action not in _WITHOUT_BUCKET:
             rules = await self.rules(bucket, deadline=request.deadline)
         charged = (
             rules.requester_pays
-            and requester_pays.costs(request, key)
-            and self._is_stranger(caller, rules.owner)
+            and requester_pays.is_chargeable(request, key)
+            and self._is_other_account(caller, rules.owner)
         )
         if charged:
             requester_pays.check_agreed(request)
         if await self._allows(request, rules, action, target):
-            if action in POLICY_ACTIONS and self._is_stranger(caller, rules.owner):
+            if action in POLICY_ACTIONS and self._is_other_account(caller, rules.owner):
                 # Who might change what others may do would own the bucket in all but name.
                 raise CodedError(
                     "MethodNotAllowed",
@@ -184,7 +186,7 @@ class Access:
                     Method=request.method,
                 )
             if charged:
-                requester_pays.tell(request)
+                requester_pays.add_charged_header(request)
             return
         if action in _BY_OBJECT_ACL and target.key is not None and not _writes_data(request):
             # Who could list it may learn that it is not there.
@@ -198,7 +200,7 @@ class Access:
         caller = request.caller
         assert caller is not None, "authentication comes first"
         if not caller.is_root and not await self._allows(
-            request, SILENT, action, Target(request.bucket)
+            request, NO_RULES, action, Target(request.bucket)
         ):
             raise AuthError("AccessDenied", "Access Denied")
 
@@ -223,7 +225,7 @@ class Access:
         caller = request.caller
         assert caller is not None
         rules = await self.rules(request.bucket, deadline=request.deadline)
-        if not caller.is_root and self._is_stranger(caller, rules.owner):
+        if not caller.is_root and self._is_other_account(caller, rules.owner):
             raise AuthError("AccessDenied", "Access Denied")
 
     async def check_expected(self, request: Request, bucket: str, expected: str) -> None:
@@ -238,24 +240,26 @@ class Access:
     ) -> bool:
         caller, owner = request.caller, rules.owner
         assert caller is not None
-        by_lists = rules.acls_in_force
-        if by_lists and action in _BY_OBJECT_ACL and not _writes_data(request):
+        acls_enabled = rules.acls_in_force
+        if acls_enabled and action in _BY_OBJECT_ACL and not _writes_data(request):
             record = await self._version(target, request.deadline)
             owner = owner if record is None else record.owner or owner
         decision = await self._decide(request, rules, action, target, owner)
         if decision is Decision.ALLOW:
             restricted = rules.policy_is_public and "RestrictPublicBuckets" in rules.blocked
-            return not (restricted and self._is_stranger(caller, rules.owner))
+            return not (restricted and self._is_other_account(caller, rules.owner))
         return (
             decision is Decision.IMPLICIT_DENY
-            and by_lists
+            and acls_enabled
             and await self._granted(request, rules, action, target)
             # A permissions boundary and the policy of a session are above lists.
-            and await self._decide(request, replace(rules, policy=_LISTED), action, target, "")
+            and await self._decide(
+                request, replace(rules, policy=_ACL_AS_POLICY), action, target, ""
+            )
             is Decision.ALLOW
         )
 
-    def _is_stranger(self, caller: Caller, owner: str) -> bool:
+    def _is_other_account(self, caller: Caller, owner: str) -> bool:
         """Whether the caller is of another account than the bucket."""
         account_of = self._identity.account_of
         return caller.anonymous or account_of(caller.owner) != account_of(owner)

@@ -70,11 +70,11 @@ def canned_of(text: str) -> str:
     return "authenticated-read" if AUTHENTICATED_USERS in readers else "private"
 
 
-def is_asked_for(headers: Mapping[str, str]) -> bool:
+def is_requested(headers: Mapping[str, str]) -> bool:
     return "x-amz-acl" in headers or any(name in headers for name in _GRANT_HEADERS)
 
 
-def wanted(headers: Mapping[str, str], owner_id: str, bucket_owner_id: str) -> str | None:
+def from_headers(headers: Mapping[str, str], owner_id: str, bucket_owner_id: str) -> str | None:
     """The list that a write's headers ask for; None when they ask for none."""
     canned = headers.get("x-amz-acl")
     granted = [name for name in _GRANT_HEADERS if name in headers]

@@ -13,7 +13,7 @@ from iam.sigv4 import AuthKind
 from node.errors import CodedError
 from node.s3.messages import codec
 from node.s3.messages import headers as wire
-from node.s3.shapes import Request
+from node.s3.types import Request
 
 # Condition keys taken from headers of the same name.
 _HEADER_KEYS = (

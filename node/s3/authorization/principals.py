@@ -23,7 +23,7 @@ POLICY = "policy"
 PRINCIPALS = "policy-principals"
 
 
-def keep(settings: MutableMapping[str, str], document: Document, ids: Ids) -> None:
+def store_policy(settings: MutableMapping[str, str], document: Document, ids: Ids) -> None:
     """Makes it the bucket's policy."""
     settings[POLICY] = document.text
     settings.pop(PRINCIPALS, None)
@@ -31,7 +31,7 @@ def keep(settings: MutableMapping[str, str], document: Document, ids: Ids) -> No
         settings[PRINCIPALS] = json.dumps({"of": _digest(document.text), "ids": dict(ids)})
 
 
-def known(info: BucketInfo) -> Ids | None:
+def stored_ids(info: BucketInfo) -> Ids | None:
     """None: nobody has looked yet whom the policy means, or an older program has replaced it."""
     found = json.loads(info.settings.get(PRINCIPALS, "{}"))
     if found.get("of") != _digest(info.settings.get(POLICY, "")):
@@ -43,11 +43,11 @@ def _digest(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
-async def named_by(
+async def resolve_ids(
     store: ObjectStore, identity: Identity, info: BucketInfo, document: Document, deadline: float
 ) -> Ids:
     """Whom the policy of this bucket means. Unavailable when that cannot be known now."""
-    ids = known(info)
+    ids = stored_ids(info)
     if ids is not None:
         return ids
     ids = (await identity.principals_of(document, deadline=deadline)).ids
@@ -56,14 +56,14 @@ async def named_by(
 
     def change(settings: dict[str, str]) -> None:
         if settings.get(POLICY) == document.text:
-            keep(settings, document, ids)
+            store_policy(settings, document, ids)
 
     with suppress(HoldfastError):  # then the next one who reads it does
         await store.configure_bucket(info.name, change, deadline=deadline)
     return ids
 
 
-class Conversion:
+class PrincipalIdBackfill:
     """Once after each start, so that nobody takes the name of whom an older program's policy means.
 
     The last node of an upgrade starts when the last older one has ended: it finds all that is left.
@@ -80,9 +80,9 @@ class Conversion:
     async def run_once(self, deadline: float) -> None:
         """Again, until every bucket could be looked at."""
         for info in await self._store.list_buckets(deadline=deadline):
-            if POLICY not in info.settings or known(info) is not None:
+            if POLICY not in info.settings or stored_ids(info) is not None:
                 continue
             with suppress(MalformedPolicy):  # a newer program's, who sees to it
                 document = parse(info.settings[POLICY], PolicyKind.RESOURCE)
-                await named_by(self._store, self._identity, info, document, deadline)
+                await resolve_ids(self._store, self._identity, info, document, deadline)
         self._done = True

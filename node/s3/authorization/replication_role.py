@@ -19,7 +19,7 @@ ROLE = f"{REPLICATION}-role"  # the bucket's setting
 _READING = ("s3:GetObjectVersionForReplication", "s3:GetObjectVersion")
 
 
-def kept(document: str, identifier: str) -> str:
+def role_setting(document: str, identifier: str) -> str:
     """The setting. Older programs leave it as it is when they replace the configuration: so it says whose it is."""
     return f"{_digest(document)} {identifier}"
 

@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING
 from iam.errors import AuthError
 
 if TYPE_CHECKING:
-    from node.s3.shapes import Request
+    from node.s3.types import Request
 
 SETTING = "requestPayment"  # of the bucket
 REQUESTER, OWNER = "Requester", "BucketOwner"
 
 LISTINGS = frozenset({"ListObjects", "ListObjectsV2", "ListObjectVersions", "ListMultipartUploads"})
 # Their answers do not say who was charged.
-SILENT = frozenset(
+WITHOUT_CHARGED_HEADER = frozenset(
     {
         "GetObjectTagging",
         "PutObjectTagging",
@@ -34,7 +34,7 @@ def is_on(settings: Mapping[str, str]) -> bool:
     return f">{REQUESTER}<" in settings.get(SETTING, "")
 
 
-def costs(request: Request, key: str | None) -> bool:
+def is_chargeable(request: Request, key: str | None) -> bool:
     """Whether somebody pays for this: what concerns an object (`key`), and listings."""
     assert request.operation is not None
     return key is not None or request.operation.name in LISTINGS
@@ -50,8 +50,8 @@ def check_agreed(request: Request) -> None:
         )
 
 
-def tell(request: Request) -> None:
+def add_charged_header(request: Request) -> None:
     """The answer says that the requester was charged: once, however many permissions the request needs."""
     assert request.operation is not None
-    if request.operation.name not in SILENT and _CHARGED not in request.common:
+    if request.operation.name not in WITHOUT_CHARGED_HEADER and _CHARGED not in request.common:
         request.common.append(_CHARGED)

@@ -11,11 +11,11 @@ from node.protocol.record import Record
 from node.s3.authorization import acl
 from node.s3.authorization.access import OWNERSHIP
 from node.s3.bucket_rules import ENFORCED, PREFERRED, BucketRules
-from node.s3.handlers.configuration import OWNERSHIPS, forget, lists_are_off, ownership_text
-from node.s3.handlers.steps.records import described, revised
+from node.s3.handlers.configuration import OWNERSHIPS, acls_disabled, ownership_text, remove_setting
+from node.s3.handlers.steps.records import head_record, revise_record
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.replies import owner_element
-from node.s3.shapes import Reply, Request, xml_reply
+from node.s3.types import Reply, Request, xml_reply
 
 _XSI = 'xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"'
 
@@ -28,11 +28,11 @@ async def get_bucket(request: Request) -> Reply:
 async def put_bucket(request: Request) -> Reply:
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     rules = await request.services.access.rules(request.bucket, deadline=request.deadline)
-    await _keep(request, await _asked_for(request, rules, info.owner, info.owner))
+    await _store_bucket_acl(request, await _requested_acl(request, rules, info.owner, info.owner))
     return Reply()
 
 
-async def _keep(request: Request, text: str) -> None:
+async def _store_bucket_acl(request: Request, text: str) -> None:
     """As the bucket's list."""
 
     def change(settings: dict[str, str]) -> None:
@@ -41,7 +41,7 @@ async def _keep(request: Request, text: str) -> None:
     if text:
         await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
     else:
-        await forget(request, ACL)
+        await remove_setting(request, ACL)
 
 
 async def reset_bucket(request: Request, text: str) -> None:
@@ -50,26 +50,26 @@ async def reset_bucket(request: Request, text: str) -> None:
         rules = await request.services.access.rules(request.bucket, deadline=request.deadline)
         await _check(request, rules, text, request.owner)
         await request.allow("s3:PutBucketAcl", request.bucket)
-    await _keep(request, text)
+    await _store_bucket_acl(request, text)
 
 
 async def get_object(request: Request) -> Reply:
-    record = await described(request)
+    record = await head_record(request)
     info = await request.info()
     return await _reply(request, record.system.get(ACL, ""), record.owner or info.owner)
 
 
 async def put_object(request: Request) -> Reply:
-    record = await described(request)
+    record = await head_record(request)
     info = await request.info()
     rules = await request.services.access.rules(request.bucket, deadline=request.deadline)
-    text = await _asked_for(request, rules, record.owner or info.owner, info.owner)
+    text = await _requested_acl(request, rules, record.owner or info.owner, info.owner)
 
     def change(record: Record) -> Record:
         kept = {name: value for name, value in record.system.items() if name != ACL}
         return records.replace(record, system=kept | ({ACL: text} if text else {}))
 
-    await revised(request, change)
+    await revise_record(request, change)
     return Reply()
 
 
@@ -92,10 +92,12 @@ async def _grantee(request: Request, grantee: str) -> str:
     return f'<Grantee {_XSI} xsi:type="CanonicalUser"><ID>{grantee}</ID>{shown}</Grantee>'
 
 
-async def _asked_for(request: Request, rules: BucketRules, owner: str, bucket_owner: str) -> str:
+async def _requested_acl(
+    request: Request, rules: BucketRules, owner: str, bucket_owner: str
+) -> str:
     """The list that the request gives, in its headers or its document."""
     owner_id = canonical_id(owner)
-    text = acl.wanted(request.headers, owner_id, canonical_id(bucket_owner))
+    text = acl.from_headers(request.headers, owner_id, canonical_id(bucket_owner))
     if text is not None and request.document:
         raise CodedError("UnexpectedContent", "This request does not support content")
     if text is None:
@@ -134,7 +136,7 @@ async def of_new_object(request: Request) -> tuple[str, dict[str, str]]:
     )
     if owners_alone and not rules.acls_in_force:
         return info.owner, {}
-    text = acl.wanted(request.headers, canonical_id(owner), canonical_id(info.owner))
+    text = acl.from_headers(request.headers, canonical_id(owner), canonical_id(info.owner))
     if text is None:
         return owner, {}
     await _check(request, rules, text, owner)
@@ -152,8 +154,8 @@ def of_new_bucket(request: Request) -> dict[str, str]:
         raise CodedError(
             "InvalidArgument", f"Invalid x-amz-object-ownership header: {ownership[:100]}"
         )
-    text = acl.wanted(headers, owner_id, owner_id)
+    text = acl.from_headers(headers, owner_id, owner_id)
     if text and ownership in ("", ENFORCED):
-        raise lists_are_off()
+        raise acls_disabled()
     settings = {OWNERSHIP: ownership_text(ownership)} if ownership else {}
     return settings | ({ACL: text} if text else {})

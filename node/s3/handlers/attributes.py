@@ -7,11 +7,11 @@ from node.buckets.encryption import check_customer_key
 from node.errors import CodedError
 from node.model.cold import storage_class
 from node.protocol.record import Record
-from node.s3.handlers.steps.records import described
+from node.s3.handlers.steps.records import head_record
 from node.s3.messages import codec, encryption
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.replies import checksum_elements, checksum_type, last_modified, version_header
-from node.s3.shapes import Reply, Request, xml_reply
+from node.s3.types import Reply, Request, xml_reply
 
 _KNOWN = ("ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize")
 
@@ -33,7 +33,7 @@ async def get_attributes(request: Request) -> Reply:
             "either missing or empty",
             ArgumentName="x-amz-object-attributes",
         )
-    record = await described(request)
+    record = await head_record(request)
     check_customer_key(record, encryption.customer_key(request.headers))
     text = ""
     if "ETag" in wanted:

@@ -21,7 +21,7 @@ from node.s3.messages import codec, documents, grammar
 from node.s3.messages import headers as wire
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.replies import owner_element
-from node.s3.shapes import Reply, Request, xml_reply
+from node.s3.types import Reply, Request, xml_reply
 
 _DEFAULT_REGION = "us-east-1"
 _SETTING_NEEDS = {
@@ -201,14 +201,14 @@ async def put_versioning(request: Request) -> Reply:
         "VersioningConfiguration",
         {"VersioningConfiguration": "Status? MfaDelete?"},
     )
-    told = {documents.local(child.tag): (child.text or "").strip() for child in document}
-    state = told.get("Status", "")
+    fields = {documents.local(child.tag): (child.text or "").strip() for child in document}
+    state = fields.get("Status", "")
     if state not in (ENABLED, SUSPENDED):
         raise CodedError(
             "IllegalVersioningConfigurationException",
             "The Versioning element must be specified, as Enabled or Suspended",
         )
-    if told.get("MfaDelete", "Disabled") != "Disabled":
+    if fields.get("MfaDelete", "Disabled") != "Disabled":
         raise CodedError("NotImplemented", "MFA delete is not implemented.")
 
     def change(settings: dict[str, str]) -> None:

@@ -11,11 +11,11 @@ from node.model.versions import shown_id
 from node.protocol.record import Kind, Record
 from node.s3 import errors
 from node.s3.handlers import object_lock
-from node.s3.handlers.steps.announcing import announce_all
+from node.s3.handlers.steps.events import announce_all
 from node.s3.messages import documents
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
-from node.s3.replies import version_asked
-from node.s3.shapes import Reply, Request, xml_reply
+from node.s3.replies import requested_version
+from node.s3.types import Reply, Request, xml_reply
 
 
 async def delete_many(request: Request) -> Reply:
@@ -33,13 +33,15 @@ async def delete_many(request: Request) -> Reply:
         request.bucket, tuple(allowed.values()), deadline=request.deadline
     )
     outcomes |= zip(allowed, gone, strict=True)
-    told = {
+    events = {
         number: (entries[number].key, removal_event(record, entries[number].version_id), record)
         for number, record in outcomes.items()
         if isinstance(record, Record)
     }
-    outcomes |= await announce_all(request, told)
-    results = [_said(entry, outcomes[number], quiet) for number, entry in enumerate(entries)]
+    outcomes |= await announce_all(request, events)
+    results = [
+        _result_element(entry, outcomes[number], quiet) for number, entry in enumerate(entries)
+    ]
     return xml_reply(
         f'{XML_DECLARATION}<DeleteResult xmlns="{NAMESPACE}">{"".join(results)}</DeleteResult>'
     )
@@ -49,7 +51,7 @@ async def _allowed(request: Request, entry: documents.DeleteEntry) -> Deletion:
     """What is to be done for an entry, if the caller may."""
     names.check_key(entry.key)
     action = "s3:DeleteObjectVersion" if entry.version_id else "s3:DeleteObject"
-    version = version_asked(entry.version_id or None)
+    version = requested_version(entry.version_id or None)
     await request.allow(action, request.bucket, entry.key, version)
     return Deletion(
         key=entry.key,
@@ -59,7 +61,9 @@ async def _allowed(request: Request, entry: documents.DeleteEntry) -> Deletion:
     )
 
 
-def _said(entry: documents.DeleteEntry, outcome: DeleteResult | AuthError, quiet: bool) -> str:
+def _result_element(
+    entry: documents.DeleteEntry, outcome: DeleteResult | AuthError, quiet: bool
+) -> str:
     """An entry's element of the answer; "" where the client wants to hear of errors alone."""
     name = f"<Key>{escape(entry.key)}</Key>"
     if entry.version_id:

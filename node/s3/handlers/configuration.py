@@ -27,7 +27,7 @@ from node.s3.messages import headers as wire
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.messages.documents import malformed
 from node.s3.messages.grammar import Grammar
-from node.s3.shapes import Reply, Request, xml_reply
+from node.s3.types import Reply, Request, xml_reply
 
 
 def tags_of(document: Element, most: int, inside: str = "TagSet") -> dict[str, str]:
@@ -107,11 +107,11 @@ class Configuration:
                 deadline=request.deadline,
             )
         else:
-            await forget(request, self.setting)
+            await remove_setting(request, self.setting)
         return Reply(status=204)
 
 
-async def forget(request: Request, setting: str) -> None:
+async def remove_setting(request: Request, setting: str) -> None:
     """Takes a setting away; to do that again changes nothing."""
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if setting in info.settings:
@@ -169,7 +169,7 @@ def ownership_text(ownership: str) -> str:
     return f'<OwnershipControls xmlns="{NAMESPACE}">{rule}</OwnershipControls>'
 
 
-def lists_are_off() -> CodedError:
+def acls_disabled() -> CodedError:
     return CodedError(
         "InvalidBucketAclWithObjectOwnership",
         "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting",
@@ -182,10 +182,10 @@ def _check_ownership(document: Element) -> None:
         raise malformed()
 
 
-def _check_lists(settings: Mapping[str, str]) -> None:
+def _check_no_acl(settings: Mapping[str, str]) -> None:
     enforced = access.ownership_of(settings) == rules.ENFORCED
     if enforced and settings.get(ACL):
-        raise lists_are_off()
+        raise acls_disabled()
 
 
 OWNERSHIP = Configuration(
@@ -198,7 +198,7 @@ OWNERSHIP = Configuration(
         "The bucket ownership controls were not found",
     ),
     default=f"<Rule><ObjectOwnership>{rules.ENFORCED}</ObjectOwnership></Rule>",
-    fits=_check_lists,
+    fits=_check_no_acl,
 )
 
 CORS = Configuration(
@@ -312,10 +312,10 @@ def _log_target(document: Element) -> Target | None:
     dates = None
     partitioned = enabled.find("{*}TargetObjectKeyFormat/{*}PartitionedPrefix")
     if partitioned is not None:
-        said = grammar.text(partitioned, "PartitionDateSource", PartitionDateSource.EVENT)
-        if said not in list(PartitionDateSource):
+        source = grammar.text(partitioned, "PartitionDateSource", PartitionDateSource.EVENT)
+        if source not in list(PartitionDateSource):
             raise malformed(f"PartitionDateSource is one of {', '.join(PartitionDateSource)}")
-        dates = PartitionDateSource(said)
+        dates = PartitionDateSource(source)
     return Target(
         grammar.text(enabled, "TargetBucket"), grammar.text(enabled, "TargetPrefix"), dates
     )

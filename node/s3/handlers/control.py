@@ -10,7 +10,7 @@ from node.s3.handlers.configuration import TAGGING, tag_elements, tagging_text, 
 from node.s3.messages import documents, grammar
 from node.s3.messages import headers as wire
 from node.s3.messages.codec import XML_DECLARATION
-from node.s3.shapes import Reply, Request, xml_reply
+from node.s3.types import Reply, Request, xml_reply
 
 _NAMESPACE = "http://awss3control.amazonaws.com/doc/2018-08-20/"
 _GRAMMAR = {"TagResourceRequest": "Tags", "Tags": "Tag*", "Tag": "Key Value"}

@@ -10,19 +10,19 @@ from node.model import names
 from node.model.objects import NewObject
 from node.model.versions import shown_id
 from node.protocol.record import Record
-from node.s3.handlers.keeping import keeping_headers
 from node.s3.handlers.objects import new_object
-from node.s3.handlers.steps.announcing import announce
+from node.s3.handlers.status_headers import status_headers
+from node.s3.handlers.steps.events import announce
 from node.s3.handlers.steps.records import reveal_missing
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, Headers, escape
-from node.s3.replies import checksum_elements, own_headers, version_asked
-from node.s3.shapes import Reply, Request, xml_reply
+from node.s3.replies import checksum_elements, own_headers, requested_version
+from node.s3.types import Reply, Request, xml_reply
 
 _SOURCE = "x-amz-copy-source-"
 # What a copy onto itself may be for, beside new metadata and tags.
-_NEW_KEEPING = frozenset(
+_STORAGE_HEADERS = frozenset(
     {
         "x-amz-storage-class",
         "x-amz-server-side-encryption",
@@ -37,7 +37,7 @@ async def _source(request: Request) -> tuple[str, str, str]:
     bucket, key, version = wire.copy_source(request.headers["x-amz-copy-source"])
     names.check_bucket_name(bucket)
     names.check_key(key)
-    version = version_asked(version or None)
+    version = requested_version(version or None)
     action = "s3:GetObjectVersion" if version else "s3:GetObject"
     await request.allow(action, bucket, key, version)
     if expected := request.headers.get("x-amz-source-expected-bucket-owner"):
@@ -72,7 +72,7 @@ async def copy_object(request: Request) -> Reply:
     replace_metadata = _directive(request, "x-amz-metadata-directive")
     replace_tags = _directive(request, "x-amz-tagging-directive")
     same = (bucket, key) == (request.bucket, request.key)
-    changed = replace_metadata or replace_tags or not _NEW_KEEPING.isdisjoint(request.headers)
+    changed = replace_metadata or replace_tags or not _STORAGE_HEADERS.isdisjoint(request.headers)
     if same and not asked_version and not changed:
         raise CodedError(
             "InvalidRequest",
@@ -130,7 +130,7 @@ async def copy_object(request: Request) -> Reply:
         "</CopyObjectResult>"
     )
     reply.headers += [*own_headers(record), *_source_header(version)]
-    reply.headers += await keeping_headers(request, record)
+    reply.headers += await status_headers(request, record)
     return reply
 
 

@@ -24,18 +24,18 @@ from node.protocol.record import Record
 from node.s3.authorization.context import condition_context
 from node.s3.handlers.configuration import TAGGING_GRAMMAR, tags_of
 from node.s3.handlers.objects import new_object
-from node.s3.handlers.steps.announcing import announce
-from node.s3.messages import encryption, grammar, members
+from node.s3.handlers.steps.events import announce
+from node.s3.messages import encryption, grammar, header_support
 from node.s3.messages import headers as wire
 from node.s3.messages.body import RequestBody, check_claims, open_body
 from node.s3.messages.codec import XML_DECLARATION, escape, text_header
 from node.s3.messages.forms import Form
 from node.s3.replies import checksum_headers, etag_header, own_headers
-from node.s3.shapes import Reply, Request
+from node.s3.types import Reply, Request
 from node.shards.bodies import BytesBody
 
 _HEADER_NAME = re.compile(r"[!#$%&'*+.^_`|~0-9a-z-]+")
-_PIECE_BYTES = limits.MIN_PART_BYTES
+_PART_BYTES = limits.MIN_PART_BYTES
 
 
 async def post(request: Request) -> Reply:
@@ -55,7 +55,7 @@ async def post(request: Request) -> Reply:
     fields = await form.fields()
     policy = await _admit(request, form, fields)
     new = await new_object(request)
-    record = await _in_turn(request, form, policy, new)
+    record = await _store_file(request, form, policy, new)
     await announce(request, "ObjectCreated:Post", record)
     return _reply(request, fields, record)
 
@@ -79,7 +79,7 @@ async def _admit(request: Request, form: Form, fields: dict[str, str]) -> PostPo
     request.caller = request.auth.caller
     kept = ("content-length", "referer", "user-agent")
     request.headers = {n: v for n, v in request.headers.items() if n in kept} | _headers(fields)
-    members.check(request.headers)
+    header_support.check(request.headers)
     if not request.caller.is_root:
         request.context = condition_context(request)
     await request.allow("s3:PutObject", request.bucket, request.key)
@@ -106,23 +106,23 @@ def _headers(fields: dict[str, str]) -> dict[str, str]:
     return headers
 
 
-async def _in_turn(
+async def _store_file(
     request: Request, form: Form, policy: PostPolicy | None, new: NewObject
 ) -> Record:
     """Takes the file in while it has a permit among those that hold a buffer."""
-    places = request.services.forms
+    permits = request.services.forms
     try:
         async with asyncio.timeout(limits.ADMISSION_WAIT_S):
-            await places.enter()
+            await permits.enter()
     except TimeoutError:
         raise Shed("no permit for a form came free in time") from None
     try:
-        piece = await form.take(_PIECE_BYTES)
-        if len(piece) < _PIECE_BYTES:
-            return await _put(request, form, policy, new, piece)
-        return await _put_in_parts(request, form, policy, new, piece)
+        chunk = await form.take(_PART_BYTES)
+        if len(chunk) < _PART_BYTES:
+            return await _put(request, form, policy, new, chunk)
+        return await _put_in_parts(request, form, policy, new, chunk)
     finally:
-        places.leave()
+        permits.leave()
 
 
 async def _put(
@@ -136,7 +136,7 @@ async def _put(
     )
 
 
-class _Piece(BytesBody):
+class _PartBody(BytesBody):
     """A piece of a file whose whole is digested beside it."""
 
     def __init__(self, data: bytes, whole: Mapping[str, Digest]) -> None:
@@ -172,7 +172,7 @@ def _checked(request: Request, data: bytes) -> Body:
 
 
 async def _put_in_parts(
-    request: Request, form: Form, policy: PostPolicy | None, new: NewObject, piece: bytes
+    request: Request, form: Form, policy: PostPolicy | None, new: NewObject, chunk: bytes
 ) -> Record:
     store, bucket, key, deadline = request.store, request.bucket, request.key, request.deadline
     claimed = _claimed(request)
@@ -183,8 +183,8 @@ async def _put_in_parts(
     parts: list[CompletedPart] = []
     size = 0
     try:
-        while piece:
-            size += len(piece)
+        while chunk:
+            size += len(chunk)
             if policy is not None and policy.max_bytes is not None and size > policy.max_bytes:
                 policy.check_size(size)
             number = len(parts) + 1
@@ -193,12 +193,12 @@ async def _put_in_parts(
                 key,
                 upload.upload_id,
                 number,
-                _Piece(piece, whole),
+                _PartBody(chunk, whole),
                 customer_key=encryption.customer_key(request.headers),
                 deadline=deadline,
             )
             parts.append(CompletedPart(number=number, etag=part.etag))
-            piece = await form.take(_PIECE_BYTES)
+            chunk = await form.take(_PART_BYTES)
         await form.finish()
         if policy is not None:
             policy.check_size(size)
@@ -226,8 +226,10 @@ def _reply(request: Request, fields: dict[str, str], record: Record) -> Reply:
     target = fields.get("success_action_redirect") or fields.get("redirect", "")
     if target and urlsplit(target).scheme in ("http", "https"):
         parts = urlsplit(target)
-        told = [("bucket", request.bucket), ("key", request.key), ("etag", etag)]
-        query = urlencode([*parse_qsl(parts.query, keep_blank_values=True), *told], quote_via=quote)
+        result = [("bucket", request.bucket), ("key", request.key), ("etag", etag)]
+        query = urlencode(
+            [*parse_qsl(parts.query, keep_blank_values=True), *result], quote_via=quote
+        )
         headers.append(text_header(b"Location", parts._replace(query=query).geturl()))
         return Reply(status=303, headers=headers)
     headers.append(text_header(b"Location", location))

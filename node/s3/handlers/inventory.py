@@ -8,7 +8,7 @@ from node.model.inventory_manifest import data_key
 from node.model.inventory_rules import Inventory, documents_of, parse_configuration, store_documents
 from node.s3.messages import codec, grammar
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION
-from node.s3.shapes import Reply, Request, xml_reply
+from node.s3.types import Reply, Request, xml_reply
 
 ROOT = "InventoryConfiguration"
 GRAMMAR = {

@@ -12,8 +12,8 @@ from node.model.listings import ListedObject, ListedVersion, Listing
 from node.model.versions import shown_id
 from node.s3.messages import codec
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
-from node.s3.replies import checksum_kinds, owner_element, version_asked
-from node.s3.shapes import Reply, Request, xml_reply
+from node.s3.replies import checksum_kinds, owner_element, requested_version
+from node.s3.types import Reply, Request, xml_reply
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -156,7 +156,7 @@ async def list_versions(request: Request) -> Reply:
         prefix=asked.prefix,
         delimiter=asked.delimiter,
         after=marker,
-        after_version=version_asked(version_marker or None),
+        after_version=requested_version(version_marker or None),
         limit=asked.limit,
         deadline=request.deadline,
     )

@@ -8,10 +8,10 @@ from urllib.parse import quote
 from node import limits
 from node.errors import CodedError
 from node.model.listings import UploadListing
-from node.s3.handlers.keeping import keeping_headers
 from node.s3.handlers.listing import common_prefixes, list_query, truncated
 from node.s3.handlers.objects import new_object
-from node.s3.handlers.steps.announcing import announce
+from node.s3.handlers.status_headers import status_headers
+from node.s3.handlers.steps.events import announce
 from node.s3.messages import codec, documents, encryption
 from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body
@@ -23,7 +23,7 @@ from node.s3.replies import (
     own_headers,
     owner_element,
 )
-from node.s3.shapes import Reply, Request, xml_reply
+from node.s3.types import Reply, Request, xml_reply
 
 
 async def create(request: Request) -> Reply:
@@ -98,7 +98,7 @@ async def complete(request: Request) -> Reply:
         f"<Key>{escape(request.key)}</Key><ETag>&quot;{escape(record.etag)}&quot;</ETag>"
         f"{checksum_elements(record.checksums)}</CompleteMultipartUploadResult>"
     )
-    reply.headers += [*own_headers(record), *await keeping_headers(request, record)]
+    reply.headers += [*own_headers(record), *await status_headers(request, record)]
     return reply
 
 

@@ -18,12 +18,12 @@ from node.model.protection import (
     protection_annotations,
 )
 from node.model.versions import ENABLED, VERSIONING
-from node.s3.handlers.steps.records import described
+from node.s3.handlers.steps.records import head_record
 from node.s3.messages import codec, grammar
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION
 from node.s3.messages.documents import malformed
-from node.s3.replies import version_asked
-from node.s3.shapes import Reply, Request, xml_reply
+from node.s3.replies import requested_version
+from node.s3.types import Reply, Request, xml_reply
 
 MAX_RETENTION_YEARS = 100  # of a bucket's object lock
 CONFIGURATION_GRAMMAR = {
@@ -169,7 +169,7 @@ async def put_legal_hold(request: Request) -> Reply:
 
 async def _read(request: Request) -> Protection:
     await _check_bucket(request)
-    record = await described(request)
+    record = await head_record(request)
     return await request.store.protection(
         request.bucket, request.key, record, deadline=request.deadline
     )
@@ -178,7 +178,7 @@ async def _read(request: Request) -> Protection:
 async def _protect(
     request: Request, change: Callable[[Protection], Protection], aspect: Subresource
 ) -> None:
-    version = version_asked(request.query.get("versionId"))
+    version = requested_version(request.query.get("versionId"))
     await request.store.protect(
         request.bucket,
         request.key,
@@ -205,14 +205,14 @@ async def bypasses_governance(request: Request, key: str) -> bool:
 
 
 # ---- headers -----------------------------------------------------------------------------------------
-def is_asked_for(headers: Mapping[str, str]) -> bool:
+def is_requested(headers: Mapping[str, str]) -> bool:
     return any(headers.get(name) for name in (_MODE, _UNTIL, _HOLD))
 
 
 async def of_new_object(request: Request) -> dict[str, str]:
     """The annotations of an object that is written with a protection of its own."""
     headers = request.headers
-    if not is_asked_for(headers):
+    if not is_requested(headers):
         return {}
     await _check_bucket(request)
     protection = UNPROTECTED

@@ -13,23 +13,23 @@ from node.model.replication import REPLICA_HEADER
 from node.model.versions import shown_id
 from node.protocol.record import Kind, Record
 from node.s3.handlers import acl, object_lock
-from node.s3.handlers.keeping import keeping_headers
-from node.s3.handlers.steps.announcing import announce, announce_removal
+from node.s3.handlers.status_headers import status_headers
+from node.s3.handlers.steps.events import announce, announce_removal
 from node.s3.handlers.steps.replicas import of_replica
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body
 from node.s3.messages.codec import Headers
-from node.s3.messages.members import are_routine
+from node.s3.messages.header_support import are_routine
 from node.s3.replies import (
     checksum_headers,
     checksum_type,
     etag_header,
     object_headers,
     own_headers,
-    version_asked,
+    requested_version,
 )
-from node.s3.shapes import Reply, Request
+from node.s3.types import Reply, Request
 
 
 async def new_object(request: Request) -> NewObject:
@@ -42,7 +42,7 @@ async def new_object(request: Request) -> NewObject:
     if tags:
         await request.allow("s3:PutObjectTagging", request.bucket, request.key)
     protection: dict[str, str] = {}
-    if object_lock.is_asked_for(headers):
+    if object_lock.is_requested(headers):
         protection = await object_lock.of_new_object(request)
     owner, system = await acl.of_new_object(request)
     system |= protection
@@ -96,7 +96,7 @@ async def put(request: Request) -> Reply:
         or record.system
     ):
         await announce(request, "ObjectCreated:Put", record)
-        reply.headers += [*own_headers(record), *await keeping_headers(request, record)]
+        reply.headers += [*own_headers(record), *await status_headers(request, record)]
     return reply
 
 
@@ -107,7 +107,7 @@ async def get(request: Request) -> Reply:
         conditions = wire.conditions(request.headers)
         customer_key = encryption.customer_key(request.headers)
     if "versionId" in request.query:
-        version = version_asked(request.query["versionId"])
+        version = requested_version(request.query["versionId"])
     if "range" in request.headers or "partNumber" in request.query:
         byte_range, part_number = _range_and_part(request)
     if byte_range is not None and "if-range" in request.headers:
@@ -127,7 +127,7 @@ async def get(request: Request) -> Reply:
         length = reading.end - reading.start
         partial = part_number is not None or byte_range is not None
         headers = object_headers(request, record)
-        headers += await keeping_headers(request, record, read=True)
+        headers += await status_headers(request, record, read=True)
         headers.append((b"Content-Length", str(length).encode()))
         if partial and length:
             headers.append(_content_range(reading.start, reading.end, record.size))
@@ -156,7 +156,7 @@ async def _if_range(request: Request, byte_range: ByteRange) -> ByteRange | None
     record = await request.store.head(
         request.bucket,
         request.key,
-        version=version_asked(request.query.get("versionId")),
+        version=requested_version(request.query.get("versionId")),
         deadline=request.deadline,
     )
     if '"' in text:
@@ -189,7 +189,7 @@ def _part_headers(
 
 async def head(request: Request) -> Reply:
     encryption.refuse_choice(request.headers)
-    version = version_asked(request.query.get("versionId"))
+    version = requested_version(request.query.get("versionId"))
     byte_range, part_number = _range_and_part(request)
     record = await request.store.head(
         request.bucket,
@@ -206,7 +206,7 @@ async def head(request: Request) -> Reply:
         start, end = wire.resolve_range(byte_range, record.size)
     partial = (part_number is not None or byte_range is not None) and end > start
     headers = object_headers(request, record)
-    headers += await keeping_headers(request, record, read=True)
+    headers += await status_headers(request, record, read=True)
     headers.append((b"Content-Length", str(end - start).encode()))
     if partial:
         headers.append(_content_range(start, end, record.size))
@@ -229,7 +229,7 @@ def part_bounds(record: Record, part_number: int) -> tuple[int, int]:
 
 
 async def delete(request: Request) -> Reply:
-    version = version_asked(request.query.get("versionId"))
+    version = requested_version(request.query.get("versionId"))
     found = wire.conditions(request.headers)
     gone = await request.store.delete(
         request.bucket,

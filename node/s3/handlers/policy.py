@@ -13,9 +13,9 @@ from node.observe.log import get_logger
 from node.s3.authorization import acl, principals
 from node.s3.authorization.access import PUBLIC_ACCESS_BLOCK, blocked_flags
 from node.s3.authorization.principals import POLICY
-from node.s3.handlers.configuration import forget
+from node.s3.handlers.configuration import remove_setting
 from node.s3.messages.codec import NAMESPACE, XML_DECLARATION
-from node.s3.shapes import Reply, Request, xml_reply
+from node.s3.types import Reply, Request, xml_reply
 
 _log = get_logger("holdfast.policies")
 
@@ -26,7 +26,7 @@ async def get(request: Request) -> Reply:
         raise CodedError(
             "NoSuchBucketPolicy", "The bucket policy does not exist", BucketName=request.bucket
         )
-    identity, ids = request.services.identity, principals.known(info) or ()
+    identity, ids = request.services.identity, principals.stored_ids(info) or ()
     text = identity.policy_shown(info.settings[POLICY], ids)
     return Reply(headers=[(b"Content-Type", b"application/json")], body=text.encode())
 
@@ -51,7 +51,7 @@ async def put(request: Request) -> Reply:
             raise AuthError(
                 "AccessDenied", "Public policies are blocked by the BlockPublicPolicy setting"
             )
-        principals.keep(settings, document, named.ids)
+        principals.store_policy(settings, document, named.ids)
 
     await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
     if said := doubts(document):
@@ -60,7 +60,7 @@ async def put(request: Request) -> Reply:
 
 
 async def delete(request: Request) -> Reply:
-    await forget(request, POLICY)
+    await remove_setting(request, POLICY)
     return Reply(status=204)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from iam.sigv4 import RequestParts
 from node.errors import CodedError
 from node.s3 import cors
-from node.s3.shapes import Reply, Request
+from node.s3.types import Reply, Request
 
 
 async def preflight(request: Request) -> Reply:
@@ -15,14 +15,16 @@ async def preflight(request: Request) -> Reply:
         raise CodedError("BadRequest", "Insufficient information. Origin request header needed.")
     if not method:
         raise CodedError("BadRequest", "Invalid Access-Control-Request-Method: null")
-    if cors.is_let_in(request.query, origin):
+    if cors.is_presigned_origin(request.query, origin):
         await _check_signature(request, method)
-        return Reply(headers=cors.OF_URL.headers_for(origin, cors.requested_headers(headers)))
+        return Reply(
+            headers=cors.PRESIGNED_RULE.headers_for(origin, cors.requested_headers(headers))
+        )
     rules = await request.services.access.rules(request.bucket, deadline=request.deadline)
     if not rules.cors_rules:
         raise CodedError("AccessForbidden", "CORSResponse: CORS is not enabled for this bucket.")
     requested = cors.requested_headers(headers)
-    rule = cors.fitting(rules.cors_rules, origin, method, requested)
+    rule = cors.matching_rule(rules.cors_rules, origin, method, requested)
     if rule is None:
         raise CodedError(
             "AccessForbidden",

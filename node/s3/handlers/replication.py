@@ -8,10 +8,10 @@ from iam.errors import AuthError
 from iam.evaluate import Decision
 from node.errors import CodedError
 from node.model import replication
-from node.s3.authorization.replication_role import ROLE, kept
+from node.s3.authorization.replication_role import ROLE, role_setting
 from node.s3.handlers.configuration import REPLICATION
 from node.s3.messages import grammar
-from node.s3.shapes import Reply, Request
+from node.s3.types import Reply, Request
 
 _S3 = "s3.amazonaws.com"
 _MAKING = ("iam:CreateRole", "iam:PutRolePolicy")
@@ -30,7 +30,7 @@ async def put(request: Request) -> Reply:
                 "destination as arn:aws:s3:TARGET::BUCKET",
             )
     role = await _passed(request, grammar.text(document, "Role"))
-    setting = {ROLE: kept(grammar.text_of(document), role)}
+    setting = {ROLE: role_setting(grammar.text_of(document), role)}
     reply = await replace(REPLICATION, derived=lambda _: setting).put(request)
     if any(rule.existing for rule in rules):
         await request.store.resync(request.bucket, deadline=request.deadline)

@@ -22,9 +22,9 @@ from node.model.protection import OBJECT_LOCK
 from node.protocol.record import CLASS_HEADER, Record
 from node.s3.handlers import object_lock
 from node.s3.handlers.objects import new_object
-from node.s3.handlers.steps.announcing import announce
+from node.s3.handlers.steps.events import announce
 from node.s3.messages import codec
-from node.s3.shapes import Request
+from node.s3.types import Request
 
 _SSE = "x-amz-server-side-encryption"
 _HEADER_NAME = re.compile(r"[a-z0-9!#$%&'*+.^_`|~-]+")

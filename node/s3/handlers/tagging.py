@@ -6,15 +6,15 @@ from node import limits
 from node.protocol import record as records
 from node.s3.authorization.context import tag_context
 from node.s3.handlers.configuration import TAGGING_GRAMMAR, tagging_text, tags_of
-from node.s3.handlers.steps.records import described, revised
+from node.s3.handlers.steps.records import head_record, revise_record
 from node.s3.messages import grammar
 from node.s3.messages.codec import XML_DECLARATION
 from node.s3.replies import version_header
-from node.s3.shapes import Reply, Request, xml_reply
+from node.s3.types import Reply, Request, xml_reply
 
 
 async def get(request: Request) -> Reply:
-    record = await described(request)
+    record = await head_record(request)
     reply = xml_reply(XML_DECLARATION + tagging_text(record.tags))
     reply.headers += version_header(record)
     return reply
@@ -27,10 +27,10 @@ async def put(request: Request) -> Reply:
     request.context.update(tag_context(tags))
     version = "Version" if "versionId" in request.query else ""
     await request.allow(f"s3:PutObject{version}Tagging", request.bucket, request.key)
-    record = await revised(request, lambda record: records.replace(record, tags=tags))
+    record = await revise_record(request, lambda record: records.replace(record, tags=tags))
     return Reply(headers=version_header(record))
 
 
 async def delete(request: Request) -> Reply:
-    record = await revised(request, lambda record: records.replace(record, tags={}))
+    record = await revise_record(request, lambda record: records.replace(record, tags={}))
     return Reply(status=204, headers=version_header(record))

@@ -14,10 +14,10 @@ from node.s3 import errors, website
 from node.s3.errors import Fault
 from node.s3.handlers import objects
 from node.s3.handlers.configuration import Configuration
-from node.s3.handlers.steps.performing import perform
+from node.s3.handlers.steps.execution import perform
 from node.s3.messages import headers as wire
 from node.s3.messages.codec import Headers, escape_told
-from node.s3.shapes import Reply, Request
+from node.s3.types import Reply, Request
 from node.s3.website import Site
 
 CONFIGURATION = Configuration(

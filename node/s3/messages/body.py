@@ -1,7 +1,7 @@
 """A request's payload over ASGI, framing removed, digests checked: node.model.objects.Body.
 
 Theory of operation. `readinto` fills the stripe buffers that the object layer gives. Our own server
-reads the socket into them (node.http.inlet); what carries framing, and what comes by another server, is
+reads the socket into them (node.http.body_reader); what carries framing, and what comes by another server, is
 pulled as ASGI messages, whose chunks are copied once. Nothing is hashed there: the object layer calls
 `digest` on the filled buffer in a worker thread. `finish` drains what the framing still holds (the last
 chunk, trailers), then compares every digest that was claimed. The first `receive()` or `into()` is what

@@ -26,7 +26,7 @@ STORED_HEADERS = (
     REDIRECT_LOCATION,
 )
 _META = "x-amz-meta-"
-_MOST_DIGITS = 40  # of a position in a range: some ask up to the largest number that they know
+_MAX_DIGITS = 40  # of a position in a range: some ask up to the largest number that they know
 _CONDITION_NAMES = {
     prefix: tuple(
         f"{prefix}if-{name}"
@@ -83,7 +83,7 @@ def byte_range(text: str) -> ByteRange | None:
 
 
 def _digits(text: str) -> bool:
-    return not text or (text.isascii() and text.isdigit() and len(text) <= _MOST_DIGITS)
+    return not text or (text.isascii() and text.isdigit() and len(text) <= _MAX_DIGITS)
 
 
 def copy_range(text: str) -> ByteRange:
@@ -243,7 +243,7 @@ def upload_checksum(headers: Mapping[str, str]) -> tuple[str, str]:
 
 
 def refuse_unsupported(headers: Mapping[str, str]) -> None:
-    """A class of storage that is not there. What is refused by its name alone: node.s3.messages.members."""
+    """A class of storage that is not there. What is refused by its name alone: node.s3.messages.header_support."""
     if headers.get("x-amz-storage-class", "STANDARD") != "STANDARD":
         raise CodedError("InvalidStorageClass", "The storage class you specified is not valid")
 

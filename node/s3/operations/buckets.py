@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from node.s3.handlers import buckets, bulk_deletes, forms, listing, multipart
-from node.s3.operations import told
+from node.s3.operations import condition_keys
 from node.s3.operations.rows import DEFAULT_POLICY, row, setting
-from node.s3.shapes import BodyKind, Level, Operation
+from node.s3.types import BodyKind, Level, Operation
 
 BUCKETS: tuple[Operation, ...] = (
     row(
@@ -24,7 +24,7 @@ BUCKETS: tuple[Operation, ...] = (
         "s3:CreateBucket",
         buckets.create,
         body=BodyKind.XML,
-        conditions=told.new_bucket,
+        conditions=condition_keys.new_bucket,
         note="object lock, ownership controls, an ACL and tags need the permission to set them, too; "
         "again by its owner: in `us-east-1` it answers 200 and resets the ACL, elsewhere 409",
     ),

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from node import limits
-from node.s3.messages import members
+from node.s3.messages import header_support
 from node.s3.operations.table import CONTROL, IMPLEMENTED, UNSUPPORTED
-from node.s3.shapes import Level, Operation
+from node.s3.types import Level, Operation
 
 _HEAD = f"""\
 # S3 compatibility
@@ -33,7 +33,7 @@ These are refused by their names (`NotImplemented`); none of them falls through 
 _HEADERS = """\
 ## Headers
 
-All headers of S3's API have their effect, but for these (`node/s3/messages/members.py`). The first are answered
+All headers of S3's API have their effect, but for these (`node/s3/messages/header_support.py`). The first are answered
 with 501 and their name, unless they have the value that asks for nothing. So are headers that a newer client may
 send, where their names begin like those of checksums, conditions, encryption, grants or object lock.
 
@@ -89,12 +89,12 @@ def document() -> str:
 def _headers() -> str:
     refused = [
         f"| `{name}` | {f'`{nothing}`' if nothing else ''} |\n"
-        for name, nothing in members.REFUSED.items()
+        for name, nothing in header_support.REFUSED.items()
     ]
-    harmless = [f"| `{name}` | {reason} |\n" for name, reason in members.HARMLESS.items()]
+    harmless = [f"| `{name}` | {reason} |\n" for name, reason in header_support.IGNORED.items()]
     harmless += [
         f"| `{name}` of `{operation}` | {reason} |\n"
-        for operation, names in members.HARMLESS_IN.items()
+        for operation, names in header_support.IGNORED_IN.items()
         for name, reason in names.items()
     ]
     return _HEADERS + "".join(refused) + _HARMLESS + "".join(harmless)

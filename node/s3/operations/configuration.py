@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from node.s3.handlers import acl, configuration, inventory, object_lock, replication, website
 from node.s3.handlers import policy as bucket_policy
-from node.s3.operations.rows import LISTS, document, setting
-from node.s3.shapes import Operation
+from node.s3.operations.rows import ACL_NOTE, document, setting
+from node.s3.types import Operation
 
 CONFIGURATION: tuple[Operation, ...] = (
     *document("BucketTagging", "s3:%sBucketTagging", configuration.TAGGING, "tagging"),
@@ -35,7 +35,7 @@ CONFIGURATION: tuple[Operation, ...] = (
         note="`BucketOwnerEnforced` unless another one is set; until then, writes may ask for the ACL `private`",
     ),
     setting("GetBucketAcl", "GET", "s3:GetBucketAcl", acl.get_bucket, "acl"),
-    setting("PutBucketAcl", "PUT", "s3:PutBucketAcl", acl.put_bucket, "acl", LISTS),
+    setting("PutBucketAcl", "PUT", "s3:PutBucketAcl", acl.put_bucket, "acl", ACL_NOTE),
     *document("BucketCors", "s3:%sBucketCORS", configuration.CORS, "cors"),
     setting(
         "GetBucketRequestPayment",

@@ -9,12 +9,12 @@ from node.s3.handlers import (
     multipart,
     object_lock,
     objects,
-    restoring,
+    restore,
     tagging,
 )
-from node.s3.operations import told
-from node.s3.operations.rows import DEFAULT_POLICY, LISTS, row
-from node.s3.shapes import BodyKind, Level, Operation
+from node.s3.operations import condition_keys
+from node.s3.operations.rows import ACL_NOTE, DEFAULT_POLICY, row
+from node.s3.types import BodyKind, Level, Operation
 
 _RESPONSE_OVERRIDES = (
     "response-cache-control response-content-disposition response-content-encoding "
@@ -118,7 +118,7 @@ OBJECTS: tuple[Operation, ...] = (
         "POST",
         Level.OBJECT,
         "s3:RestoreObject",
-        restoring.restore,
+        restore.restore,
         query="restore",
         optional="versionId",
         body=BodyKind.XML,
@@ -147,7 +147,7 @@ OBJECTS: tuple[Operation, ...] = (
         version_action="s3:PutObjectVersionAcl",
         body=BodyKind.XML,
         policy=DEFAULT_POLICY,
-        note=LISTS,
+        note=ACL_NOTE,
     ),
     *(
         row(
@@ -164,9 +164,15 @@ OBJECTS: tuple[Operation, ...] = (
         )
         for name, method, handler, query, conditions in (
             ("Retention", "GET", object_lock.get_retention, "retention", None),
-            ("Retention", "PUT", object_lock.put_retention, "retention", told.retention),
+            ("Retention", "PUT", object_lock.put_retention, "retention", condition_keys.retention),
             ("LegalHold", "GET", object_lock.get_legal_hold, "legal-hold", None),
-            ("LegalHold", "PUT", object_lock.put_legal_hold, "legal-hold", told.legal_hold),
+            (
+                "LegalHold",
+                "PUT",
+                object_lock.put_legal_hold,
+                "legal-hold",
+                condition_keys.legal_hold,
+            ),
         )
     ),
     row(

@@ -6,10 +6,10 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from node.s3.handlers.configuration import Configuration
-from node.s3.shapes import BodyKind, Handler, Level, Operation, Request
+from node.s3.types import BodyKind, Handler, Level, Operation, Request
 
 DEFAULT_POLICY = "DEFAULT"
-LISTS = "where the ownership controls allow lists; each user is a grantee of its own"
+ACL_NOTE = "where the ownership controls allow lists; each user is a grantee of its own"
 
 
 def row(

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from node.s3.handlers import control, website
 from node.s3.handlers.preflight import preflight
-from node.s3.handlers.refused import not_implemented
+from node.s3.handlers.unimplemented import not_implemented
 from node.s3.operations import unsupported
 from node.s3.operations.buckets import BUCKETS
 from node.s3.operations.configuration import CONFIGURATION
 from node.s3.operations.objects import OBJECTS
 from node.s3.operations.rows import DEFAULT_POLICY, row
-from node.s3.shapes import BodyKind, Level, Operation
+from node.s3.types import BodyKind, Level, Operation
 
 IMPLEMENTED: tuple[Operation, ...] = (
     *BUCKETS,

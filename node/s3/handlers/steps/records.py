@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from node.protocol.record import Record
-from node.s3.replies import version_asked
-from node.s3.shapes import Request
+from node.s3.replies import requested_version
+from node.s3.types import Request
 
 
 async def reveal_missing(request: Request, bucket: str = "", key: str = "") -> None:
@@ -15,17 +15,17 @@ async def reveal_missing(request: Request, bucket: str = "", key: str = "") -> N
     await request.allow("s3:ListBucket", bucket or request.bucket)
 
 
-async def described(request: Request) -> Record:
+async def head_record(request: Request) -> Record:
     """The record of the version that the request names."""
-    version = version_asked(request.query.get("versionId"))
+    version = requested_version(request.query.get("versionId"))
     return await request.store.head(
         request.bucket, request.key, version=version, deadline=request.deadline
     )
 
 
-async def revised(request: Request, change: Callable[[Record], Record]) -> Record:
+async def revise_record(request: Request, change: Callable[[Record], Record]) -> Record:
     """The same version, described anew (ObjectStore.revise)."""
-    version = version_asked(request.query.get("versionId"))
+    version = requested_version(request.query.get("versionId"))
     return await request.store.revise(
         request.bucket, request.key, change, version=version, deadline=request.deadline
     )

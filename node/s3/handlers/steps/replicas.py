@@ -5,7 +5,7 @@ from __future__ import annotations
 from node.errors import CodedError
 from node.model.replication import REPLICA_HEADER, parse_replica, replica_annotations
 from node.model.versions import ENABLED, VERSIONING
-from node.s3.shapes import Request
+from node.s3.types import Request
 
 
 async def of_replica(request: Request, action: str) -> dict[str, str]:

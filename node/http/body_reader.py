@@ -20,19 +20,19 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from node.http.flow import Flow
+from node.http.flow_control import FlowControl
 
 _NOTHING = memoryview(b"")
 
 
-class Inlet(asyncio.BufferedProtocol):
+class DirectBodyReader(asyncio.BufferedProtocol):
     """Reads a transport in place of `parser`, which goes on to hear everything else of the connection."""
 
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
         transport: asyncio.Transport,
-        flow: Flow,
+        flow: FlowControl,
         parser: asyncio.Protocol,
         full: Callable[[], None],
     ) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from node.errors import HoldfastError
 from node.model.notifications import RequestOrigin, removal_event
 from node.protocol.record import Record
-from node.s3.shapes import Request
+from node.s3.types import Request
 
 
 async def announce(request: Request, event: str, record: Record, key: str = "") -> None:

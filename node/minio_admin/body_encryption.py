@@ -27,17 +27,17 @@ _ROUNDS = 8192
 Cipher = AESGCM | ChaCha20Poly1305
 
 
-class Unopened(Exception):
+class DecryptionFailed(Exception):
     """The body was not encrypted with this secret, or was damaged."""
 
 
-class Sealer:
+class BodyCipher:
     """One at a time: a key takes 64 MiB of memory while it is derived."""
 
     def __init__(self, cpu: Cpu, rng: Rng) -> None:
         self._cpu = cpu
         self._rng = rng
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def seal(self, secret: str, data: bytes) -> bytes:
         head = self._rng.bytes(_SALT) + bytes([_ARGON_AES]) + self._rng.bytes(_NONCE)
@@ -47,7 +47,7 @@ class Sealer:
         return await self._run(unseal, secret, data)
 
     async def _run(self, work: Callable[..., bytes], *arguments: object) -> bytes:
-        async with self._turn:
+        async with self._lock:
             return await self._cpu.run(work, *arguments)
 
 
@@ -65,7 +65,7 @@ def unseal(secret: str, data: bytes) -> bytes:
     """Unopened, where that is not what `seal` gave."""
     head, rest, size = data[:_HEAD], data[_HEAD:], _FRAGMENT + _TAG
     if len(head) < _HEAD or head[_SALT] not in (_ARGON_AES, _ARGON_CHACHA, _PBKDF2_AES):
-        raise Unopened
+        raise DecryptionFailed
     cipher, first = _begin(secret, head)
     parts = [rest[at : at + size] for at in range(0, len(rest), size)] or [b""]
     try:
@@ -74,7 +74,7 @@ def unseal(secret: str, data: bytes) -> bytes:
             for number, part in enumerate(parts, 1)
         )
     except InvalidTag:
-        raise Unopened from None
+        raise DecryptionFailed from None
 
 
 def _begin(secret: str, head: bytes) -> tuple[Cipher, bytes]:

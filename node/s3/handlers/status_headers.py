@@ -16,12 +16,12 @@ from node.protocol.record import Record
 from node.s3.handlers import object_lock
 from node.s3.messages import codec
 from node.s3.messages.codec import Headers
-from node.s3.shapes import Request
+from node.s3.types import Request
 
-HEADERS_PATIENCE_S = 1.0  # for what an answer says beside the object itself
+HEADERS_TIMEOUT_S = 1.0  # for what an answer says beside the object itself
 
 
-async def keeping_headers(request: Request, record: Record, *, read: bool = False) -> Headers:
+async def status_headers(request: Request, record: Record, *, read: bool = False) -> Headers:
     """For an answer about this version. `read`: by GET and HEAD, who are told of the null version, its protection and
     the number of its tags, too.
 
@@ -29,7 +29,7 @@ async def keeping_headers(request: Request, record: Record, *, read: bool = Fals
     """
     found: Headers = []
     clock = request.services.clock
-    until = min(request.deadline, clock.monotonic() + HEADERS_PATIENCE_S)
+    until = min(request.deadline, clock.monotonic() + HEADERS_TIMEOUT_S)
     with suppress(Unavailable, ClientError, TimeoutError):
         info = request.known or await request.store.known_bucket(request.bucket, deadline=until)
         request.known = info

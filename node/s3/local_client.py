@@ -15,7 +15,7 @@ from typing import TypeVar, cast
 from iam.claim import Authentication, AuthKind
 from iam.errors import AuthError
 from node.errors import CodedError, HoldfastError
-from node.http.asgi import Message, Receive, Scope, bounded
+from node.http.asgi import Message, Receive, Scope, with_receive_timeout
 from node.http.proxies import sender
 from node.identity.callers import Authenticated, Caller
 from node.model.bucket_import import ImportOptions
@@ -30,21 +30,21 @@ from node.s3 import errors
 from node.s3.access_log import line_of
 from node.s3.authorization import acl
 from node.s3.authorization.access import Access
-from node.s3.bucket_imports import Draft, Drafting, Import
+from node.s3.bucket_imports import BucketImporter, DraftStore, ImportResult
 from node.s3.handlers import objects, rewriting
 from node.s3.handlers.buckets import delete as delete_bucket
 from node.s3.handlers.buckets import seen_by
-from node.s3.handlers.steps.performing import authorize, perform
-from node.s3.handlers.steps.records import described
-from node.s3.messages import members
+from node.s3.handlers.steps.execution import authorize, perform
+from node.s3.handlers.steps.records import head_record
+from node.s3.messages import header_support
 from node.s3.operations.table import OPERATIONS
 from node.s3.routing import header_map
-from node.s3.shapes import BodyKind, Level, Operation, Reply, Request, Services
+from node.s3.types import BodyKind, Level, Operation, Reply, Request, Services
 
 _ROWS: Mapping[str, Operation] = {row.name: row for row in OPERATIONS}
-_AT_ONCE = 100  # buckets that are judged before others have their turn
+_YIELD_EVERY = 100  # buckets that are judged before others have their turn
 # By the other API layer: no signature says anything here.
-_PROVED = Authentication(kind=AuthKind.ANONYMOUS)
+_ALREADY_AUTHENTICATED = Authentication(kind=AuthKind.ANONYMOUS)
 # As the caller sent them.
 _SAME_HEADERS = ("user-agent", "referer", "host", "content-length", "content-type")
 
@@ -53,10 +53,10 @@ _SMALL = (BodyKind.NONE, BodyKind.XML)
 _NOTHING: Mapping[str, str] = {}
 
 T = TypeVar("T")
-Deed = Callable[[Request], Awaitable[T]]
+RequestHandler = Callable[[Request], Awaitable[T]]
 
 
-class Inside:
+class LocalS3Client:
     """`scope` is that of the request that `caller` sent. Errors are those of the operations."""
 
     def __init__(self, services: Services) -> None:
@@ -82,7 +82,7 @@ class Inside:
         request.context = {**request.context, "s3:prefix": "", "s3:delimiter": "/"}
         mine, seen = seen_by(request), []
         for number, info in enumerate(await self._services.store.list_buckets(deadline=deadline)):
-            if number % _AT_ONCE == _AT_ONCE - 1:
+            if number % _YIELD_EVERY == _YIELD_EVERY - 1:
                 await asyncio.sleep(0)
             if mine(info.owner):
                 looks_in = await self._services.access.may_list(request, info)
@@ -156,7 +156,7 @@ class Inside:
         required = row.required_keys
         if unknown := query.keys() - required - row.optional:
             raise CodedError("InvalidRequest", f"{operation} has no {min(unknown)[:100]}")
-        members.check(headers)
+        header_support.check(headers)
         request = self._request(operation, scope, caller, bucket, key, deadline=deadline)
         request.query = {**dict.fromkeys(required, ""), **query}
         request.headers |= headers
@@ -185,17 +185,19 @@ class Inside:
         *,
         dry_run: bool,
         deadline: float,
-    ) -> Import:
+    ) -> ImportResult:
         """Of buckets, as `mc admin cluster bucket export` gives them; see node.s3.bucket_imports."""
         services = self._services
-        draft = Draft(services.store)
+        draft = DraftStore(services.store)
         store = cast(ObjectStore, draft)
-        doors = Inside(replace(services, store=store, access=Access(store, services.identity)))
-        drafting = Drafting(draft, doors, scope, caller, options, deadline)
-        await drafting.take(archive)
+        client = LocalS3Client(
+            replace(services, store=store, access=Access(store, services.identity))
+        )
+        importer = BucketImporter(draft, client, scope, caller, options, deadline)
+        await importer.stage(archive)
         if not dry_run:
-            await drafting.carry_out(services.store)
-        return Import(done=tuple(drafting.done), lost=tuple(drafting.lost))
+            await importer.commit(services.store)
+        return ImportResult(done=tuple(importer.done), lost=tuple(importer.lost))
 
     # ---- objects --------------------------------------------------------------------------------------
     async def objects(
@@ -264,7 +266,7 @@ class Inside:
             request.query = {"uploadId": upload_id, "partNumber": str(part)}
         if condition := header_map(scope["headers"]).get("if-none-match"):
             request.headers["if-none-match"] = condition
-        request.receive = bounded(receive)
+        request.receive = with_receive_timeout(receive)
         reply = await self._do(request, _ROWS[operation].handler)
         return dict(reply.headers)[b"ETag"].decode().strip('"')
 
@@ -283,7 +285,7 @@ class Inside:
         """Writes a version ("": the current one) again as the current object; see node.s3.handlers.rewriting."""
         reading = self._request("HeadObject", scope, caller, bucket, key, deadline=deadline)
         reading.query = {"versionId": version} if version else {}
-        source = await self._do(reading, described)
+        source = await self._do(reading, head_record)
         request = self._request("CopyObject", scope, caller, bucket, key, deadline=deadline)
         request.headers.pop("content-type", None)  # the type of the console's own request
         request.headers |= await rewriting.headers_for(request, source, version, edit)
@@ -310,14 +312,14 @@ class Inside:
         await self._do(request, objects.delete)
 
     # ---- parts ----------------------------------------------------------------------------------------
-    async def _do(self, request: Request, deed: Deed[T]) -> T:
+    async def _do(self, request: Request, handler: RequestHandler[T]) -> T:
         """What the caller may do is done; either way the bucket's access log has it."""
         assert request.operation is not None
         clock, code, status, sent_bytes = self._services.clock, "", 200, 0
         began = clock.monotonic()
         try:
             await authorize(request, request.operation)
-            result = await perform(request, deed)
+            result = await perform(request, handler)
             if isinstance(result, Reply):
                 status = result.status
                 sent_bytes = result.reading.end - result.reading.start if result.reading else 0
@@ -374,7 +376,7 @@ class Inside:
         request.bucket, request.key = bucket, key
         request.operation = _ROWS[name]
         request.deadline = deadline
-        request.auth = Authenticated(caller=caller, verification=None, auth=_PROVED)
+        request.auth = Authenticated(caller=caller, verification=None, auth=_ALREADY_AUTHENTICATED)
         request.caller = caller
         return request
 

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from iam.model import Directory, PrincipalKind, Tags
-from node.iam_api.answers import Element
 from node.iam_api.errors import Refused
+from node.iam_api.responses import Element
 from node.identity.callers import Caller
 from node.identity.openid import TokenVerifier
 from node.identity.service import Identity
@@ -92,7 +92,7 @@ Handler = Callable[[Call], Awaitable[Element | None]]
 class Action:
     """One row of the table.
 
-    `parameters` says of each whether it is required; `undone` are those that AWS has besides. `resource`: the
+    `parameters` says of each whether it is required; `unsupported` are those that AWS has besides. `resource`: the
     parameter that names what a policy has to allow it for. `signed`: false where the request proves itself in another
     way. `free`: nobody is asked for a permission, or the handler asks.
     """
@@ -101,7 +101,7 @@ class Action:
     service: str
     handler: Handler
     parameters: Mapping[str, bool]
-    undone: frozenset[str] = frozenset()
+    unsupported: frozenset[str] = frozenset()
     resource: str = ""
     signed: bool = True
     free: bool = False

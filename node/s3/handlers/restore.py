@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from node.errors import CodedError
 from node.model.versions import public_id
-from node.s3.handlers.steps.records import described
+from node.s3.handlers.steps.records import head_record
 from node.s3.messages import grammar
 from node.s3.messages.codec import integer
 from node.s3.replies import version_header
-from node.s3.shapes import Reply, Request
+from node.s3.types import Reply, Request
 
 _GRAMMAR = {
     "RestoreRequest": "Days? GlacierJobParameters? Type? Tier? Description? SelectParameters? OutputLocation?",
@@ -16,7 +16,7 @@ _GRAMMAR = {
     "SelectParameters": grammar.REFUSED,
     "OutputLocation": grammar.REFUSED,
 }
-_MOST_DAYS = 36_500
+_MAX_DAYS = 36_500
 
 
 async def restore(request: Request) -> Reply:
@@ -24,8 +24,8 @@ async def restore(request: Request) -> Reply:
     document = grammar.read(request.document, "RestoreRequest", _GRAMMAR)
     if document.find("{*}Days") is None:
         raise CodedError("MalformedXML", "A RestoreRequest says for how many Days")
-    days = integer(grammar.text(document, "Days"), "Days", 1, _MOST_DAYS)
-    record = await described(request)
+    days = integer(grammar.text(document, "Days"), "Days", 1, _MAX_DAYS)
+    record = await head_record(request)
     services = request.services
     is_here = await request.store.restore(
         request.bucket,

@@ -11,7 +11,7 @@ PREFIX = b"/minio/admin/v3/"
 _SIGNED = b"//s3/aws4_request"
 
 
-class Door:
+class MinioAdminDispatcher:
     """An ASGI application for the requests that `takes` says are its own. `inner` carries them out."""
 
     def __init__(self, inner: Callable[[Scope, Receive, Send], Awaitable[None]]) -> None:

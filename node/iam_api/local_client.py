@@ -12,10 +12,10 @@ from typing import Any
 from iam.errors import AuthError
 from iam.model import AccessKey, Directory, Holder, iam_arn
 from node.http.asgi import Scope
-from node.iam_api import answers, judging
+from node.iam_api import authorization, responses
 from node.iam_api.actions import ACTIONS
 from node.iam_api.handlers import users
-from node.iam_api.shapes import Action, Call
+from node.iam_api.types import Action, Call
 from node.identity.callers import ANONYMOUS_CALLER, Caller, Credential
 from node.identity.openid import TokenVerifier
 from node.identity.openid_login import CodeFlow
@@ -23,12 +23,12 @@ from node.identity.service import Identity
 from node.runtime.ports import Clock
 
 # What the admin API can do, and IAM cannot.
-_SWITCH = Action(
+_SET_USER_ENABLED = Action(
     name="SetUserEnabled", service="iam", handler=users.get, parameters={}, resource="UserName"
 )
 
 
-class Allowed:
+class AuthorizedDirectory:
     """The identities of the caller's account, for a caller who may do what he asked for: `action`."""
 
     def __init__(self, call: Call, action: str) -> None:
@@ -53,7 +53,7 @@ class Allowed:
         return await self._call.change(modify)
 
 
-class Inside:
+class LocalIamClient:
     """`scope` is that of the request that `caller` sent; actions are named as in `iam:CreateUser`."""
 
     def __init__(
@@ -83,14 +83,14 @@ class Inside:
         given: Mapping[str, str],
         *,
         deadline: float,
-    ) -> Allowed:
+    ) -> AuthorizedDirectory:
         """AuthError("AccessDenied") where the caller may not. `action` may depend on who is there; `given` has
         parameters of the action, and for a policy its name."""
         call = await self._call(scope, caller, deadline)
         wanted = action if isinstance(action, str) else action(call.identities)
         if not _allows(call, wanted, given):
             raise AuthError("AccessDenied", "Access Denied")
-        return Allowed(call, wanted)
+        return AuthorizedDirectory(call, wanted)
 
     async def perform(
         self,
@@ -146,15 +146,15 @@ class Inside:
         )
 
     def _context(self, scope: Scope) -> dict[str, str]:
-        return judging.context_of(scope, self._trusted_proxies, self._clock.now())
+        return authorization.context_of(scope, self._trusted_proxies, self._clock.now())
 
 
 def _allows(call: Call, action: str, given: Mapping[str, str]) -> bool:
     name = action.removeprefix("iam:")
-    row = _SWITCH if name == _SWITCH.name else ACTIONS[name]
+    row = _SET_USER_ENABLED if name == _SET_USER_ENABLED.name else ACTIONS[name]
     if "PolicyArn" in row.parameters and "PolicyName" in given:
         given = {**given, "PolicyArn": _arn_of(call.identities, given["PolicyName"])}
-    return judging.allows(replace(call, given=given), row)
+    return authorization.allows(replace(call, given=given), row)
 
 
 def _arn(directory: Directory, kind: str, name: str) -> str:
@@ -172,4 +172,4 @@ def _arn_of(directory: Directory, policy: str) -> str:
     found = directory.policy_index.get(policy)
     if found is None:
         return iam_arn(directory.account, "policy", policy)
-    return answers.policy_arn(directory, found)
+    return responses.policy_arn(directory, found)

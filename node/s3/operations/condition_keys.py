@@ -10,7 +10,7 @@ from node.s3.authorization.context import lock_context
 from node.s3.handlers import object_lock
 from node.s3.handlers.configuration import tags_of
 from node.s3.messages import documents, grammar
-from node.s3.shapes import Request
+from node.s3.types import Request
 
 
 def retention(request: Request) -> Mapping[str, Any]:

@@ -7,7 +7,7 @@ import asyncio
 from node import limits
 
 
-class Flow:
+class FlowControl:
     """Reading and writing of a transport, each paused and resumed as often as one likes."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, transport: asyncio.Transport) -> None:

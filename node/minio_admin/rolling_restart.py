@@ -16,10 +16,10 @@ from node.admin_api.ports import ClusterView
 from node.errors import CodedError, HoldfastError
 from node.runtime.ports import Clock
 
-_ASK_S = 5.0
+_REQUEST_TIMEOUT_S = 5.0
 
 
-class Restarts:
+class RollingRestart:
     def __init__(self, view: ClusterView, clock: Clock, log: Any) -> None:
         self._view = view
         self._clock = clock
@@ -83,7 +83,7 @@ class Restarts:
                 return
 
     def _soon(self) -> float:
-        return self._clock.monotonic() + _ASK_S
+        return self._clock.monotonic() + _REQUEST_TIMEOUT_S
 
     async def _wait(self, end: float) -> None:
         if self._clock.monotonic() >= end:

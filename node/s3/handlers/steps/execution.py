@@ -8,7 +8,7 @@ from typing import TypeVar
 from node.errors import NoSuchKey, NoSuchVersion
 from node.s3.authorization.context import condition_context
 from node.s3.handlers.steps.records import reveal_missing
-from node.s3.shapes import Operation, Request
+from node.s3.types import Operation, Request
 
 T = TypeVar("T")
 
@@ -29,11 +29,11 @@ async def authorize(request: Request, operation: Operation) -> None:
     await request.allow(action, request.bucket, request.key or None)
 
 
-async def perform(request: Request, deed: Callable[[Request], Awaitable[T]]) -> T:
-    """`deed`, which the caller may do. That a key or a version is missing, only who could list it learns."""
+async def perform(request: Request, handler: Callable[[Request], Awaitable[T]]) -> T:
+    """`handler`, which the caller may do. That a key or a version is missing, only who could list it learns."""
     assert request.operation is not None
     try:
-        return await deed(request)
+        return await handler(request)
     except (NoSuchKey, NoSuchVersion):
         if "x-amz-copy-source" not in request.operation.headers:  # copies look after their sources
             await reveal_missing(request)

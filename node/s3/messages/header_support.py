@@ -24,7 +24,7 @@ REFUSED: Mapping[str, str] = {
     "x-amz-write-offset-bytes": "false",
 }
 # Taken, and nothing is done: why that is right.
-HARMLESS: Mapping[str, str] = {
+IGNORED: Mapping[str, str] = {
     "x-amz-bucket-object-lock-token": "the lock can be turned on for any bucket",
     "x-amz-confirm-remove-self-bucket-access": "root is above all policies, so nobody locks a bucket for good",
     "x-amz-mfa": "no bucket can have MFA delete",
@@ -34,7 +34,7 @@ HARMLESS: Mapping[str, str] = {
     "x-amz-skip-destination-validation": "no destination is asked when it is set",
 }
 # The same for one operation alone.
-HARMLESS_IN: Mapping[str, Mapping[str, str]] = {
+IGNORED_IN: Mapping[str, Mapping[str, str]] = {
     "ListParts": dict.fromkeys(
         (
             f"x-amz-server-side-encryption-customer-{each}"
@@ -43,7 +43,7 @@ HARMLESS_IN: Mapping[str, Mapping[str, str]] = {
         "what it lists is not under the key",
     )
 }
-_DONE = """
+_SUPPORTED = """
 x-amz-acl x-amz-bucket-object-lock-enabled x-amz-bypass-governance-retention x-amz-checksum-algorithm
 x-amz-checksum-mode x-amz-checksum-type x-amz-content-sha256 x-amz-copy-source x-amz-copy-source-if-match
 x-amz-copy-source-if-modified-since x-amz-copy-source-if-none-match x-amz-copy-source-if-unmodified-since
@@ -60,7 +60,7 @@ x-amz-server-side-encryption-customer-key-md5 x-amz-source-expected-bucket-owner
 x-amz-tagging-directive x-amz-trailer x-amz-transition-default-minimum-object-size x-amz-user-agent
 x-amz-website-redirect-location
 """
-DONE = frozenset(_DONE.split()) | CHECKSUM_HEADERS.keys()
+SUPPORTED = frozenset(_SUPPORTED.split()) | CHECKSUM_HEADERS.keys()
 
 # Of these, what nobody here knows is refused.
 FAMILIES = (
@@ -77,7 +77,7 @@ accept accept-encoding amz-sdk-invocation-id amz-sdk-request authorization cache
 content-disposition content-encoding content-language content-length content-md5 content-type date expect expires host
 if-match if-modified-since if-none-match if-unmodified-since range transfer-encoding user-agent
 """
-_PASSED = DONE | HARMLESS.keys() | frozenset(_OF_HTTP.split())
+_PASSED = SUPPORTED | IGNORED.keys() | frozenset(_OF_HTTP.split())
 # What SDKs send by themselves, and what says no more than how a body comes or is to be served.
 _ROUTINE = frozenset(
     {"x-amz-checksum-mode", "x-amz-content-sha256", "x-amz-date", "x-amz-decoded-content-length"}

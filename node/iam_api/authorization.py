@@ -9,11 +9,11 @@ from iam.minio.requests import OPERATION
 from iam.model import Holder, Role, User, iam_arn
 from node.http.asgi import Scope
 from node.http.proxies import sender
-from node.iam_api import answers
-from node.iam_api.shapes import Action, Call, request_tags
+from node.iam_api import responses
+from node.iam_api.types import Action, Call, request_tags
 
 # What is not there before: its kind, and the parameter that names it.
-_MADE = {
+_CREATED = {
     "CreatePolicy": {"policy": "PolicyName"},
     "CreateVirtualMFADevice": {"mfa": "VirtualMFADeviceName"},
 }
@@ -25,10 +25,10 @@ _TAGGING = {
     "CreateVirtualMFADevice": "iam:TagMFADevice",
 }
 _REGION = "us-east-1"  # IAM is one service for all regions
-_TOLD = {b"user-agent": "aws:UserAgent", b"referer": "aws:Referer"}
+_HEADER_KEYS = {b"user-agent": "aws:UserAgent", b"referer": "aws:Referer"}
 
 
-class Deed(NamedTuple):
+class Permission(NamedTuple):
     """One of the things that a request does: the caller has to be allowed each of them."""
 
     action: str
@@ -42,41 +42,41 @@ def context_of(scope: Scope, trusted_proxies: tuple[str, ...], now_s: float) -> 
         "aws:SourceIp": address,
         "aws:SecureTransport": "true" if scheme == "https" else "false",
         "aws:EpochTime": str(int(now_s)),
-        "aws:CurrentTime": answers.time(now_s),
+        "aws:CurrentTime": responses.time(now_s),
         "aws:RequestedRegion": _REGION,
         **({OPERATION: scope[OPERATION]} if OPERATION in scope else {}),  # set by node.minio_admin
         **{
-            _TOLD[name]: value.decode("latin-1")
+            _HEADER_KEYS[name]: value.decode("latin-1")
             for name, value in scope["headers"]
-            if name in _TOLD
+            if name in _HEADER_KEYS
         },
     }
 
 
 def allows(call: Call, row: Action) -> bool:
     """Whether the caller may do what the row says, to whom `call` names."""
-    return refused(call, row) is None
+    return first_denied(call, row) is None
 
 
-def refused(call: Call, row: Action) -> Deed | None:
+def first_denied(call: Call, row: Action) -> Permission | None:
     """The first deed that the caller may not do."""
     context = {**call.context, **conditions_of(call, row)}
-    for deed in deeds_of(call, row):
-        if not call.identity.allows(call.caller, deed.action, deed.resource, context):
-            return deed
+    for permission in required_permissions(call, row):
+        if not call.identity.allows(call.caller, permission.action, permission.resource, context):
+            return permission
     return None
 
 
-def deeds_of(call: Call, row: Action) -> Iterator[Deed]:
+def required_permissions(call: Call, row: Action) -> Iterator[Permission]:
     action, resource = f"{row.service}:{row.name}", resource_of(call, row)
-    yield Deed(action, resource)
+    yield Permission(action, resource)
     if call.tags and row.name in _TAGGING:
-        yield Deed(_TAGGING[row.name], resource)
+        yield Permission(_TAGGING[row.name], resource)
     if "NewPath" in row.parameters:  # policies may give more to whoever has the new name or path
         kind = row.resource.removesuffix("Name")
         name = call.get(f"New{kind}Name") or call[row.resource]
         path = call.get("NewPath") or _path(resource)
-        yield Deed(action, iam_arn(call.account, kind.lower(), name, path))
+        yield Permission(action, iam_arn(call.account, kind.lower(), name, path))
 
 
 def _path(arn: str) -> str:
@@ -96,12 +96,12 @@ def conditions_of(call: Call, row: Action) -> dict[str, Any]:
         "UserName": call.identities.user_index,
         "RoleName": call.identities.role_index,
     }
-    there = indexes.get(row.resource, {}).get(call.get(row.resource))
-    if there is not None:
-        for name, value in there.tags:
+    entity = indexes.get(row.resource, {}).get(call.get(row.resource))
+    if entity is not None:
+        for name, value in entity.tags:
             found |= {f"aws:ResourceTag/{name}": value, f"iam:ResourceTag/{name}": value}
-        if there.boundary:
-            found["iam:PermissionsBoundary"] = answers.boundary_arn(call.identities, there)
+        if entity.boundary:
+            found["iam:PermissionsBoundary"] = responses.boundary_arn(call.identities, entity)
     if call.get("PermissionsBoundary"):
         found["iam:PermissionsBoundary"] = call["PermissionsBoundary"]
     return found
@@ -111,7 +111,7 @@ def resource_of(call: Call, row: Action) -> str:
     """The ARN that a policy has to allow the action on."""
     on, directory = row.resource, call.identities
     if on == "":
-        for kind, name in _MADE.get(row.name, {}).items():
+        for kind, name in _CREATED.get(row.name, {}).items():
             return iam_arn(call.account, kind, call[name], call.get("Path", "/"))
         return "*"
     if on.endswith("Arn") or on == "SerialNumber":
@@ -132,7 +132,7 @@ def resource_of(call: Call, row: Action) -> str:
     return iam_arn(call.account, kind, name, known.path if known else call.get("Path", "/"))
 
 
-def told(row: Action, deed: Deed) -> str:
+def describe_denied(row: Action, permission: Permission) -> str:
     """For a refusal: whose access key it is, only those are told who may ask."""
-    resource = "*" if row.resource == "AccessKeyId" else deed.resource
-    return f"{deed.action} on resource: {resource}"
+    resource = "*" if row.resource == "AccessKeyId" else permission.resource
+    return f"{permission.action} on resource: {resource}"

@@ -25,11 +25,11 @@ class Refused(CodedError):
     """A request that is refused; `code` is one that clients of this protocol know."""
 
 
-def wrong(message: str) -> Refused:
+def invalid_argument(message: str) -> Refused:
     return Refused("XMinioAdminInvalidArgument", message)
 
 
-class Restarts(Protocol):
+class Restarter(Protocol):
     async def begin(self, names: tuple[str, ...], *, deadline: float) -> None: ...
 
 
@@ -38,12 +38,12 @@ class Services:
     store: Store
     judge: Judge
     view: ClusterView
-    restarts: Restarts
+    restarts: Restarter
     clock: Clock
     region: str
 
 
-class Allowed:
+class AuthorizedDirectory:
     """The identities, for somebody who may do a first thing to them; for each other one he is asked again."""
 
     def __init__(self, judged: Judged) -> None:
@@ -80,7 +80,7 @@ class Call:
     def __getitem__(self, name: str) -> str:
         value = self.get(name)
         if not value:
-            raise wrong(f"the parameter {name} is missing")
+            raise invalid_argument(f"the parameter {name} is missing")
         return value
 
     def get(self, name: str) -> str:
@@ -91,17 +91,17 @@ class Call:
         try:
             return msgspec.json.decode(self.body, type=kind)
         except (msgspec.DecodeError, RecursionError) as error:
-            raise wrong(f"the body is not what is expected here: {error}") from None
+            raise invalid_argument(f"the body is not what is expected here: {error}") from None
 
     async def identities(
         self,
         action: str | Callable[[Directory], str],
         given: Mapping[str, str] | None = None,
         **named: str,
-    ) -> Allowed:
+    ) -> AuthorizedDirectory:
         """AuthError("AccessDenied") where the caller may not do `action`. `given` may be filled by it."""
         judge, given = self.services.judge, named if given is None else given
-        return Allowed(
+        return AuthorizedDirectory(
             await judge.identities(self.scope, self.caller, action, given, deadline=self.deadline)
         )
 
@@ -120,13 +120,13 @@ Handler = Callable[[Call], Awaitable[Any]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Route:
-    """`sealed`: the body is encrypted; `seals`: the answer is. `status`: what its clients wait for.
+    """`encrypted_request`: the body is encrypted; `encrypted_response`: the answer is. `status`: what its clients wait for.
 
     The handler gives a value that becomes JSON, bytes that go as they are, or None.
     """
 
     handler: Handler
-    sealed: bool = False
-    seals: bool = False
+    encrypted_request: bool = False
+    encrypted_response: bool = False
     status: int = 200
     max_bytes: int

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node.errors import CodedError
-from node.s3.shapes import Reply, Request
+from node.s3.types import Reply, Request
 
 
 async def not_implemented(request: Request) -> Reply:
