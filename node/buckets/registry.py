@@ -83,6 +83,7 @@ class BucketRegistry:
         region: str,
         guard: Guard,
         observer: ConfigObserver,
+        notify_workers: Callable[[bytes, float], Awaitable[object]] | None,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -95,7 +96,7 @@ class BucketRegistry:
         self._outdated: dict[str, int] = {}  # buckets that were changed while they were being read
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         # Tells the other processes of this node, by a deadline; None: there are none.
-        self.notify_workers: Callable[[bytes, float], Awaitable[object]] | None = None
+        self.notify_workers = notify_workers
         cluster.membership.on_change(self._on_member)
 
     async def get(

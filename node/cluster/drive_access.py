@@ -8,6 +8,7 @@ the drive it is meant for, never another cluster's, and never to an empty drive 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import Protocol
 
 import msgspec
@@ -105,11 +106,17 @@ class ClusterDriveAccess:
 class Handshake:
     """What this node and each peer found when they compared themselves; and the FORMING handler."""
 
-    def __init__(self, me: str, gate: FormatGate, forming: Bootstrap) -> None:
+    def __init__(
+        self,
+        me: str,
+        gate: FormatGate,
+        forming: Bootstrap,
+        rollback_check: Callable[[], RollbackCheck | None] = lambda: None,
+    ) -> None:
         self._me = me
         self._gate = gate
         self._forming = forming
-        self.vouching: RollbackCheck | None = None  # once this node knows its cluster
+        self._rollback_check = rollback_check  # returns None before cluster bootstrap
         self._differences: dict[str, tuple[str, ...]] = {}
         self._met: dict[str, tuple[Format, Hello]] = {}  # what was compared last: mine, a peer's
 
@@ -137,7 +144,7 @@ class Handshake:
             raise ClientError(f"no question of forming: {error}") from error
         if isinstance(question, WatermarkExchange):
             nothing_yet = WatermarkExchange((), ready=False)
-            vouching = self.vouching
+            vouching = self._rollback_check()
             return _encoder.encode(vouching.answer(peer, question) if vouching else nothing_yet)
         if isinstance(question, Hello):
             self._meet(peer, question)

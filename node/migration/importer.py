@@ -32,10 +32,7 @@ from node.model.versions import (
     sort_key_of,
 )
 from node.objects.commits import Commits
-from node.objects.use_cases.deleting import Deletes
-from node.objects.use_cases.parts import Parts
-from node.objects.use_cases.uploading import Uploads
-from node.objects.use_cases.writing import Writes
+from node.objects.service import Objects, UseCases
 from node.objects.versions import Home
 from node.protocol import epoch as ep
 from node.protocol import record as records
@@ -173,8 +170,8 @@ class _Commits(Commits):
 class _Rewrites(Commits):
     """Commits new data for the copy `old`, which keeps its id, time, tags, access list and protection."""
 
-    def __init__(self, parts: Parts, old: Record) -> None:
-        super().__init__(parts.buckets, parts.writer, parts.versions)
+    def __init__(self, cases: UseCases, old: Record) -> None:
+        super().__init__(cases.revisions.buckets, cases.revisions.writer, cases.revisions.versions)
         self._old = old
 
     async def commit(
@@ -213,22 +210,19 @@ class _NoQuotas(Quotas):
         """Whatever comes."""
 
 
-class Importer:
+class Importer(Objects):
     """The use cases of writing, for versions that are copied."""
 
-    def __init__(self, parts: Parts, commits: Commits | None = None) -> None:
-        self._parts = parts
-        importing = replace(
-            parts,
-            commits=commits or _Commits(parts.buckets, parts.writer, parts.versions),
-            quotas=_NoQuotas(parts.usages, parts.cluster.clock),
+    def __init__(self, cases: UseCases, commits: Commits | None = None) -> None:
+        self._local = cases
+        commits = commits or _Commits(
+            cases.revisions.buckets, cases.revisions.writer, cases.revisions.versions
         )
-        self.put = Writes(importing).put
-        self.delete = Deletes(importing).delete
-        uploads = Uploads(importing)
-        self.create_upload, self.upload_part = uploads.create_upload, uploads.upload_part
-        self.complete_upload, self.abort_upload = uploads.complete_upload, uploads.abort_upload
-        self.list_uploads = uploads.list_uploads
+        quotas = _NoQuotas(cases.buckets.usages, cases.writes.cluster.clock)
+        writes = replace(cases.writes, commits=commits, quotas=quotas)
+        uploads = replace(cases.uploads, commits=commits, quotas=quotas)
+        deletes = replace(cases.deletes, commits=commits)
+        super().__init__(replace(cases, writes=writes, uploads=uploads, deletes=deletes))
 
     @property
     def keeps_source_names(self) -> bool:
@@ -236,7 +230,7 @@ class Importer:
 
         An older node would refuse that id, and would send that ETag to a replication target as Content-MD5.
         """
-        return self._parts.cluster.supports(SOURCE_NAMES)
+        return self._local.writes.cluster.supports(SOURCE_NAMES)
 
     def identity(self, one: SourceVersion) -> dict[str, str]:
         """Returns the annotations that tie a copy to its version at the source."""
@@ -247,22 +241,22 @@ class Importer:
 
     def over(self, old: Record) -> Importer:
         """Returns an importer whose writes replace the data of the copy `old`."""
-        return Importer(self._parts, _Rewrites(self._parts, old))
+        return Importer(self._local, _Rewrites(self._local, old))
 
     async def hide(
         self, bucket: str, key: str, *, conditions: Conditions = NO_CONDITIONS, deadline: float
     ) -> Record:
         """Deletes a key of a bucket without versions, and whatever would be copied there later; -> as `delete`."""
-        parts = self._parts
-        info = await parts.buckets.get(bucket, deadline=deadline)
-        now_ns = int(parts.cluster.clock.now() * 1e9)
+        writes = self._local.writes
+        info = await writes.buckets.get(bucket, deadline=deadline)
+        now_ns = int(writes.cluster.clock.now() * 1e9)
 
         def make(epoch: bytes, base: bytes) -> Record:
             gone = records.tombstone(epoch, base, now_ns, info.generation)
             return records.replace(gone, kind=Kind.MARKER)
 
-        view = parts.cluster.view(bucket, key)
-        written = await parts.commits.commit(
+        view = writes.cluster.view(bucket, key)
+        written = await writes.commits.commit(
             view, info, key, make, condition=write_condition(conditions), deadline=deadline
         )
         assert written is not None

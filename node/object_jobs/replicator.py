@@ -75,10 +75,6 @@ class ReplicationAuthorizer(Protocol):
     ) -> bool: ...
 
 
-async def _all(bucket: str, key: str, record: Record, destination: str, *, deadline: float) -> bool:
-    return True
-
-
 class Replicator:
     """node.object_jobs.delivery.EventSender: an event's target is a destination, its `record` a version's id."""
 
@@ -89,9 +85,10 @@ class Replicator:
         guard: Guard,
         clock: Clock,
         canned: Canned,
+        may_copy: ReplicationAuthorizer,
     ) -> None:
         self.targets = endpoints.names
-        self.may_copy: ReplicationAuthorizer = _all
+        self.may_copy = may_copy
         self._objects = objects
         self._endpoints = endpoints
         self._guard = guard

@@ -26,7 +26,6 @@ from node.limits import MAX_LIST_KEYS
 from node.model.conditions import ConcurrentWrite
 from node.model.encryption import KEY_ID, WRAPPED
 from node.objects.service import Objects
-from node.objects.use_cases.parts import Parts
 from node.protocol import record as records
 from node.protocol.record import Record
 from node.quorum.sets import SYSTEM_BUCKET
@@ -75,11 +74,12 @@ _Entry = tuple[Position, Mapping[str, str]]  # with the annotations of its recor
 
 
 class Rewrapper:
-    def __init__(self, parts: Parts, objects: Objects, keys: KeyVersions) -> None:
-        self._parts = parts
+    def __init__(self, objects: Objects, keys: KeyVersions) -> None:
+        self._cases = objects.cases
+        self._uploads = objects.cases.uploads.uploads
         self._objects = objects
         self._keys = keys
-        self._clock = parts.cluster.clock
+        self._clock = objects.cases.writes.cluster.clock
 
     async def step(
         self, key_id: str, after: Position | None, *, rewrap: bool, deadline: float
@@ -124,14 +124,14 @@ class Rewrapper:
             step.failures.append((at, str(error)))
 
     async def _rewrap(self, at: Position, listed: Mapping[str, str], deadline: float) -> None:
-        wrapped = (await self._parts.encrypter.renewed(listed))[WRAPPED]
+        wrapped = (await self._cases.writes.encrypter.renewed(listed))[WRAPPED]
 
         def change(record: Record) -> Record:
             if record.system.get(WRAPPED) != listed[WRAPPED]:
                 raise ConcurrentWrite()
             return records.replace(record, system={**record.system, WRAPPED: wrapped})
 
-        revise = self._parts.uploads.revise if at.is_upload else self._objects.cold.reword
+        revise = self._uploads.revise if at.is_upload else self._objects.cold.reword
         await revise(at.bucket, at.key, at.id, change, deadline=deadline)
 
     async def _page(self, after: Position, deadline: float) -> tuple[list[_Entry], Position | None]:
@@ -139,7 +139,7 @@ class Rewrapper:
         bucket = after.bucket
         entries: list[_Entry]
         if after.is_upload:
-            uploads = await self._parts.uploads.list_uploads(
+            uploads = await self._uploads.list_uploads(
                 bucket,
                 prefix="",
                 delimiter="",
@@ -153,7 +153,7 @@ class Rewrapper:
                 for each in uploads.uploads
             ]
             return entries, entries[-1][0] if uploads.next_key else Position(bucket, False)
-        page = await self._parts.version_lister.page(
+        page = await self._cases.version_lister.page(
             bucket,
             prefix="",
             delimiter="",
@@ -173,7 +173,7 @@ class Rewrapper:
     async def _next_bucket(self, after: str, deadline: float) -> Position | None:
         cursor: bytes | None = _BUCKETS + after.encode()
         while cursor is not None:
-            found, cursor = await self._parts.lister.entries(
+            found, cursor = await self._cases.lister.entries(
                 SYSTEM_BUCKET, prefix=_BUCKETS, after=cursor, limit=2, deadline=deadline
             )
             if found:

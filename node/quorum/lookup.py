@@ -138,12 +138,17 @@ class _Responses(msgspec.Struct):
 class Lookup:
     """Finds versions."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        forwarder: Callable[[], CommitForwarder],
+        hedged: Callable[[str], None],
+    ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._took = partial(cluster.speeds.note, RequestKind.READ)
-        self.rebuilder: CommitForwarder | None = None  # set by compose: heal needs lookup as well
-        self.hedged: Callable[[str], None] = lambda cls: None  # counts them; set by compose
+        self._forwarder = forwarder  # a function, because the forwarder is built on this object
+        self.hedged = hedged  # counts hedged requests
 
     async def find(
         self,
@@ -520,12 +525,7 @@ class Lookup:
         quorum = asked.quorums[verdict.epoch]
         needed = record.k if record.kind == Kind.OBJECT and record.size else 1
         held = len(verdict.holders)
-        if (
-            held >= needed
-            and held + verdict.acceptors >= quorum
-            and self.rebuilder is not None
-            and verdict.epoch not in forwarded
-        ):
+        if held >= needed and held + verdict.acceptors >= quorum and verdict.epoch not in forwarded:
             forwarded.add(verdict.epoch)
             if record.inline and record.size and not self._readable(self._found(asked, verdict)):
                 holders = sorted(verdict.holders)
@@ -537,7 +537,7 @@ class Lookup:
             )
             found = self._found(asked, verdict)
             with contextlib.suppress(QuorumLost):  # too few of its shards are whole: fence it next
-                await self.rebuilder.forward(found, acceptors, deadline=deadline)
+                await self._forwarder().forward(found, acceptors, deadline=deadline)
             await self._query_slots(
                 asked, sorted(asked.states), drive_ops.Read(asked.key, True), deadline
             )

@@ -43,7 +43,6 @@ DRIVES_AVOIDED = (
 VIEW = "view"  # in heartbeats: how often drives of the cluster were replaced, as the node knows
 CLIENTS = "clients"  # in heartbeats: client requests of the node in the last half second
 T = TypeVar("T")
-_NEWEST = 1 << 62
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +125,18 @@ class SetView:
         return self.shards[turned % self.n][slot]
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LocalState:
+    """Live state of this node that does not come from heartbeats. Sets of drives are bit masks."""
+
+    online_drives: Callable[[], int]
+    rebuilding_drives: Callable[[], int]
+    avoided_drives: Callable[[], int]  # reads prefer other drives
+    avoided_for_reads: Callable[[], Collection[str]]  # slow peers that are read last
+    avoided_for_writes: Callable[[], Collection[str]]  # slow peers that writes do not wait for
+    worker_revisions: Callable[[], tuple[int, int]]  # the workers' oldest view and placement
+
+
 class Cluster:
     """The sets of the cluster and how to reach their members."""
 
@@ -136,6 +147,7 @@ class Cluster:
         peers: Peers,
         membership: Membership,
         clock: Clock,
+        local: LocalState,
     ) -> None:
         self.me = topology.me
         self.cluster_id = topology.cluster_id
@@ -146,14 +158,12 @@ class Cluster:
         self.membership = membership
         self.clock = clock
         self.speeds = LatencyTracker(clock, lambda node: self.topology.sites.get(node, ""))
-        self.own_drives: Callable[[], int] = lambda: 0  # mask of this node's drives that serve
-        self.own_rebuilding: Callable[[], int] = lambda: 0  # of those that are being filled
-        self.own_avoided: Callable[[], int] = lambda: 0  # of those that reads prefer others to
-        # Doing badly, though alive: others are preferred to it for reads, and not waited for in writes.
-        self.avoided_for_reads: Callable[[], Collection[str]] = tuple
-        self.avoided_for_writes: Callable[[], Collection[str]] = tuple
-        # What other processes of this node go by, which serve its clients: their oldest view and placement.
-        self.workers_go_by: Callable[[], tuple[int, int]] = lambda: (_NEWEST, _NEWEST)
+        self.own_drives = local.online_drives
+        self.own_rebuilding = local.rebuilding_drives
+        self.own_avoided = local.avoided_drives
+        self.avoided_for_reads = local.avoided_for_reads
+        self.avoided_for_writes = local.avoided_for_writes
+        self.workers_go_by = local.worker_revisions
         self._tasks: set[asyncio.Future[Any]] = set()
 
     def update(self, topology: Topology) -> None:

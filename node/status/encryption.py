@@ -1,4 +1,4 @@
-"""Master keys in Vault as the administration API shows them."""
+"""Lists Vault master keys for the admin API, and counts or rewraps the objects encrypted with them."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ async def key_step(
 ) -> models.KeyStep:
     if not wanted.name.startswith(VAULT_PREFIX):
         raise ClientError(
-            f"name a key in Vault, as {VAULT_PREFIX}NAME; the cluster's own keys keep all their versions"
+            f"specify a Vault key as {VAULT_PREFIX}NAME; built-in master keys keep all their versions"
         )
     if engine.vault_keys is None:
-        raise ClientError("this node has no HOLDFAST_VAULT")
-    rewrapper = Rewrapper(engine.parts, engine.objects, engine.vault_keys)
+        raise ClientError("HOLDFAST_VAULT is not set on this node")
+    rewrapper = Rewrapper(engine.objects, engine.vault_keys)
     after = None if wanted.after is None else Position(**wanted.after.model_dump())
     step = await rewrapper.step(wanted.name, after, rewrap=rewrap, deadline=deadline)
     return models.KeyStep(
