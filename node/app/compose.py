@@ -203,7 +203,10 @@ class Node:
             log=get_logger("holdfast.forming"),
         )
         self.handshake = Handshake(
-            settings.node, self.gate, self.forming, lambda: self.engine and self.engine.vouching
+            settings.node,
+            self.gate,
+            self.forming,
+            lambda: self.engine and self.engine.rollback_check,
         )
         self.inbound = Inbound(
             me=me,
@@ -485,7 +488,7 @@ class Node:
             return running + elsewhere[0], begun + elsewhere[1]
         return running, begun
 
-    def workers_go_by(self) -> tuple[int, int]:
+    def worker_revisions(self) -> tuple[int, int]:
         """The oldest view and placement that requests of workers go by."""
         return (NOBODY, NOBODY) if self.crew is None else self.crew.goes_by()[1:]
 
@@ -544,7 +547,7 @@ class Node:
 
     def _is_ahead(self, peer: str) -> bool:
         heard = self.forming.known_revision
-        return self.membership.said(peer, REVISION) > heard
+        return self.membership.published_by(peer, REVISION) > heard
 
     def on_member(self, peer: str, old: Status, new: Status) -> None:
         say = self.log.info if new is Status.UP else self.log.warning

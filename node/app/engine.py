@@ -85,13 +85,13 @@ class Engine:
         self.storage = StorageHandlers(
             cluster.member, self.locks, node.gate, node.arena, node.clock
         )
-        self.vouching = RollbackCheck(
+        self.rollback_check = RollbackCheck(
             self.topology.me, node.gate, node.peers, node.membership, node.clock
         )
         self.pools = build_pools(node, self.lock_service)
         self.runner = Runner(node.guard, node.clock, node.rng, get_logger("holdfast.jobs"))
         self.clients = ClientLoad(node.activity, self._clients_elsewhere)
-        self.pace = pace = Throttle(node.clock, self.clients.count)
+        self.throttle = throttle = Throttle(node.clock, self.clients.count)
 
         own_keys = MasterKeys(lambda: self.identity, node.clock, node.rng)
         self.vault_keys, self.vault_token = build_vault(node, cluster, own_keys)
@@ -102,36 +102,36 @@ class Engine:
         self.usages = objects.cases.buckets.usages
         self.walks = objects.cases.announcements.walks
 
-        self.cold, self.lifecycle = build_lifecycle(node, path, objects, endpoints, pace)
-        self.inventories = build_inventories(node, path, objects, pace)
+        self.cold, self.lifecycle = build_lifecycle(node, path, objects, endpoints, throttle)
+        self.inventories = build_inventories(node, path, objects, throttle)
         self.delivery = build_notifications(node, path)
         replicator = Replicator(
             objects, endpoints, node.guard, node.clock, canned_of, self._may_copy
         )
-        self.replication, self.resync = build_replication(node, path, objects, replicator, pace)
+        self.replication, self.resync = build_replication(node, path, objects, replicator, throttle)
         self.migration = MigrationService(
             objects,
             path.documents,
             replicator.bring_to,
             endpoints,
-            pace,
+            throttle,
             get_logger("holdfast.migration"),
             lambda name, deadline: self.identity.changes.create_master_key(name, deadline=deadline),
         )
 
         self.pause = pause = PauseSwitch(path.documents)
-        self.repairs, self.census, self.proof = build_repair(node, path, pause, pace)
-        self.rebuilder, self.renewer = build_rebuild(node, path, pause, pace)
-        self.mover = build_rebalancer(node, path, pause, pace)
+        self.repairs, self.census, self.proof = build_repair(node, path, pause, throttle)
+        self.rebuilder, self.renewer = build_rebuild(node, path, pause, throttle)
+        self.mover = build_rebalancer(node, path, pause, throttle)
         self.resolver = Resolver(cluster, node.gate, path.repairer, node.metrics)
         self.collector = TombstoneCollector(
             cluster, node.gate, path.repairer, node.metrics, lambda: self.repairs.status.queue > 0
         )
         self.scrubber = Scrubber(
-            cluster, node.gate, pace, node.metrics, get_logger("holdfast.scrub")
+            cluster, node.gate, throttle, node.metrics, get_logger("holdfast.scrub")
         )
         self.recounter = Recounter(
-            cluster, node.gate, pace, node.metrics, get_logger("holdfast.usage")
+            cluster, node.gate, throttle, node.metrics, get_logger("holdfast.usage")
         )
         self.upload_sweep = UploadSweep(
             cluster, path.lookup, path.lister, path.buckets, objects.cases.uploads.uploads
@@ -198,9 +198,9 @@ class Engine:
         """What others wait for as soon as the drives are known."""
 
         async def vouch(_deadline: float) -> None:
-            await self.vouching.run_once()
+            await self.rollback_check.run_once()
 
-        due = self.vouching.is_due
+        due = self.rollback_check.is_due
         self.runner.start(
             Job(name="vouch", pause_s=WATERMARK_STARTUP_INTERVAL_S, work=vouch, is_due=due)
         )
@@ -284,7 +284,7 @@ class Engine:
         for erasure_set, position in topology.local_slots:
             slot = erasure_set.slots[position]
             self._node.gate.bind(slot.drive, slot.drive_id, f"{erasure_set.index}-{position}")
-        self.vouching.adopt(topology)
+        self.rollback_check.adopt(topology)
 
     async def _may_copy(
         self, bucket: str, key: str, record: Record, destination: str, *, deadline: float
@@ -312,7 +312,7 @@ class Engine:
 
     def _clients_elsewhere(self) -> list[int]:
         membership = self._node.membership
-        return [membership.said(peer, CLIENTS) for peer in membership.alive()]
+        return [membership.published_by(peer, CLIENTS) for peer in membership.alive()]
 
     def gauge(self) -> None:
         metrics = self._node.metrics
@@ -325,7 +325,7 @@ class Engine:
         self._node.membership.publish(DRIVES_AVOIDED, self.cluster.own_avoided())
         metrics.locks_held(self.locks.table.size)
         metrics.locks_broken(self.locks.table.broken)
-        self.cluster.speeds.judge(metrics)
+        self.cluster.latencies.evaluate(metrics)
         for view in self.cluster.views:
             online = self.cluster.online(view)
             rebuilt = len(online - self.cluster.filling(view))

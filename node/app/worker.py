@@ -133,7 +133,7 @@ class Worker(Node):
         self.told_identities = max(self.told_identities, news.identity)
         self.audit_full = news.audit_full
         for set_index, key, epoch, is_object in news.written:
-            self.epochs.heard(set_index, key, epoch, is_object=is_object)
+            self.epochs.observe_commit(set_index, key, epoch, is_object=is_object)
         if written := self._written.take():
             self.tell(Subject.WROTE, letters.encode(written))
         return b""
@@ -295,7 +295,7 @@ class NodeLocks(LockServer):
         asked.add_done_callback(lambda done: _pass_on(done, found))
         return found
 
-    def tell_encoded(self, data: bytes) -> None:
+    def notify_encoded(self, data: bytes) -> None:
         self._worker.tell(Subject.LOCK, data)
 
 
@@ -344,7 +344,7 @@ class _ReadCopies(DriveCopies):
 
 def _jobs(worker: Worker, engine: Engine, _conversion: PrincipalIdBackfill) -> Iterable[Job]:
     async def judge() -> None:
-        engine.cluster.speeds.judge(worker.metrics)
+        engine.cluster.latencies.evaluate(worker.metrics)
 
     return (job("gauges", GAUGES_PAUSE_S, judge), *jobs_of_clients(engine))
 

@@ -31,13 +31,13 @@ class PauseSwitch:
     async def refresh(self, *, deadline: float) -> None:
         """Unavailable when it cannot be known now: what was known goes on to count."""
         document = await self._documents.read(_NAME, deadline=deadline)
-        self.heard(_decoder.decode(document.data).paused if document is not None else False)
+        self.set_paused(_decoder.decode(document.data).paused if document is not None else False)
 
     async def store(self, paused: bool, *, deadline: float) -> None:
         """Durable when it returns; Unavailable when it may not be."""
         data = msgspec.json.encode(_Stored(paused))
         await self._documents.write(_NAME, data, expected=None, deadline=deadline)
-        self.heard(paused)
+        self.set_paused(paused)
 
-    def heard(self, paused: bool) -> None:
+    def set_paused(self, paused: bool) -> None:
         self.paused, self.known = paused, True

@@ -132,7 +132,10 @@ class ScanRound:
 
     def _late_s(self, nodes: Iterable[str]) -> float:
         """To ask others costs them a page each, which is far more than the record of a key."""
-        return self._cluster.speeds.bound_s(RequestKind.READ, nodes) + self._scan.limit * SCAN_KEY_S
+        return (
+            self._cluster.latencies.late_after_s(RequestKind.READ, nodes)
+            + self._scan.limit * SCAN_KEY_S
+        )
 
     def _left_s(self) -> float:
         return self._deadline - self._cluster.clock.monotonic()

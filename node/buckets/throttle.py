@@ -99,7 +99,7 @@ class Throttle:
     def busy(self) -> bool:
         return self._clients() > 0
 
-    async def rest(self, worked_s: float) -> None:
+    async def delay(self, worked_s: float) -> None:
         """After a piece of work that took so long: nothing while no client is served."""
         self.client_impact.worked(worked_s)
         if self.busy():
@@ -118,7 +118,7 @@ class Throttle:
         items: Sequence[T],
         work: Callable[[T], Awaitable[R]],
         *,
-        at_once: int,
+        concurrency: int,
         until: float,
         pause: PauseSwitch | None = None,
     ) -> list[R]:
@@ -142,9 +142,9 @@ class Throttle:
                 begun += 1
                 began = self._clock.monotonic()
                 results.append(await work(item))
-                await self.rest(self._clock.monotonic() - began)
+                await self.delay(self._clock.monotonic() - began)
 
-        workers = [asyncio.ensure_future(worker(n)) for n in range(min(at_once, len(items)))]
+        workers = [asyncio.ensure_future(worker(n)) for n in range(min(concurrency, len(items)))]
         try:
             await asyncio.gather(*workers)
         finally:

@@ -117,11 +117,16 @@ class Recounter:
     """Has this node's drives count anew: those that do not know, and each now and then as a proof."""
 
     def __init__(
-        self, cluster: Cluster, gate: DriveGate, pace: Throttle, observer: RecountObserver, log: Log
+        self,
+        cluster: Cluster,
+        gate: DriveGate,
+        throttle: Throttle,
+        observer: RecountObserver,
+        log: Log,
     ) -> None:
         self._clock = cluster.clock
         self._gate = gate
-        self._pace = pace
+        self._throttle = throttle
         self._observer = observer
         self._log = log
 
@@ -157,4 +162,4 @@ class Recounter:
                 say = self._log.warning if answer.mended else self._log.info
                 say("buckets counted", drive=drive.path, keys=answer.keys, mended=answer.mended)
                 return
-            await self._pace.rest(self._clock.monotonic() - began)
+            await self._throttle.delay(self._clock.monotonic() - began)

@@ -144,8 +144,10 @@ class Handshake:
             raise ClientError(f"no question of forming: {error}") from error
         if isinstance(question, WatermarkExchange):
             nothing_yet = WatermarkExchange((), ready=False)
-            vouching = self._rollback_check()
-            return _encoder.encode(vouching.answer(peer, question) if vouching else nothing_yet)
+            rollback_check = self._rollback_check()
+            return _encoder.encode(
+                rollback_check.answer(peer, question) if rollback_check else nothing_yet
+            )
         if isinstance(question, Hello):
             self._meet(peer, question)
             return _encoder.encode(self._hello())

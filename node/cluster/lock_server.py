@@ -93,7 +93,7 @@ class LockServer:
         """To an encoded request: at once, or a future where somebody waits in the queue."""
         return self._driver.handle(decode_request(data))
 
-    def tell_encoded(self, data: bytes) -> None:
+    def notify_encoded(self, data: bytes) -> None:
         """A request whose answer nobody waits for."""
         self._driver.handle(decode_request(data))
 

@@ -148,7 +148,7 @@ class Membership:
         self._timer: asyncio.TimerHandle | None = None
         self._strangers: dict[str, float] = {}  # heartbeats of nodes that are not listed: when
         self.refused: dict[str, int] = {}  # reason -> heartbeats refused for it
-        links.on_life(self.heard)
+        links.on_life(self.note_activity)
 
     # ---- life ---------------------------------------------------------------------------------------
     def start(self) -> None:
@@ -207,7 +207,7 @@ class Membership:
             versions=dict(known.versions),
         )
 
-    def said(self, peer: str, name: str) -> int:
+    def published_by(self, peer: str, name: str) -> int:
         """A version in the peer's last heartbeat (see `publish`); 0: none."""
         known = self._peers.get(peer)
         return 0 if known is None else known.versions.get(name, 0)
@@ -333,7 +333,7 @@ class Membership:
         self._observer.heartbeat_rtt(peer, rtt_s)
         self._note(beat)
 
-    def heard(self, peer: str) -> None:
+    def note_activity(self, peer: str) -> None:
         """A batch or a piece of a transfer came from the peer."""
         known = self._peers.get(peer)
         if known is not None:
@@ -357,7 +357,7 @@ class Membership:
             self._strangers[beat.node] = self._clock.monotonic()
         if beat.node not in self._peers or (sender is not None and beat.node != sender):
             raise self._refuse(PeerRefused(UNKNOWN_NODE, f"{beat.node} is not in the volume list"))
-        if not self._roster.heard(beat.node, beat.incarnation):
+        if not self._roster.note_activity(beat.node, beat.incarnation):
             raise self._refuse(
                 PeerRefused(STALE_INCARNATION, f"{beat.node}: a stale incarnation's heartbeat")
             )

@@ -73,7 +73,7 @@ class MigrationWorker:
         tasks: TaskRunner,
         cross_check: CrossCheck,
         cleanup: Cleanup,
-        pace: Throttle,
+        throttle: Throttle,
         log: Log,
     ) -> None:
         self._cluster = cluster
@@ -85,7 +85,7 @@ class MigrationWorker:
         self._tasks = tasks
         self._cross_check = cross_check
         self._cleanup = cleanup
-        self._pace = pace
+        self._throttle = throttle
         self._log = log
         self._looks_at = 0.0
         self._asks_at: dict[str, float] = {}  # buckets whose source is left alone until then
@@ -124,13 +124,13 @@ class MigrationWorker:
                 ),
                 deadline=self._deadline(),
             )
-            if job is not None and job.ends and self._cluster.is_in_charge():
+            if job is not None and job.ends and self._cluster.is_leader():
                 await self._cleanup.run(job)
             if job is None or job.ends or job.paused or job.is_resting:
                 return False
             if not await self._has_its_bucket(job):
                 return False
-            source = self._sources.of(job, self._pace.rest)
+            source = self._sources.of(job, self._throttle.delay)
             await self._count_ahead(job, source)
             key_range = await self._take(job, source)
             if key_range is None:
@@ -226,7 +226,7 @@ class MigrationWorker:
             if progress.walk.result is None:
                 began = self._clock.monotonic()
                 await self._cross_check.advance(job, source.bucket, progress.walk)
-                await self._pace.rest(self._clock.monotonic() - began)
+                await self._throttle.delay(self._clock.monotonic() - began)
             if (checked := progress.walk.result) is None:
                 return  # the range stays with this node, whose next step takes the next page
         elif not progress.is_whole:
@@ -257,7 +257,7 @@ class MigrationWorker:
         until = progress.key_range.until
         async for batch in self._scanner.batches(source, job, progress.after, until):
             left = [diff for diff in batch.diffs if diff.key not in progress.done]
-            await self._pace.each(left, one, at_once=MIGRATION_CONCURRENCY, until=math.inf)
+            await self._throttle.each(left, one, concurrency=MIGRATION_CONCURRENCY, until=math.inf)
             progress.after = batch.until
             progress.done.clear()
         progress.is_whole = True
@@ -269,7 +269,7 @@ class MigrationWorker:
 
     async def _count_ahead(self, job: Job, source: Source) -> None:
         """How much there is, for who wants to know when it is done. One node lists for all."""
-        if job.ahead.after is None or not self._cluster.is_in_charge():
+        if job.ahead.after is None or not self._cluster.is_leader():
             return
         ahead = job.ahead
         for _page in range(MIGRATION_AHEAD_PAGES):

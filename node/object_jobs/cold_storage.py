@@ -105,7 +105,7 @@ class ColdStorage:
         lister: Lister,
         endpoints: Endpoints,
         classes: Mapping[str, str],
-        pace: Throttle,
+        throttle: Throttle,
         rng: Rng,
         log: Log,
         day_s: float,
@@ -117,7 +117,7 @@ class ColdStorage:
         self._lister = lister
         self._transfer = ColdTransfer(endpoints)
         self._classes = classes
-        self._pace = pace
+        self._throttle = throttle
         self._rng = rng
         self._log = log
         self._day_s = day_s
@@ -201,7 +201,7 @@ class ColdStorage:
     async def run_once(self) -> None:
         """The node in charge checks the targets every few minutes, and sweeps them at least once a day."""
         now = self._clock.monotonic()
-        if now < self._looks_at or not self._cluster.is_in_charge():
+        if now < self._looks_at or not self._cluster.is_leader():
             return
         self._looks_at = now + min(COLD_INTERVAL_S, self._day_s / 20)
         problem = await self._check_targets()
@@ -247,8 +247,8 @@ class ColdStorage:
             if not names:
                 await self._end_sweep(_Sweep(today, "", 0, 0, sweep.objects, sweep.size_bytes))
                 return
-            kept = await self._pace.each(
-                names, self._look_at, at_once=LIFECYCLE_CONCURRENCY, until=math.inf
+            kept = await self._throttle.each(
+                names, self._look_at, concurrency=LIFECYCLE_CONCURRENCY, until=math.inf
             )
             sweep = msgspec.structs.replace(
                 sweep,

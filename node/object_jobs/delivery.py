@@ -145,12 +145,12 @@ class Delivery:
         self._rests_until = 0.0
         self.status = DeliveryStatus()
 
-    def is_in_charge(self) -> bool:
-        return self._cluster.is_in_charge()
+    def is_leader(self) -> bool:
+        return self._cluster.is_leader()
 
     def is_due(self) -> bool:
         """Whether this node is to look now. Where another one is, what was under way here ends."""
-        if not self.is_in_charge():
+        if not self.is_leader():
             self.stop()
             self._observer.events_waiting(0)
             self._observer.oldest_event(0.0)

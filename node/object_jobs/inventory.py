@@ -128,7 +128,7 @@ class InventoryJob:
         documents: Documents,
         lister: Lister,
         object_lock: ObjectLock,
-        pace: Throttle,
+        throttle: Throttle,
         cpu: Cpu,
         rng: Rng,
         observer: Observer,
@@ -142,7 +142,7 @@ class InventoryJob:
         self._documents = documents
         self._lister = lister
         self._object_lock = object_lock
-        self._pace = pace
+        self._throttle = throttle
         self._cpu = cpu
         self._rng = rng
         self._observer = observer
@@ -157,7 +157,7 @@ class InventoryJob:
 
     async def run_once(self) -> None:
         """Works for INVENTORY_RUN_S at the most. Where there is nothing to do, it looks every INVENTORY_INTERVAL_S."""
-        if not self._cluster.is_in_charge():
+        if not self._cluster.is_leader():
             self._put_off.clear()
             self.problem = ""
             return
@@ -304,10 +304,10 @@ class InventoryJob:
             return
         bucket = inventory_of(report.configuration).bucket
         keys = [file.key for file in report.files] + ([report.writing] if report.writing else [])
-        await self._pace.each(
+        await self._throttle.each(
             keys,
             lambda key: self._remove(bucket, key),
-            at_once=INVENTORY_CONCURRENCY,
+            concurrency=INVENTORY_CONCURRENCY,
             until=math.inf,
         )
 
@@ -333,7 +333,7 @@ class InventoryJob:
             ]
             await self._cpu.run(file.add, rows)
             report = msgspec.structs.replace(report, key=key, version=version, listed=not key)
-            await self._pace.rest(self._clock.monotonic() - began)
+            await self._throttle.delay(self._clock.monotonic() - began)
             full = file.size_bytes >= INVENTORY_FILE_BYTES
             if report.listed or full or self._clock.monotonic() >= until:
                 return file, report
@@ -397,7 +397,9 @@ class InventoryJob:
         changed = await self._object_lock.said_later(
             self._lister, bucket, versions, deadline=self._deadline()
         )
-        found = await self._pace.each(changed, read, at_once=INVENTORY_CONCURRENCY, until=math.inf)
+        found = await self._throttle.each(
+            changed, read, concurrency=INVENTORY_CONCURRENCY, until=math.inf
+        )
         return dict(found)
 
 

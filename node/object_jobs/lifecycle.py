@@ -114,7 +114,7 @@ class Lifecycle:
         objects: Objects,
         cold: ColdStorage,
         documents: Documents,
-        pace: Throttle,
+        throttle: Throttle,
         observer: Observer,
         log: Log,
         day_s: float,
@@ -125,7 +125,7 @@ class Lifecycle:
         self._objects = objects
         self._cold = cold
         self._documents = documents
-        self._pace = pace
+        self._throttle = throttle
         self._observer = observer
         self._log = log
         self._day_ns = int(day_s * 1e9)
@@ -141,7 +141,7 @@ class Lifecycle:
     async def run_once(self) -> None:
         """Works for LIFECYCLE_RUN_S at the most. Where there is nothing to do, it looks every LIFECYCLE_INTERVAL_S."""
         status, there = self.status, self._cold.status
-        if not self._cluster.is_in_charge():
+        if not self._cluster.is_leader():
             status.bucket = status.problem = ""
             status.cold_objects = status.cold_bytes = 0
             return
@@ -260,17 +260,17 @@ class Lifecycle:
                     older + (not version.is_latest),
                     version.mtime_ns,
                 )
-            size = BUSY_EXPIRATION_BATCH if self._pace.busy() else EXPIRATION_BATCH
+            size = BUSY_EXPIRATION_BATCH if self._throttle.busy() else EXPIRATION_BATCH
             groups = [due[at : at + size] for at in range(0, len(due), size)]
-            done = await self._pace.each(
-                groups, lambda group: self._expire(info.name, group), at_once=1, until=until
+            done = await self._throttle.each(
+                groups, lambda group: self._expire(info.name, group), concurrency=1, until=until
             )
             if len(done) < len(groups):
                 return groups[len(done)][0].place
-            await self._pace.each(
+            await self._throttle.each(
                 leaving,
                 partial(self._move, info.name),
-                at_once=TRANSITION_CONCURRENCY,
+                concurrency=TRANSITION_CONCURRENCY,
                 until=math.inf,
             )
             if not page.next_key:
@@ -412,7 +412,7 @@ class Lifecycle:
                 deadline=self._deadline(),
             )
             due = [upload for upload in page.uploads if is_due(upload)]
-            await self._pace.each(due, abort, at_once=LIFECYCLE_CONCURRENCY, until=until)
+            await self._throttle.each(due, abort, concurrency=LIFECYCLE_CONCURRENCY, until=until)
             key, upload_id = page.next_key, page.next_upload_id
 
 

@@ -108,7 +108,7 @@ class Rebalancer:
         buckets: BucketRegistry,
         relocator: Relocator,
         pause: PauseSwitch,
-        pace: Throttle,
+        throttle: Throttle,
         log: Log,
         expected: Callable[[SetView], int],
         end_of_move: Callable[[int], Awaitable[None]],
@@ -127,7 +127,7 @@ class Rebalancer:
         self._buckets = buckets
         self._relocator = relocator
         self._pause = pause
-        self._pace = pace
+        self._throttle = throttle
         self._log = log
         self._expected = expected
         self._end_of_move = end_of_move
@@ -152,7 +152,7 @@ class Rebalancer:
             self._check_all_know()
             until = self._clock.monotonic() + MOVE_RUN_S
             for view in cluster.views:
-                alive = [member.node for member in cluster.living(view)]
+                alive = [member.node for member in cluster.online_members(view)]
                 if rank_of(b"set %d" % view.index, cluster.me, alive) == 0:
                     await self._work(view, self._sets.setdefault(view.index, _SetState()), until)
             if cluster.me == cluster.nodes[0] and self._all_proven():
@@ -275,8 +275,8 @@ class Rebalancer:
             else:
                 state.clear[key] = self._clock.monotonic() + MOVE_GRACE_S
 
-        done = await self._pace.each(
-            todo, move, at_once=MOVE_CONCURRENCY, until=until, pause=self._pause
+        done = await self._throttle.each(
+            todo, move, concurrency=MOVE_CONCURRENCY, until=until, pause=self._pause
         )
         if len(done) < len(todo):
             walk.after = todo[len(done) - 1] if done else walk.after
@@ -325,7 +325,7 @@ class Rebalancer:
                     await self._clear(view, name)
 
         groups = [due[at : at + REPAIR_GROUP_KEYS] for at in range(0, len(due), REPAIR_GROUP_KEYS)]
-        await self._pace.each(groups, clear, at_once=1, until=until)
+        await self._throttle.each(groups, clear, concurrency=1, until=until)
         return bool(due)
 
     async def is_home(self, key: bytes) -> bool:

@@ -54,7 +54,7 @@ class Resync:
         walks: ReplicationScans,
         lister: Lister,
         delivery: Delivery,
-        pace: Throttle,
+        throttle: Throttle,
         log: Log,
     ) -> None:
         self._cluster = cluster
@@ -63,7 +63,7 @@ class Resync:
         self._walks = walks
         self._lister = lister
         self._delivery = delivery
-        self._pace = pace
+        self._throttle = throttle
         self._log = log
         self._looks_at = self._searches_at = 0.0
 
@@ -78,7 +78,7 @@ class Resync:
         self._looks_at = now + RESYNC_POLL_INTERVAL_S
         try:
             await self._make_good()
-            if self._delivery.is_in_charge():
+            if self._delivery.is_leader():
                 await self._search()
                 if await self._work(now + RESYNC_RUN_S):
                     self._looks_at = 0.0
@@ -158,10 +158,10 @@ class Resync:
             deadline=self._deadline(),
         )
         keys = [list(versions) for _, versions in groupby(page.versions, key=lambda one: one.key)]
-        counts = await self._pace.each(
+        counts = await self._throttle.each(
             keys,
             lambda versions: self._enqueue(info, versions, everything=walk.everything),
-            at_once=RESYNC_CONCURRENCY,
+            concurrency=RESYNC_CONCURRENCY,
             until=math.inf,
         )
         there = await self._walks.read(info.name, deadline=self._deadline())

@@ -48,7 +48,7 @@ class UploadSweep:
 
     async def round(self, *, deadline: float) -> int:
         """-> how many ended uploads were cleared away. Unavailable: the next round goes on from there."""
-        if not self._cluster.is_in_charge():
+        if not self._cluster.is_leader():
             self._after = b""
             return 0
         if not self._after:

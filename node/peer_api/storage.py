@@ -41,9 +41,9 @@ class StorageHandlers:
         self._member.finish(messages.decode_finish(payload), deadline=context.deadline)
         return b""
 
-    def verbs(self, context: PeerContext, payload: bytes) -> asyncio.Future[bytes]:
+    def run_ops(self, context: PeerContext, payload: bytes) -> asyncio.Future[bytes]:
         ask = messages.decode_drive_ops(payload)
-        return self._member.verbs(ask.items, _replies, deadline=context.deadline)
+        return self._member.run_ops(ask.items, _replies, deadline=context.deadline)
 
     async def lock(self, _context: PeerContext, payload: bytes) -> bytes:
         return encode_lock(await self._locks.ask(decode_request(payload)))

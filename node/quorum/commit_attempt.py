@@ -85,7 +85,7 @@ class CommitAttempt:
         self._latest: dict[str, tuple[int, ...]] = {}  # the slots that a node was asked for last
         self._silent: set[int] = set()  # their node answered without them
         self._fan_out: FanOut[str, Any] = FanOut(
-            partial(cluster.speeds.note, RequestKind.COMMIT), cluster.clock.monotonic
+            partial(cluster.latencies.note, RequestKind.COMMIT), cluster.clock.monotonic
         )
         self.pending = self._fan_out.pending  # the nodes that have yet to answer
 
@@ -111,7 +111,7 @@ class CommitAttempt:
                 deadline,
             )
 
-    def tell(self, round_: Round) -> None:
+    def attach_round(self, round_: Round) -> None:
         """What the lock servers have said, and will."""
         self._round = round_
         self.take()
@@ -134,7 +134,7 @@ class CommitAttempt:
         if not self._silent and not self._fan_out.errors:
             return []
         found = []
-        for member in self._cluster.living(self.view):
+        for member in self._cluster.online_members(self.view):
             _, slots = self._asked.get(member.node, (member, ()))
             if member.node not in self._fan_out.errors:
                 slots = tuple(slot for slot in slots if slot in self._silent)
@@ -235,7 +235,8 @@ class CommitAttempt:
     def has_unstaged_members(self) -> bool:
         """Whether living drives were not asked, since they lack its data."""
         return self._staged is not None and any(
-            self.slots_of(member) != member.slots for member in self._cluster.living(self.view)
+            self.slots_of(member) != member.slots
+            for member in self._cluster.online_members(self.view)
         )
 
     def until(self, enough: Callable[[], bool], timeout_s: float) -> Coroutine[Any, Any, bool]:

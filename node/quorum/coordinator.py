@@ -263,7 +263,7 @@ class Coordinator:
     ) -> LockedKey | None:
         """The rest of `_completed` where not everybody says yes: then it matters who has the lock."""
         view, resource = attempt.view, resource_of(name)
-        attempt.tell(round_)
+        attempt.attach_round(round_)
 
         def enough() -> bool:
             if attempt.accepted:

@@ -92,7 +92,7 @@ class EpochCache:
         """A write of this node was acknowledged."""
         self._remember((set_index, key), _LastWrite(epoch, is_object, here=True))
 
-    def heard(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
+    def observe_commit(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
         """A write was decided, whoever coordinated it."""
         known = self._written.get((set_index, key))
         if known is None or epoch > known.epoch:

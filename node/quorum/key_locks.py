@@ -252,9 +252,9 @@ class KeyLocks:
 def round_of(reach: Reachability) -> Round:
     """One in which the living lock servers are asked; the others count as failed."""
     round_ = Round(reach.all_lock_servers, LockMode.WRITE)
-    living = {member.node for member in reach.lock_servers}
+    online_members = {member.node for member in reach.lock_servers}
     for node in round_.to_ask():
-        if node not in living:
+        if node not in online_members:
             round_.on_error(node)
     return round_
 

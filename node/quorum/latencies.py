@@ -1,12 +1,12 @@
 """How fast each node answers, who is slow, and how long a healthy answer takes at the most.
 
 Theory of operation. Whoever asks nodes notes how long each answer took, by class of work: the newest
-SPEED_SAMPLES of each node and class are kept. `judge`, called twice a second, compares them. A node is slow
+SPEED_SAMPLES of each node and class are kept. `evaluate`, called twice a second, compares them. A node is slow
 while half of its answers take SLOW_FACTOR times what is typical of the others, three judgements in a row:
 one pause of a busy machine is none. Others are then preferred to it, so that little is heard of it; after
 SLOW_KEEP_S it is tried again, and one judgement is enough to put it off for as long once more, or to end it.
 
-`bound_s` is when an answer counts as late: twice the slowest one of late of a typical node, between the
+`late_after_s` is when an answer counts as late: twice the slowest one of late of a typical node, between the
 floor and the ceiling of its class. A slow node never widens it, since it is not typical.
 
 This node's own drives are judged like everybody else's.
@@ -106,7 +106,7 @@ class LatencyTracker:
         """As of the last judgement."""
         return node in self.slow
 
-    def bound_s(self, work: RequestKind, nodes: Iterable[str] | None = None) -> float:
+    def late_after_s(self, work: RequestKind, nodes: Iterable[str] | None = None) -> float:
         """How long to wait for an answer before others are asked or it is done without.
 
         `nodes`: those that are waited for, since the farthest of them counts; None: any.
@@ -115,7 +115,7 @@ class LatencyTracker:
         sites, ceiling_s = known if nodes is None else map(self._site_of, nodes), CEILINGS_S[work]
         return max(map(known.get, sites, repeat(ceiling_s)), default=ceiling_s)
 
-    def judge(self, observer: LatencyObserver) -> None:
+    def evaluate(self, observer: LatencyObserver) -> None:
         """Twice a second."""
         now = self._clock.monotonic()
         for work, by_node in self._answers.items():
@@ -126,7 +126,7 @@ class LatencyTracker:
             for site in dict.fromkeys(map(self._site_of, usual)):
                 there = {node: s for node, s in usual.items() if self._site_of(node) == site}
                 self._evaluate_site(work, site, there, others_s, now)
-            observer.late_after(work, self.bound_s(work))
+            observer.late_after(work, self.late_after_s(work))
             for node, usual_s in usual.items():
                 observer.answer_time(node, work, usual_s)
         self.slow = frozenset(n for (n, _), until in self._slow_until.items() if until > now)

@@ -116,7 +116,7 @@ class LocalMember:
         task.add_done_callback(self._waiting.discard)
         return task
 
-    def verbs(
+    def run_ops(
         self,
         items: Sequence[tuple[bytes, bytes]],
         made: Callable[[Replies], T],
@@ -193,9 +193,9 @@ class LocalMember:
         if one comes soon.
         """
         if ask.release:
-            self._locks.tell_encoded(ask.release)
+            self._locks.notify_encoded(ask.release)
         if ask.epoch:
-            self._epochs.heard(ask.set_index, ask.key, ask.epoch, is_object=ask.is_object)
+            self._epochs.observe_commit(ask.set_index, ask.key, ask.epoch, is_object=ask.is_object)
         if not ask.epoch or not ask.drives:
             return
         marks = self._decided.setdefault(ask.drives, [])

@@ -115,7 +115,7 @@ class _Responses(msgspec.Struct):
             del self.states[slot]
         return again
 
-    def judge(self) -> Verdict:
+    def evaluate(self) -> Verdict:
         quorums = self.quorums
         if len(quorums) == 1:
             # Nearly always all hold one decided version, and no rule has anything to weigh.
@@ -146,7 +146,7 @@ class Lookup:
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
-        self._took = partial(cluster.speeds.note, RequestKind.READ)
+        self._took = partial(cluster.latencies.note, RequestKind.READ)
         self._forwarder = forwarder  # a function, because the forwarder is built on this object
         self.hedged = hedged  # counts hedged requests
 
@@ -188,7 +188,7 @@ class Lookup:
                     asked_again += 1
                     continue
                 self._check_quorum(asked)
-            verdict = asked.judge()
+            verdict = asked.evaluate()
             if verdict.outcome is Outcome.VERSION:
                 found = self._found(asked, verdict)
                 if inline and not self._readable(found):
@@ -243,7 +243,7 @@ class Lookup:
         Those whose answers leave anything open (too few, undecided, moving) are left out, and are for `find`.
         """
         asked = {key: _Responses(view, key) for key in keys}
-        await self._query_many(view, asked, self._cluster.living(view), deadline)
+        await self._query_many(view, asked, self._cluster.online_members(view), deadline)
         return self._resolved(asked.values())
 
     async def find_many(
@@ -292,7 +292,7 @@ class Lookup:
             view, key = asked.view, asked.key
             if len(asked.states) < view.read_quorum:
                 continue
-            verdict = asked.judge()
+            verdict = asked.evaluate()
             if verdict.outcome is Outcome.VERSION:
                 one = self._found(asked, verdict)
             elif verdict.outcome is Outcome.ABSENT:
@@ -409,7 +409,7 @@ class Lookup:
             if not fan_out.pending:
                 return
             left = deadline - self._clock.monotonic()
-            late_s = self._cluster.speeds.bound_s(RequestKind.READ, fan_out.pending)
+            late_s = self._cluster.latencies.late_after_s(RequestKind.READ, fan_out.pending)
             bound = min(left, late_s) if queue else left
             # The quorum is enough to judge; the rest of `wanted` gets the adaptive bound only.
             if len(asked.states) >= view.read_quorum:

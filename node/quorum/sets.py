@@ -59,7 +59,7 @@ class SetMember:
 class Reachability:
     """Whom requests of a set can ask, from one change of a node's state to the next."""
 
-    living: tuple[SetMember, ...]  # in the set's order
+    online_members: tuple[SetMember, ...]  # in the set's order
     nearest: tuple[SetMember, ...]  # the same: this node, its site, the others
     slots: int  # of these
     all_lock_servers: tuple[str, ...]
@@ -157,13 +157,13 @@ class Cluster:
         self.peers = peers
         self.membership = membership
         self.clock = clock
-        self.speeds = LatencyTracker(clock, lambda node: self.topology.sites.get(node, ""))
+        self.latencies = LatencyTracker(clock, lambda node: self.topology.sites.get(node, ""))
         self.own_drives = local.online_drives
         self.own_rebuilding = local.rebuilding_drives
         self.own_avoided = local.avoided_drives
         self.avoided_for_reads = local.avoided_for_reads
         self.avoided_for_writes = local.avoided_for_writes
-        self.workers_go_by = local.worker_revisions
+        self.worker_revisions = local.worker_revisions
         self._tasks: set[asyncio.Future[Any]] = set()
 
     def update(self, topology: Topology) -> None:
@@ -194,7 +194,7 @@ class Cluster:
         own = min(
             (view.revision for view in alive if view is not None), default=self.topology.revision
         )
-        return min(own, self.workers_go_by()[1])
+        return min(own, self.worker_revisions()[1])
 
     def view_number_of(self, view: SetView) -> int:
         """How often drives of a set were replaced, as this node knows by now."""
@@ -205,7 +205,7 @@ class Cluster:
         if highest >= view.horizon:  # heartbeats tell this node within a moment
             raise PlacementChanged("objects are moving to other drives; try again")
 
-    def is_in_charge(self) -> bool:
+    def is_leader(self) -> bool:
         """Whether this node does what one does for all: the first of those alive. Two may think so for a moment."""
         alive = {self.me, *self.membership.alive()}
         return next(node for node in self.nodes if node in alive) == self.me
@@ -239,21 +239,23 @@ class Cluster:
             return tuple(view.by_node.get(node) or SetMember(node, (), ()) for node in nodes)
 
         alive, is_far = {self.me, *self.membership.alive()}, self.topology.is_far
-        living = members(node for node in view.by_node if node in alive)
+        online_members = members(node for node in view.by_node if node in alive)
         lock_servers = members(node for node in self.lock_servers if node in alive)
         return Reachability(
-            living=living,
-            nearest=tuple(sorted(living, key=lambda m: (m.node != self.me, is_far(m.node)))),
-            slots=sum(len(member.slots) for member in living),
+            online_members=online_members,
+            nearest=tuple(
+                sorted(online_members, key=lambda m: (m.node != self.me, is_far(m.node)))
+            ),
+            slots=sum(len(member.slots) for member in online_members),
             all_lock_servers=self.lock_servers,
             lock_servers=lock_servers,
             can_lock=len(lock_servers) > len(self.lock_servers) // 2,
             not_dead=members(self.not_dead()),
         )
 
-    def living(self, view: SetView) -> list[SetMember]:
+    def online_members(self, view: SetView) -> list[SetMember]:
         """Members not known dead, in the set's order."""
-        return list(self.reach(view).living)
+        return list(self.reach(view).online_members)
 
     def reachable(self, view: SetView) -> list[SetMember]:
         """The living ones in the order to ask them: this node, its site, the others; quiet and slow ones last."""
@@ -273,7 +275,7 @@ class Cluster:
 
     def is_quiet(self, node: str) -> bool:
         """Whether nobody waits for a node: it has kept silent for a while, or is known to be slow."""
-        if self.speeds.is_slow(node):
+        if self.latencies.is_slow(node):
             return True
         return self.is_unresponsive(node) or (node != self.me and node in self.avoided_for_writes())
 
@@ -283,7 +285,7 @@ class Cluster:
 
     def _deprioritized_nodes(self) -> frozenset[str]:
         """Nodes that reads prefer others to."""
-        return self.speeds.slow.union(self.membership.quiet(), self.avoided_for_reads())
+        return self.latencies.slow.union(self.membership.quiet(), self.avoided_for_reads())
 
     def deprioritized_slots(self, view: SetView) -> frozenset[int]:
         """Slots that reads leave alone while others suffice, by how the drive does or how its node does."""
@@ -315,7 +317,7 @@ class Cluster:
     @property
     def node_view_number(self) -> int:
         """The same as every process of this node knows it."""
-        return min(self.view_number, self.workers_go_by()[0])
+        return min(self.view_number, self.worker_revisions()[0])
 
     def views_agree(self) -> bool:
         """Whether every living node has heard of every replacement that this one knows."""
@@ -327,11 +329,11 @@ class Cluster:
 
     def _masked(self, view: SetView, name: str, own: Callable[[], int]) -> frozenset[int]:
         found: set[int] = set()
-        for member in self.living(view):
+        for member in self.online_members(view):
             if member.node == self.me:
                 mask = own()
             else:
-                mask = self.membership.said(member.node, name)
+                mask = self.membership.published_by(member.node, name)
             for slot in member.slots:
                 if mask >> view.slots[slot].drive & 1:
                     found.add(slot)
@@ -371,7 +373,7 @@ class Cluster:
         self, member: SetMember, items: tuple[tuple[bytes, bytes], ...], *, deadline: float
     ) -> asyncio.Future[tuple[bytes, ...] | bytes]:
         if member.node == self.me:
-            return self.member.verbs(items, tuple, deadline=deadline)
+            return self.member.run_ops(items, tuple, deadline=deadline)
         return self.peers.call(  # type: ignore[return-value]
             member.node,
             Method.VERBS,

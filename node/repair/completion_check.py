@@ -77,7 +77,7 @@ class CompletionCheck:
     def _may_scan(self) -> bool:
         status = self._repairs.status
         return (
-            self._cluster.is_in_charge()
+            self._cluster.is_leader()
             and self._all_there
             and not self._repairs.pause.paused
             and not self._filling()

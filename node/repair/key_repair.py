@@ -139,12 +139,12 @@ class KeyRepairer:
     async def repair_all(
         self,
         lacks: Sequence[RepairTask],
-        pace: Throttle,
+        throttle: Throttle,
         pause: PauseSwitch,
         *,
         adopted: Collection[int] | None = None,
         bare: bool = False,
-        at_once: int,
+        concurrency: int,
         until: float,
     ) -> dict[bytes, RepairResult | HoldfastError]:
         """`repair` of each, or why not.
@@ -178,14 +178,14 @@ class KeyRepairer:
         alike: dict[tuple[int, frozenset[int]], list[RepairTask]] = {}
         for lack in lacks:
             alike.setdefault((lack.view.index, lack.missed), []).append(lack)
-        most = BUSY_REPAIR_GROUP_KEYS if pace.busy() else REPAIR_GROUP_KEYS
-        size = min(most, -(-len(lacks) // at_once))
+        most = BUSY_REPAIR_GROUP_KEYS if throttle.busy() else REPAIR_GROUP_KEYS
+        size = min(most, -(-len(lacks) // concurrency))
         pieces = [
             some[at : at + size] for some in alike.values() for at in range(0, len(some), size)
         ]
-        await pace.each(pieces, together, at_once=at_once, until=until, pause=pause)
+        await throttle.each(pieces, together, concurrency=concurrency, until=until, pause=pause)
         rest = [lack for lack in lacks if lack.key not in done]
-        await pace.each(rest, alone, at_once=at_once, until=until, pause=pause)
+        await throttle.each(rest, alone, concurrency=concurrency, until=until, pause=pause)
         return done
 
     async def _repair_group(
@@ -272,7 +272,7 @@ class KeyRepairer:
                 dict.fromkeys(missed, promise) if adopted is not None and highest > ep.ZERO else {}
             )
         # A replaced drive does not answer for what it lacks, so its answer is no condition.
-        there = {slot for m in self._cluster.living(found.view) for slot in m.slots}
+        there = {slot for m in self._cluster.online_members(found.view) for slot in m.slots}
         wanted = there.intersection(missed)
         shards = {} if bare else self.inline_shards(found, wanted)
         refill = adopted is not None
@@ -308,8 +308,10 @@ class KeyRepairer:
                 refused = reply.verdict == Repaired.BELOW_FLOOR and not self._gone(found, slot)
                 (below if refused else whole).add(slot)
         lacking = everyone - whole - below
-        living = {slot for m in self._cluster.living(found.view) for slot in m.slots}
-        return RepairResult(frozenset(whole), lacking, frozenset(below), lacking - living)
+        online_members = {
+            slot for m in self._cluster.online_members(found.view) for slot in m.slots
+        }
+        return RepairResult(frozenset(whole), lacking, frozenset(below), lacking - online_members)
 
     @staticmethod
     def _gone(found: LookupResult, slot: int) -> bool:

@@ -42,7 +42,7 @@ class WorkAssignment:
     def __init__(self, cluster: Cluster, view: SetView) -> None:
         self._cluster = cluster
         self._view = view
-        self._alive = frozenset(member.node for member in cluster.living(view))
+        self._alive = frozenset(member.node for member in cluster.online_members(view))
         self._filling = cluster.filling(view)
         self._outlooks: dict[tuple[int, ...], _Candidates] = {}
 

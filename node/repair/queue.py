@@ -119,7 +119,7 @@ class RepairQueue:
         observer: RepairObserver,
         log: Log,
         pause: PauseSwitch,
-        pace: Throttle,
+        throttle: Throttle,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -129,7 +129,7 @@ class RepairQueue:
         self._buckets = buckets
         self._observer = observer
         self._log = log
-        self._pace = pace
+        self._throttle = throttle
         self.pause = pause
         self.status = RepairStatus()
         self._backoff = _RetryBackoff(self._clock)
@@ -182,7 +182,7 @@ class RepairQueue:
             if missed:
                 lacks.append(RepairTask(one.view, one.entry.key, missed))
         healed = await self._repairer.repair_all(
-            lacks, self._pace, self.pause, at_once=REPAIR_CONCURRENCY, until=until
+            lacks, self._throttle, self.pause, concurrency=REPAIR_CONCURRENCY, until=until
         )
         mended: dict[int, list[drive_ops.DriveOp]] = {}
         done = False

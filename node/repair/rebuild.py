@@ -67,7 +67,7 @@ class DriveRebuilder:
         repairer: KeyRepairer,
         log: Log,
         pause: PauseSwitch,
-        pace: Throttle,
+        throttle: Throttle,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -75,7 +75,7 @@ class DriveRebuilder:
         self._repairer = repairer
         self._log = log
         self._pause = pause
-        self._pace = pace
+        self._throttle = throttle
         self.walks: dict[bytes, RebuildProgress] = {}
         self._filled: set[bytes] = set()  # what the next drive check will say, too
 
@@ -215,11 +215,11 @@ class DriveRebuilder:
         lacks = [RepairTask(view, key, frozenset((slot,))) for key in keys]
         healed = await self._repairer.repair_all(
             lacks,
-            self._pace,
+            self._throttle,
             self._pause,
             adopted=adopted,
             bare=bare,
-            at_once=REBUILD_CONCURRENCY,
+            concurrency=REBUILD_CONCURRENCY,
             until=until,
         )
         for key, outcome in healed.items():

@@ -148,11 +148,11 @@ class ScanProgress:
 class RedundancyScanner:
     """Counts: at once for whoever waits (`take`), or in the background, in turns (`request`, `run_once`)."""
 
-    def __init__(self, cluster: Cluster, gate: DriveGate, pace: Throttle) -> None:
+    def __init__(self, cluster: Cluster, gate: DriveGate, throttle: Throttle) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._gate = gate
-        self._pace = pace
+        self._throttle = throttle
         self._wanted = False
         self.walk: ScanProgress | None = None
         self.last: RedundancyReport | None = None
@@ -197,7 +197,7 @@ class RedundancyScanner:
                 self.walk, self._wanted = None, False
                 self.last = walk.census
                 return walk.census
-            await self._pace.rest(self._clock.monotonic() - began)
+            await self._throttle.delay(self._clock.monotonic() - began)
         return None
 
     def _begin(self) -> ScanProgress:

@@ -66,12 +66,17 @@ class Scrubber:
     """Scrubs this node's drives."""
 
     def __init__(
-        self, cluster: Cluster, gate: DriveGate, pace: Throttle, observer: ScrubObserver, log: Log
+        self,
+        cluster: Cluster,
+        gate: DriveGate,
+        throttle: Throttle,
+        observer: ScrubObserver,
+        log: Log,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._gate = gate
-        self._pace = pace
+        self._throttle = throttle
         self._observer = observer
         self._log = log
         self.states: dict[bytes, ScrubState] = {}  # by drive id, newer than what drive checks say
@@ -159,7 +164,7 @@ class Scrubber:
             began = self._clock.monotonic()
             page = await self._ask(each, ask)
             assert isinstance(page, drive_ops.ScrubPage)
-            await self._throttle(each, page.size_bytes, began)
+            await self._limit_rate(each, page.size_bytes, began)
             await self._clock.sleep(SCRUB_PAGE_PAUSE_S)
             done = await self._files(each, page)
             if done is None:
@@ -233,7 +238,7 @@ class Scrubber:
                 raise
             assert isinstance(answer, drive_ops.ShardScanned)
             read += answer.size_bytes
-            await self._throttle(each, answer.size_bytes, began)
+            await self._limit_rate(each, answer.size_bytes, began)
             block = answer.next_block
             if not block or self._clock.monotonic() >= each.until:
                 return "", read, block
@@ -247,10 +252,10 @@ class Scrubber:
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         return await self._gate.ask(each.drive.drive_id, op, deadline=deadline)
 
-    async def _throttle(self, each: _ScrubPass, size_bytes: int, began: float) -> None:
+    async def _limit_rate(self, each: _ScrubPass, size_bytes: int, began: float) -> None:
         self._observer.scrub_read(each.drive.path, size_bytes)
         took_s = self._clock.monotonic() - began
-        await self._pace.rest(took_s)
+        await self._throttle.delay(took_s)
         if each.drive.drive_id in self._hurried:
             return
         left_s = began + size_bytes / SCRUB_BYTES_PER_S - self._clock.monotonic()

@@ -40,7 +40,7 @@ class ActiveReads:
         began, _, _ = next(iter(self._readings.values()), (float("inf"), 0, ()))
         return began <= self._cluster.clock.monotonic() - SHARD_KEEP_INTERVAL_S
 
-    async def tell(self, deadline: float) -> None:
+    async def renew_keeps(self, deadline: float) -> None:
         """Names the data of the long ones to all drives of their sets. Who does not hear it hears the next one."""
         before = self._cluster.clock.monotonic() - SHARD_KEEP_INTERVAL_S
         for view in self._cluster.views:

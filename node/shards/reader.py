@@ -110,7 +110,7 @@ class ObjectReading:
         self._held: list[Frames] = []
         self._row: int | None = None  # that the client has at hand
         self._recalled = False
-        self._pace = _ClientSpeed()
+        self._speed = _ClientSpeed()
         self._timer: asyncio.TimerHandle | None = None
         self._end = _nothing_began
         self._doubted: dict[int, int] = {}  # rows whose shards failed: the stripe to ask them again
@@ -127,7 +127,7 @@ class ObjectReading:
         clock = self._sources.cluster.clock
         pieces = slices(self.record, self.start, self.end)
         data_ids = [piece.part.data_id for piece in pieces]
-        self._end = self._sources.under_way.begin(self._found.view, data_ids)
+        self._end = self._sources.active_reads.begin(self._found.view, data_ids)
         try:
             for piece in pieces:
                 layout = StripeLayout(piece.part.size, self.record.k, piece.part.stripe_bytes)
@@ -143,7 +143,7 @@ class ObjectReading:
                         self._hand_out(row, watched=credit is not None)
                         yield payload[first:past]
                         del payload  # the next row needs its memory
-                        self._pace.took(past - first, clock.monotonic() - given)
+                        self._speed.took(past - first, clock.monotonic() - given)
                         self._take_back()
                     self._release()
                 self._stop_ahead()
@@ -165,7 +165,7 @@ class ObjectReading:
         if self._ahead is None:
             wanted = layout.stripes_for(piece.start, piece.end)
             short = piece.end - piece.start <= layout.full_block_bytes
-            if short or not self._pace.is_quick():
+            if short or not self._speed.is_quick():
                 return
             count = min(wanted.stop - stripe, DOWNLOAD_STRIPES)
             if not self._credit.borrow(count * layout.stripe_bytes(stripe), self._recall):
@@ -206,7 +206,7 @@ class ObjectReading:
             self._credit.keep(0)
 
     def _is_slow(self) -> None:
-        self._pace.slowed()
+        self._speed.slowed()
         self._recall()
 
     def _recall(self) -> None:
@@ -264,15 +264,15 @@ class ObjectReading:
         view, cluster = self._found.view, self._sources.cluster
         slot = next(s for s in range(view.n) if view.shard_at(s, self.record.rotation) == row)
         node = view.node_of[slot]
-        living = {member.node for member in cluster.living(view)}
+        online_members = {member.node for member in cluster.online_members(view)}
         lacks_it = slot in self._found.answers and slot not in self._found.holders
-        if lacks_it or node not in living or slot in cluster.deprioritized_slots(view):
+        if lacks_it or node not in online_members or slot in cluster.deprioritized_slots(view):
             return None
         stream = self._sources.open(
             node, [view.drive_of[slot]], (row,), part.data_id, layout, stripe, stripe + 1
         )
         # A late row is rebuilt out of k others, which a busy machine does not need where nobody hurries.
-        timeout_s = SHARD_READER_LAG_S if self._pace.is_quick() else MAX_SHARD_READER_LAG_S
+        timeout_s = SHARD_READER_LAG_S if self._speed.is_quick() else MAX_SHARD_READER_LAG_S
         try:
             frames = await stream.next(timeout_s)
         except TimeoutError:

@@ -191,7 +191,7 @@ class ShardWriters:
         self._synced = False
         self.sinks: list[Sink] = []
         by_node: dict[str, list[Row]] = {}
-        reachable = {member.node for member in cluster.living(view)}
+        reachable = {member.node for member in cluster.online_members(view)}
         for row in rows:
             node = view.node_of[row.slot]
             if node in reachable:
@@ -242,7 +242,7 @@ class ShardWriters:
             self._drop(sink, error)
 
     async def _run(self, sink: Sink) -> None:
-        speeds = self._cluster.speeds
+        latencies = self._cluster.latencies
         try:
             await sink.open()
             while True:
@@ -253,7 +253,7 @@ class ShardWriters:
                     await sink.arrived.wait()
                 began = self._clock.monotonic()
                 await sink.write(sink.queue[0])
-                speeds.note(RequestKind.STORE, sink.node, self._clock.monotonic() - began)
+                latencies.note(RequestKind.STORE, sink.node, self._clock.monotonic() - began)
                 sink.queue.popleft().done()
                 self._progress.set()
         except (HoldfastError, asyncio.CancelledError) as error:
@@ -310,7 +310,7 @@ class ShardWriters:
         if not all(self._cluster.is_quiet(sink.node) for sink in behind):
             return SHARD_WRITER_LAG_S - lagging_s
         worked_s = self._clock.monotonic() - self._began - self._waited_s
-        allowed_s = self._cluster.speeds.bound_s(RequestKind.STORE) + worked_s / 2
+        allowed_s = self._cluster.latencies.late_after_s(RequestKind.STORE) + worked_s / 2
         return min(STRAGGLER_TIMEOUT_S - lagging_s, allowed_s - self._waited_s)
 
     def _cancel(self, sinks: Iterable[Sink]) -> None:
@@ -355,7 +355,7 @@ class ShardWriters:
         Nodes that are quiet or were `waited_for` before get hardly any.
         """
         until = self._clock.monotonic() + SHARD_SYNC_GRACE_S
-        timeout_s = self._cluster.speeds.bound_s(RequestKind.STORE)
+        timeout_s = self._cluster.latencies.late_after_s(RequestKind.STORE)
         while (left := until - self._clock.monotonic()) > 0:
             await fan_out.until(lambda: False, min(left, timeout_s))
             late = {sink.node for sink in self.sinks if sink.node in fan_out.pending}

@@ -242,7 +242,7 @@ class ShardSources:
 
     def __init__(self, cluster: Cluster, gate: DriveGate, arena: Arena) -> None:
         self.cluster = cluster
-        self.under_way = ActiveReads(cluster)
+        self.active_reads = ActiveReads(cluster)
         self._gate = gate
         self._arena = arena
         self.row_reads = asyncio.Semaphore(
@@ -268,7 +268,7 @@ class ShardSources:
             frames = local.stripes(first, last)
         else:
             frames = self._remote(node, data_id, drives, layout, first, last)
-        stream.start(frames, partial(self.cluster.speeds.note, RequestKind.FETCH, node))
+        stream.start(frames, partial(self.cluster.latencies.note, RequestKind.FETCH, node))
         return stream
 
     async def _remote(

@@ -77,7 +77,7 @@ class StripeReader:
         self._times_again = 0
         self._streams: list[ShardStream] = []
         me, known, barred = sources.cluster.me, set(holders), set(exclude)
-        reachable = {member.node for member in sources.cluster.living(view)}
+        reachable = {member.node for member in sources.cluster.online_members(view)}
         dear = sources.cluster.deprioritized_slots(view)
         self._available = [
             ShardSource(

@@ -167,7 +167,7 @@ class FakeMembership:
     def states(self) -> tuple[Any, ...]:
         return tuple(map(self.state, self._status))
 
-    def said(self, peer: str, name: str) -> int:
+    def published_by(self, peer: str, name: str) -> int:
         return int(self._world.nodes[peer].membership.heard.get(name, 0))
 
     def on_change(self, callback: Callable[[str, Status, Status], None]) -> None:
@@ -412,9 +412,9 @@ class FakeNode:
         )
         self.number, self.epochs = 0, EpochCache()
         self.tell_of_bucket = self.tell_of_identities = None
-        self.workers_go_by = lambda: (1 << 62, 1 << 62)
+        self.worker_revisions = lambda: (1 << 62, 1 << 62)
         self.forming: Any = SimpleNamespace(end_of_move=world.end_of_move, is_stored=True)
-        self.handshake: Any = SimpleNamespace(vouching=None)
+        self.handshake: Any = SimpleNamespace(rollback_check=None)
         self.facts: Any = Notes()  # what nodes tell each other
         self.guard = Guard(self.clock, self.rng, self.metrics)
         self.activity = self.guard.requests.activity

@@ -229,7 +229,7 @@ def let_go(world: World, number: int) -> None:
     locks = world.engine(number).locks
     for entry in locks.table.snapshot(world.now):
         if entry.resource.startswith("object:bucket/"):
-            locks.tell_encoded(encode(ForceRelease(entry.resource)))
+            locks.notify_encoded(encode(ForceRelease(entry.resource)))
 
 
 async def clock_jump(harm: Harm) -> None:

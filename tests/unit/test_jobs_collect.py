@@ -215,7 +215,7 @@ def test_a_tombstone_below_the_floor_of_a_drive_with_an_older_version_is_written
         late = world.disk(5)
         late.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
         for node in world.up():
-            node.engine.pause.heard(True)
+            node.engine.pause.set_paused(True)
         await world.delete("k")
         late.refuse = lambda op: None
         # Another key's long life ends: floors are above k's tombstone, which that drive has not got.
@@ -226,7 +226,7 @@ def test_a_tombstone_below_the_floor_of_a_drive_with_an_older_version_is_written
             node.engine.repairs.status.queue = 0
         await collect(world)
         for node in world.up():
-            node.engine.pause.heard(False)
+            node.engine.pause.set_paused(False)
         await repaired(world)
         await absent(world, "k", "other")
         await collect_all(world)

@@ -65,7 +65,7 @@ def test_an_undecided_write_is_settled_and_counted_once_it_is_old(reached: int) 
             disk.refuse = lambda op: None
         assert undecided(world) == reached
         for node in world.up():
-            node.engine.pause.heard(True)  # repair may be paused, settlement is not
+            node.engine.pause.set_paused(True)  # repair may be paused, settlement is not
         await asyncio.sleep(RESOLVE_AFTER_S + 60)
         await rounds(world)
         assert counts.ages[0] >= RESOLVE_AFTER_S
@@ -213,7 +213,7 @@ def test_a_key_below_the_floor_is_repaired_though_its_buckets_generation_was_fen
         lister.any_key = any_key  # type: ignore[method-assign]
         assert (await world.census()).by_shards[14] == 1
         for node in world.up():
-            node.engine.pause.heard(False)
+            node.engine.pause.set_paused(False)
         await world.repair()
         census = await world.census()
         assert not census.short, census

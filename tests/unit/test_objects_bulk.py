@@ -60,11 +60,11 @@ def verbs_heard(world: ClusterWorld) -> set[str | None]:
     for node in world.up():
         member = node.engine.cluster.member
 
-        def verbs(items, made, *, deadline, heard=member.verbs):
+        def verbs(items, made, *, deadline, heard=member.run_ops):
             said.update(operation_of(op) for _, op in items)
             return heard(items, made, deadline=deadline)
 
-        member.verbs = verbs
+        member.run_ops = verbs
     return said
 
 

@@ -333,7 +333,7 @@ def test_two_nodes_that_think_they_are_in_charge_harm_nothing() -> None:
         await buckets(world, document())
         await world.put("k", b"1")
         for node in world.up():
-            node.engine.cluster.is_in_charge = lambda: True  # type: ignore[method-assign]
+            node.engine.cluster.is_leader = lambda: True  # type: ignore[method-assign]
         slow = world.node(1)
         deliver = slow.objects.deliver
 

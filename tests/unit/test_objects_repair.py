@@ -319,13 +319,13 @@ def test_a_pause_stops_what_is_under_way() -> None:
         async def first_ones(*args: Any, **named: Any) -> RepairResult:
             brought.append(args)
             if len(brought) == 2:
-                repairs.pause.heard(True)
+                repairs.pause.set_paused(True)
             return await before(*args, **named)
 
         world.node(1).engine.repairer.repair = first_ones
         await at(world, 1, repairs.round())
         assert 0 < repairs.status.repaired < 12
-        repairs.pause.heard(False)
+        repairs.pause.set_paused(False)
         await world.repair()
         assert (await world.census()).whole
 

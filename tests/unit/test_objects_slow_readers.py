@@ -191,13 +191,15 @@ def test_a_slow_client_gets_the_version_that_it_began_with(change: str) -> None:
         else:
             await world.put("key", b"small", at=2)
         node = world.node(1)
-        under_way = node.engine.under_way
+        active_reads = node.engine.active_reads
         while not slow.done():  # as the job does
             await asyncio.sleep(SHARD_KEEP_INTERVAL_S)
-            if under_way.is_due():
-                await world.spawn(node.life, under_way.tell(world.clock.monotonic() + 5.0))
+            if active_reads.is_due():
+                await world.spawn(
+                    node.life, active_reads.renew_keeps(world.clock.monotonic() + 5.0)
+                )
         await slow
-        assert not under_way.is_due()
+        assert not active_reads.is_due()
         assert shard_files(world) == stored, "all of it was there to the end"
         await asyncio.sleep(2 * DRIVE_UNLINK_AFTER_S)
         assert not shard_files(world), "and goes when nobody reads it any more"

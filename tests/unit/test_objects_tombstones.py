@@ -48,7 +48,7 @@ async def raise_floor_above_missed_write(world: ClusterWorld, data: bytes) -> No
     for disk in world.disks[world.names[3]]:
         disk.refuse = lambda op: None
     for node in world.up():
-        node.engine.pause.heard(True)
+        node.engine.pause.set_paused(True)
     for number in range(5):
         await world.put("other", b"%d" % number)
     await world.delete("other")
@@ -105,7 +105,7 @@ def test_a_live_key_below_the_floor_is_written_anew_by_repair(size: int) -> None
         await raise_floor_above_missed_write(world, content(size))
         assert (await world.census()).by_shards[14] == 1
         for node in world.up():
-            node.engine.pause.heard(False)
+            node.engine.pause.set_paused(False)
         await world.repair()
         census = await world.census()
         assert not census.short, census

@@ -35,7 +35,7 @@ def test_without_clients_work_runs_beside_each_other_and_never_rests() -> None:
         clock, work = LoopClock(), Work()
         pace = Throttle(clock, lambda: 0)
         began = clock.monotonic()
-        done = await pace.each(range(20), work, at_once=4, until=began + 60)
+        done = await pace.each(range(20), work, concurrency=4, until=began + 60)
         assert sorted(done) == list(range(20)) and work.most == 4
         assert clock.monotonic() - began < 20 / 4 * 0.1 + 0.01
 
@@ -47,7 +47,7 @@ def test_with_clients_one_piece_at_a_time_with_rests_three_times_as_long() -> No
         clock, work = LoopClock(), Work()
         pace = Throttle(clock, lambda: 1)
         began = clock.monotonic()
-        done = await pace.each(range(10), work, at_once=4, until=began + 60)
+        done = await pace.each(range(10), work, concurrency=4, until=began + 60)
         took = clock.monotonic() - began
         assert done == list(range(10)) and work.most == 1
         assert took >= 10 * 0.1 * (1 + THROTTLE_DELAY_FACTOR) - 0.01
@@ -59,7 +59,7 @@ def test_however_slow_a_piece_was_the_rest_is_bounded() -> None:
     async def story() -> None:
         clock = LoopClock()
         began = clock.monotonic()
-        await Throttle(clock, lambda: 7).rest(1000.0)
+        await Throttle(clock, lambda: 7).delay(1000.0)
         assert clock.monotonic() - began <= MAX_THROTTLE_DELAY_S + 0.01
 
     run_virtual(story())
@@ -69,7 +69,7 @@ def test_work_that_does_not_fit_is_left_for_the_next_turn_in_order() -> None:
     async def story() -> None:
         clock, work = LoopClock(), Work(took_s=1.0)
         until = clock.monotonic() + 2.5
-        done = await Throttle(clock, lambda: 0).each(range(100), work, at_once=2, until=until)
+        done = await Throttle(clock, lambda: 0).each(range(100), work, concurrency=2, until=until)
         assert work.order == [0, 1, 2, 3, 4, 5] and sorted(done) == work.order
 
     run_virtual(story())
@@ -86,7 +86,7 @@ def test_a_piece_that_fails_ends_the_others() -> None:
 
         with pytest.raises(ValueError, match="2"):
             await Throttle(LoopClock(), lambda: 0).each(
-                range(100), fails_at_two, at_once=3, until=math.inf
+                range(100), fails_at_two, concurrency=3, until=math.inf
             )
         await asyncio.sleep(1)
         assert work.order == [0, 1]
@@ -109,7 +109,7 @@ def paced(slowed: float, minutes: float = 2.0) -> tuple[float, int]:
                 pace.client_impact.request_took(took_s)
 
         clients = asyncio.gather(*(client() for _ in range(4)))
-        done = await pace.each(range(1_000_000), work, at_once=4, until=until)
+        done = await pace.each(range(1_000_000), work, concurrency=4, until=until)
         await clients
         return pace.delay_factor, len(done)
 

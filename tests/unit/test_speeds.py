@@ -26,7 +26,9 @@ class World:
     def __init__(self, sites: str = "    ") -> None:
         """`sites`: the one of each node."""
         self.clock = Clock()
-        self.speeds = LatencyTracker(self.clock, dict(zip(NODES, sites, strict=True)).__getitem__)
+        self.latencies = LatencyTracker(
+            self.clock, dict(zip(NODES, sites, strict=True)).__getitem__
+        )
         self.metrics = Metrics(clock=self.clock)
 
     def go_on(self, judgements: int, **seconds: float) -> None:
@@ -35,12 +37,12 @@ class World:
             for node in NODES:
                 took_s = seconds.get(node, 0.001)
                 for _ in range(10 if took_s else 0):
-                    self.speeds.note(RequestKind.READ, node, took_s)
+                    self.latencies.note(RequestKind.READ, node, took_s)
             self.clock.now_s += 0.5
-            self.speeds.judge(self.metrics)
+            self.latencies.evaluate(self.metrics)
 
     def slow(self) -> list[str]:
-        return [node for node in NODES if self.speeds.is_slow(node)]
+        return [node for node in NODES if self.latencies.is_slow(node)]
 
 
 def test_a_node_that_takes_ten_times_as_long_is_known_in_a_few_seconds() -> None:
@@ -87,21 +89,21 @@ def test_a_slow_node_is_tried_again_and_put_off_at_once_if_it_still_is() -> None
 
 def test_the_bound_follows_what_is_usual_and_not_the_slow_one() -> None:
     world = World()
-    assert world.speeds.bound_s(RequestKind.READ) == HEDGE_CEILING_S
+    assert world.latencies.late_after_s(RequestKind.READ) == HEDGE_CEILING_S
     world.go_on(10, b=0.2)
-    assert world.speeds.bound_s(RequestKind.READ) == HEDGE_FLOOR_S
+    assert world.latencies.late_after_s(RequestKind.READ) == HEDGE_FLOOR_S
     world.go_on(10, a=0.03, b=0.2, c=0.03, d=0.03)
-    assert world.speeds.bound_s(RequestKind.READ) == 0.06
+    assert world.latencies.late_after_s(RequestKind.READ) == 0.06
     world.go_on(10, a=0.3, b=0.3, c=0.3, d=0.3)
-    assert world.speeds.bound_s(RequestKind.READ) == HEDGE_CEILING_S
+    assert world.latencies.late_after_s(RequestKind.READ) == HEDGE_CEILING_S
 
 
 def test_distance_makes_nobody_slow_and_the_bound_has_it_in_it() -> None:
     world = World("xxyy")
     world.go_on(20, c=0.041, d=0.043)
     assert world.slow() == []
-    assert world.speeds.bound_s(RequestKind.READ, "b") == HEDGE_FLOOR_S
-    assert world.speeds.bound_s(RequestKind.READ, "bc") == 2 * 0.041
+    assert world.latencies.late_after_s(RequestKind.READ, "b") == HEDGE_FLOOR_S
+    assert world.latencies.late_after_s(RequestKind.READ, "bc") == 2 * 0.041
     world.go_on(10, c=0.041, d=0.4)
     assert world.slow() == ["d"]
 

@@ -18,8 +18,8 @@ class ToldEpochs(EpochCache):
         super().wrote(set_index, key, epoch, is_object=is_object)
         self._note(set_index, key, epoch, is_object)
 
-    def heard(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
-        super().heard(set_index, key, epoch, is_object=is_object)
+    def observe_commit(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
+        super().observe_commit(set_index, key, epoch, is_object=is_object)
         if self._all_heard:
             self._note(set_index, key, epoch, is_object)
 
