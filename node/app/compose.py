@@ -79,7 +79,7 @@ _ENGINE_METHODS = (
     Method.PREPARE,
     Method.COMMIT,
     Method.FINISH,
-    Method.VERBS,
+    Method.DRIVE_OPS,
     Method.LOCK,
     Method.IDENTITY,
     Method.INFO,

@@ -145,7 +145,7 @@ class Engine:
             Method.PREPARE: storage.prepare,
             Method.COMMIT: storage.commit,
             Method.FINISH: storage.finish,
-            Method.VERBS: storage.verbs,
+            Method.DRIVE_OPS: storage.drive_ops,
             Method.LOCK: storage.lock,
             Method.IDENTITY: self._on_identity,
             Method.INFO: node.facts.on_info,

@@ -158,8 +158,13 @@ class Recounter:
             )
             assert isinstance(answer, drive_ops.Recounted)
             if answer.done:
-                self._observer.tallies_mended(answer.mended)
-                say = self._log.warning if answer.mended else self._log.info
-                say("buckets counted", drive=drive.path, keys=answer.keys, mended=answer.mended)
+                self._observer.tallies_mended(answer.corrected)
+                say = self._log.warning if answer.corrected else self._log.info
+                say(
+                    "buckets counted",
+                    drive=drive.path,
+                    keys=answer.keys,
+                    corrected=answer.corrected,
+                )
                 return
             await self._throttle.delay(self._clock.monotonic() - began)

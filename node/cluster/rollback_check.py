@@ -132,14 +132,16 @@ class RollbackCheck:
         self._restart_round_if_peer_lost(companions)
         await asyncio.gather(*(self._sync_peer(peer) for peer in self._due(companions)))
         if self._waiting and self._may_confirm(companions):
-            await asyncio.gather(*(self._sync_drive(d, vouch=True) for d in tuple(self._waiting)))
+            await asyncio.gather(
+                *(self._sync_drive(d, pass_rollback_check=True) for d in tuple(self._waiting))
+            )
 
     # ---- this node's drives ------------------------------------------------------------------------
-    async def _sync_drive(self, drive: bytes, *, vouch: bool = False) -> None:
+    async def _sync_drive(self, drive: bytes, *, pass_rollback_check: bool = False) -> None:
         first = drive not in self._kept
         kept = Marks() if first else self._kept[drive]
         news = self._known.beyond(kept)
-        op = drive_ops.Remember(news, vouch=vouch, tell=first)
+        op = drive_ops.Remember(news, pass_rollback_check=pass_rollback_check, include_others=first)
         deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
         try:
             reply = await self._gate.ask(drive, op, deadline=deadline)
@@ -153,12 +155,12 @@ class RollbackCheck:
         self._kept[drive] = kept
         if first:
             self._learn(reply.others, self._me)
-        if not reply.vouched:
+        if not reply.rollback_checked:
             self._waiting.add(drive)
         elif drive in self._waiting:
             self._waiting.discard(drive)
             self._gate.look(drive)
-        if reply.vouched:
+        if reply.rollback_checked:
             self._learn((reply.mine,), self._me)
 
     # ---- the other nodes -----------------------------------------------------------------------------

@@ -138,16 +138,16 @@ class Format(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     @property
     def matrix(self) -> object:
         """All that the drives of a cluster have in common; equal where there is nothing to learn."""
-        said = (self.weights, self.former_weights, self.coming_weights)
-        return (self.revision, self.placement, said, self.pools)
+        fields = (self.weights, self.former_weights, self.coming_weights)
+        return (self.revision, self.placement, fields, self.pools)
 
     @property
     def _rank(self) -> tuple[int, bytes]:
         """Of two matrices the higher one is the newer. (One revision is made once; were it not, all would
         still choose the same one.)"""
         pools = [(pool.nodes, pool.parity, pool.removed) for pool in self.pools]
-        said = (pools, self.placement, self.weights, self.former_weights, self.coming_weights)
-        return self.revision, msgspec.msgpack.encode(said)
+        fields = (pools, self.placement, self.weights, self.former_weights, self.coming_weights)
+        return self.revision, msgspec.msgpack.encode(fields)
 
     def has(self, node: str, drive: int) -> bool:
         """Whether this is a slot of a pool that was not removed."""
@@ -279,10 +279,10 @@ def _as_version_1(value: Json) -> Json:
 
 def encode_format(value: Format) -> bytes:
     """Readable JSON; the same value gives the same bytes."""
-    said = {"version": VERSION, **msgspec.to_builtins(value)}
+    fields = {"version": VERSION, **msgspec.to_builtins(value)}
     if needed_version(value) == 1:
-        said = _as_version_1(said)
-    return msgspec.json.format(msgspec.json.encode(said), indent=1) + b"\n"
+        fields = _as_version_1(fields)
+    return msgspec.json.format(msgspec.json.encode(fields), indent=1) + b"\n"
 
 
 def needed_version(value: Format) -> int:
@@ -324,11 +324,11 @@ def decode_format(data: bytes) -> Format:
     return value
 
 
-def migrated(said: Json) -> Json:
+def migrated(fields: Json) -> Json:
     """A format of any known version as the newest one says it."""
-    while said["version"] < VERSION:
-        said = STEPS[said["version"]](said)
-    return said
+    while fields["version"] < VERSION:
+        fields = STEPS[fields["version"]](fields)
+    return fields
 
 
 def _check(value: Format) -> None:

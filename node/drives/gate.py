@@ -84,7 +84,7 @@ _OF_FAULT = {
     DriveFault.FOREIGN: DriveState.FOREIGN,
     DriveFault.WRONG_DRIVE: DriveState.WRONG,
     DriveFault.CORRUPT: DriveState.CORRUPT,
-    DriveFault.FORGETFUL: DriveState.CORRUPT,
+    DriveFault.ROLLED_BACK: DriveState.CORRUPT,
     DriveFault.CONDEMNED: DriveState.CONDEMNED,
 }
 _UNRESPONSIVE = frozenset({DriveState.HUNG, DriveState.OFFLINE})
@@ -196,7 +196,7 @@ class DriveGate:
         self._task: asyncio.Task[None] | None = None
         self._listeners: list[Callable[[LocalDrive], None]] = []
         self._full_listeners: list[Callable[[LocalDrive], None]] = []
-        self._turns = asyncio.Semaphore(groups)
+        self._stripe_permits = asyncio.Semaphore(groups)
 
     # ---- life --------------------------------------------------------------------------------------
     def start(self) -> None:
@@ -224,7 +224,7 @@ class DriveGate:
         if drive_id != drive.drive_id or not drive_id:
             drive.left_out, drive.fault = not drive_id, ""
             if self._task is not None:
-                asyncio.get_running_loop().call_soon(self._again, drive)
+                asyncio.get_running_loop().call_soon(self._check_now, drive)
         drive.drive_id = drive_id
         if drive_id:
             self._by_id[drive_id] = drive
@@ -234,7 +234,7 @@ class DriveGate:
     def look(self, drive_id: bytes) -> None:
         """Checks a drive now: it may serve."""
         if (drive := self._by_id.get(drive_id)) is not None:
-            self._again(drive)
+            self._check_now(drive)
 
     def on_state(self, listener: Callable[[LocalDrive], None]) -> None:
         """`listener` is called at each change of a drive's state."""
@@ -277,7 +277,7 @@ class DriveGate:
             return _answered(drive_ops.Failed(DriveFault.WRONG_DRIVE, detail))
         return self._call(drive, drive_id, op, operation, deadline, slabs)
 
-    def together(
+    def call_group(
         self,
         calls: Sequence[tuple[bytes, bytes]],
         made: Callable[[tuple[bytes, ...]], T],
@@ -299,7 +299,7 @@ class DriveGate:
                 sends.append(DriveFailed(DriveFault.WRONG_DRIVE, detail))
                 continue
             if drive.target.breaker.state is not CLOSED:
-                self._take_out_if_sick(drive)
+                self._mark_hung_if_breaker_open(drive)
             if drive.state in _REFUSING:
                 sends.append(TargetDown(f"drive {drive.path} is {drive.state.name.lower()}"))
                 continue
@@ -320,22 +320,22 @@ class DriveGate:
             deadline=deadline,
         )
 
-    async def in_turn(self, call_group: Callable[[], asyncio.Future[T]]) -> T:
+    async def with_stripe_permit(self, call_group: Callable[[], asyncio.Future[T]]) -> T:
         """Sends a stripe off when it is its turn, which lasts until the drives have answered.
 
         Many uploads at once would else lie in front of the drives for longer than a verb may take, and healthy
         drives would be taken for hung.
         """
-        await self._turns.acquire()
+        await self._stripe_permits.acquire()
         try:
             sent = call_group()
         except BaseException:
-            self._turns.release()
+            self._stripe_permits.release()
             raise
-        sent.add_done_callback(lambda _: self._turns.release())
+        sent.add_done_callback(lambda _: self._stripe_permits.release())
         return await asyncio.shield(sent)  # the drives go on, also when nobody waits any more
 
-    def _take_out_if_sick(self, drive: _MonitoredDrive) -> None:
+    def _mark_hung_if_breaker_open(self, drive: _MonitoredDrive) -> None:
         breaker = drive.target.breaker
         refuses = breaker.state is BreakerState.OPEN and breaker.would_refuse(
             self._clock.monotonic()
@@ -415,7 +415,7 @@ class DriveGate:
         if slabs or not drive.count % _SAMPLE:
             began = self._clock.monotonic()
             future.add_done_callback(lambda f: self._timed(drive, name, began, f))
-        self._take_out_if_sick(drive)
+        self._mark_hung_if_breaker_open(drive)
         return future
 
     def _timed(
@@ -487,11 +487,11 @@ class DriveGate:
             if not future.cancelled():
                 error = future.exception()
                 if drive.changes == changes:
-                    self._judge(drive, began, future, error)
+                    self._apply_check_result(drive, began, future, error)
 
-        checked.add_done_callback(judge)
+        checked.add_done_callback(on_checked)
 
-    def _judge(
+    def _apply_check_result(
         self,
         drive: _MonitoredDrive,
         began: float,
@@ -533,13 +533,13 @@ class DriveGate:
         )
         self._metrics.drive_sync(drive.path, usage.sync_seconds)
         if (drive.doubted or drive.state is DriveState.HUNG) and drive.good < _GOOD_CHECKS:
-            asyncio.get_running_loop().call_later(NEXT_PROBE_S, self._again, drive)
+            asyncio.get_running_loop().call_later(NEXT_PROBE_S, self._check_now, drive)
             return
         drive.doubted = False
         drive.restart_pause_s = DRIVE_STATE_CHECK_S
         self._set(drive, *_state_after_good_check(drive, usage))
 
-    def _again(self, drive: _MonitoredDrive) -> None:
+    def _check_now(self, drive: _MonitoredDrive) -> None:
         """A check between those that are due, unless one is outstanding or would be refused."""
         if self._task is None or drive.check is not None or not drive.service.running:
             return
@@ -577,7 +577,7 @@ class DriveGate:
             self._set(drive, DriveState.STARTING, "")
         self._guard.allow(drive.path)
         if self._task is not None:
-            asyncio.get_running_loop().call_soon(self._again, drive)
+            asyncio.get_running_loop().call_soon(self._check_now, drive)
 
     def _failed(self, drive: _MonitoredDrive, reply: bytes) -> None:
         """Some verb was answered with a Failed: a sick drive is looked at now, not in three seconds."""
@@ -587,14 +587,14 @@ class DriveGate:
                 DriveFault.CONDEMNED,
                 DriveFault.IO,
             ):
-                asyncio.get_running_loop().call_soon(self._again, drive)
+                asyncio.get_running_loop().call_soon(self._check_now, drive)
 
     def _set(self, drive: _MonitoredDrive, state: DriveState, detail: str) -> None:
         drive.detail = detail
         drive.doubted |= state is DriveState.CONDEMNED
         if state is DriveState.HUNG and drive.state is not DriveState.HUNG:
             drive.good = 0
-            asyncio.get_running_loop().call_later(_FIRST_PROBE_S, self._again, drive)
+            asyncio.get_running_loop().call_later(_FIRST_PROBE_S, self._check_now, drive)
         if state is drive.state:
             return
         drive.state = state
@@ -613,7 +613,7 @@ def _state_after_good_check(
         return DriveState.FOREIGN, "it does not belong here"
     if not drive.drive_id:
         return DriveState.STARTING, "the cluster is not known yet"
-    if not usage.vouched:
+    if not usage.rollback_checked:
         return DriveState.STARTING, "the other nodes say how far it had come"
     return DriveState.ONLINE, ""
 

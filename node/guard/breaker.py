@@ -168,7 +168,7 @@ class Breaker:
             self._probe = 0
             self._reopen_at = 0.0
 
-    def proved_well(self) -> None:
+    def mark_healthy(self) -> None:
         """Something other than a call showed that the target works; a dead verdict stands nevertheless."""
         if self.state is BreakerState.HALF_OPEN or self._reopen_at != math.inf:
             self._close()

@@ -160,7 +160,7 @@ class Guard:
         if bound <= 0:
             return self._refuse(loop, path, name, DeadlineExceeded(f"{path} {name}: no time left"))
         row = self.calls[path, name]
-        if row.running >= policy.most:
+        if row.running >= policy.max_running:
             return self._refuse(loop, path, name, Shed(f"{path} {name}: {row.running} under way"))
         ticket = PASS
         if target is not None and target.breaker.state is not CLOSED:
@@ -230,7 +230,7 @@ class Guard:
                 target, send = item
                 if bound <= 0:
                     raise DeadlineExceeded(f"{path} {name}: no time left")
-                if row.running >= policy.most:
+                if row.running >= policy.max_running:
                     raise Shed(f"{path} {name}: {row.running} under way")
                 well = target.breaker.state is CLOSED or not self._enabled
                 ticket = PASS if well else self._admit(target, now)
@@ -491,7 +491,7 @@ class Guard:
         """Something outside the calls (a link that opened) showed that the target is well."""
         before = target.breaker.state
         if before is not BreakerState.CLOSED:
-            target.breaker.proved_well()
+            target.breaker.mark_healthy()
             self._moved(target, before)
 
     def _moved(self, target: Target, before: BreakerState) -> None:

@@ -21,11 +21,11 @@ HOUR_S = 3600.0
 class CallPolicy:
     """A question to a peer or a drive, asked once: who asks decides whether to ask again.
 
-    `attempt_s` bounds it; `most` are under way at once, the next is refused.
+    `attempt_s` bounds it; `max_running` are under way at once, the next is refused.
     """
 
     attempt_s: float
-    most: int
+    max_running: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,7 +67,7 @@ class AdmissionClass:
     long one may have to wait before it is refused at once instead."""
 
     share: float
-    most: int
+    max_running: int
     waiting: int
     wait_s: float
 
@@ -76,66 +76,66 @@ _QUEUE = limits.PEER_QUEUE_FRAMES
 
 # ---- us to a peer: by name of node.rpc.methods.Method, and the two kinds of byte stream ---------------
 PEER_METHODS: dict[str, CallPolicy] = {
-    "HELLO": CallPolicy(attempt_s=2.0, most=128),
-    "HEARTBEAT": CallPolicy(attempt_s=1.0, most=64),
-    "PREPARE": CallPolicy(attempt_s=3.0, most=_QUEUE),
-    "COMMIT": CallPolicy(attempt_s=3.0, most=_QUEUE),
-    "FINISH": CallPolicy(attempt_s=3.0, most=_QUEUE),
-    "VERBS": CallPolicy(attempt_s=3.0, most=_QUEUE),
-    "LOCK": CallPolicy(attempt_s=1.0, most=_QUEUE),
-    "IDENTITY": CallPolicy(attempt_s=3.0, most=512),
-    "INFO": CallPolicy(attempt_s=2.0, most=512),
-    "FORMING": CallPolicy(attempt_s=3.0, most=128),
-    "ADMIN": CallPolicy(attempt_s=2.0, most=128),
-    "BUCKET": CallPolicy(attempt_s=2.0, most=512),
+    "HELLO": CallPolicy(attempt_s=2.0, max_running=128),
+    "HEARTBEAT": CallPolicy(attempt_s=1.0, max_running=64),
+    "PREPARE": CallPolicy(attempt_s=3.0, max_running=_QUEUE),
+    "COMMIT": CallPolicy(attempt_s=3.0, max_running=_QUEUE),
+    "FINISH": CallPolicy(attempt_s=3.0, max_running=_QUEUE),
+    "VERBS": CallPolicy(attempt_s=3.0, max_running=_QUEUE),
+    "LOCK": CallPolicy(attempt_s=1.0, max_running=_QUEUE),
+    "IDENTITY": CallPolicy(attempt_s=3.0, max_running=512),
+    "INFO": CallPolicy(attempt_s=2.0, max_running=512),
+    "FORMING": CallPolicy(attempt_s=3.0, max_running=128),
+    "ADMIN": CallPolicy(attempt_s=2.0, max_running=128),
+    "BUCKET": CallPolicy(attempt_s=2.0, max_running=512),
     # Byte streams: what is bounded is a wait without progress.
-    "upload": CallPolicy(attempt_s=3.0, most=2048),
-    "download": CallPolicy(attempt_s=3.0, most=4096),
+    "upload": CallPolicy(attempt_s=3.0, max_running=2048),
+    "download": CallPolicy(attempt_s=3.0, max_running=4096),
 }
 
 # ---- us to a drive: by verb ---------------------------------------------------------------------------
 _DQ = limits.DRIVE_QUEUE_CALLS
 DRIVE_OPERATIONS: dict[str, CallPolicy] = {
-    "Read": CallPolicy(attempt_s=2.0, most=_DQ),
-    "Fence": CallPolicy(attempt_s=3.0, most=_DQ),
-    "Commit": CallPolicy(attempt_s=3.0, most=_DQ),
-    "CommitCopy": CallPolicy(attempt_s=3.0, most=_DQ),
-    "Decided": CallPolicy(attempt_s=3.0, most=_DQ),
-    "Discard": CallPolicy(attempt_s=3.0, most=_DQ),
-    "Repair": CallPolicy(attempt_s=3.0, most=_DQ),
-    "Collect": CallPolicy(attempt_s=3.0, most=_DQ),
-    "Tombstones": CallPolicy(attempt_s=3.0, most=1024),
-    "Standing": CallPolicy(attempt_s=3.0, most=1024),
-    "Scrub": CallPolicy(attempt_s=5.0, most=64),
-    "ScrubMark": CallPolicy(attempt_s=3.0, most=64),
-    "Tallies": CallPolicy(attempt_s=3.0, most=1024),
-    "Recount": CallPolicy(attempt_s=5.0, most=16),
-    "ShardScan": CallPolicy(attempt_s=10.0, most=64),
-    "BucketFence": CallPolicy(attempt_s=3.0, most=_DQ),
-    "Adopt": CallPolicy(attempt_s=3.0, most=64),
-    "Promise": CallPolicy(attempt_s=3.0, most=_DQ),
-    "Scan": CallPolicy(attempt_s=3.0, most=1024),
-    "Entries": CallPolicy(attempt_s=3.0, most=1024),
-    "Pending": CallPolicy(attempt_s=3.0, most=1024),
-    "Repaired": CallPolicy(attempt_s=3.0, most=_DQ),
-    "Enqueue": CallPolicy(attempt_s=3.0, most=_DQ),
-    "StageOpen": CallPolicy(attempt_s=3.0, most=_DQ),
-    "StageWrite": CallPolicy(attempt_s=3.0, most=_DQ),
-    "StageSync": CallPolicy(attempt_s=5.0, most=_DQ),
-    "StageDrop": CallPolicy(attempt_s=3.0, most=_DQ),
-    "ShardKeep": CallPolicy(attempt_s=3.0, most=_DQ),
-    "ShardRead": CallPolicy(attempt_s=2.0, most=_DQ),
-    "ShardCheck": CallPolicy(attempt_s=10.0, most=64),
-    "Check": CallPolicy(attempt_s=3.0, most=16),
-    "FormatRead": CallPolicy(attempt_s=3.0, most=16),
-    "FormatWrite": CallPolicy(attempt_s=5.0, most=16),
-    "Filled": CallPolicy(attempt_s=3.0, most=16),
-    "IdentityRead": CallPolicy(attempt_s=3.0, most=16),
-    "Remember": CallPolicy(attempt_s=3.0, most=16),
-    "Believe": CallPolicy(attempt_s=5.0, most=16),
-    "Retire": CallPolicy(attempt_s=5.0, most=16),
-    "IdentityWrite": CallPolicy(attempt_s=5.0, most=16),
-    "Several": CallPolicy(attempt_s=3.0, most=_DQ),
+    "Read": CallPolicy(attempt_s=2.0, max_running=_DQ),
+    "Fence": CallPolicy(attempt_s=3.0, max_running=_DQ),
+    "Commit": CallPolicy(attempt_s=3.0, max_running=_DQ),
+    "CommitCopy": CallPolicy(attempt_s=3.0, max_running=_DQ),
+    "Decided": CallPolicy(attempt_s=3.0, max_running=_DQ),
+    "Discard": CallPolicy(attempt_s=3.0, max_running=_DQ),
+    "Repair": CallPolicy(attempt_s=3.0, max_running=_DQ),
+    "Collect": CallPolicy(attempt_s=3.0, max_running=_DQ),
+    "Tombstones": CallPolicy(attempt_s=3.0, max_running=1024),
+    "Standing": CallPolicy(attempt_s=3.0, max_running=1024),
+    "Scrub": CallPolicy(attempt_s=5.0, max_running=64),
+    "ScrubMark": CallPolicy(attempt_s=3.0, max_running=64),
+    "Tallies": CallPolicy(attempt_s=3.0, max_running=1024),
+    "Recount": CallPolicy(attempt_s=5.0, max_running=16),
+    "ShardScan": CallPolicy(attempt_s=10.0, max_running=64),
+    "BucketFence": CallPolicy(attempt_s=3.0, max_running=_DQ),
+    "Adopt": CallPolicy(attempt_s=3.0, max_running=64),
+    "Promise": CallPolicy(attempt_s=3.0, max_running=_DQ),
+    "Scan": CallPolicy(attempt_s=3.0, max_running=1024),
+    "Entries": CallPolicy(attempt_s=3.0, max_running=1024),
+    "Pending": CallPolicy(attempt_s=3.0, max_running=1024),
+    "Repaired": CallPolicy(attempt_s=3.0, max_running=_DQ),
+    "Enqueue": CallPolicy(attempt_s=3.0, max_running=_DQ),
+    "StageOpen": CallPolicy(attempt_s=3.0, max_running=_DQ),
+    "StageWrite": CallPolicy(attempt_s=3.0, max_running=_DQ),
+    "StageSync": CallPolicy(attempt_s=5.0, max_running=_DQ),
+    "StageDrop": CallPolicy(attempt_s=3.0, max_running=_DQ),
+    "ShardKeep": CallPolicy(attempt_s=3.0, max_running=_DQ),
+    "ShardRead": CallPolicy(attempt_s=2.0, max_running=_DQ),
+    "ShardCheck": CallPolicy(attempt_s=10.0, max_running=64),
+    "Check": CallPolicy(attempt_s=3.0, max_running=16),
+    "FormatRead": CallPolicy(attempt_s=3.0, max_running=16),
+    "FormatWrite": CallPolicy(attempt_s=5.0, max_running=16),
+    "Filled": CallPolicy(attempt_s=3.0, max_running=16),
+    "IdentityRead": CallPolicy(attempt_s=3.0, max_running=16),
+    "Remember": CallPolicy(attempt_s=3.0, max_running=16),
+    "Believe": CallPolicy(attempt_s=5.0, max_running=16),
+    "Retire": CallPolicy(attempt_s=5.0, max_running=16),
+    "IdentityWrite": CallPolicy(attempt_s=5.0, max_running=16),
+    "Several": CallPolicy(attempt_s=3.0, max_running=_DQ),
 }
 
 # ---- client to us: seconds by S3 operation. Bodies are bounded by progress, so those only end the absurd.
@@ -168,13 +168,22 @@ S3_OPERATIONS: dict[str, float] = {
 
 # ---- places at the S3 port, by class of work (node.s3.admission.Traffic) ------------------------------------
 S3_LANES: dict[str, AdmissionClass] = {
-    "read": AdmissionClass(share=0.06, most=256, waiting=256, wait_s=limits.ADMISSION_WAIT_S),
-    "write": AdmissionClass(share=0.18, most=128, waiting=256, wait_s=limits.ADMISSION_WAIT_S),
-    "list": AdmissionClass(share=0.08, most=32, waiting=64, wait_s=limits.ADMISSION_WAIT_S),
-    "upload": AdmissionClass(
-        share=0.19, most=limits.UPLOAD_CONCURRENCY, waiting=128, wait_s=limits.TRANSFER_WAIT_S
+    "read": AdmissionClass(
+        share=0.06, max_running=256, waiting=256, wait_s=limits.ADMISSION_WAIT_S
     ),
-    "download": AdmissionClass(share=0.49, most=256, waiting=256, wait_s=limits.TRANSFER_WAIT_S),
+    "write": AdmissionClass(
+        share=0.18, max_running=128, waiting=256, wait_s=limits.ADMISSION_WAIT_S
+    ),
+    "list": AdmissionClass(share=0.08, max_running=32, waiting=64, wait_s=limits.ADMISSION_WAIT_S),
+    "upload": AdmissionClass(
+        share=0.19,
+        max_running=limits.UPLOAD_CONCURRENCY,
+        waiting=128,
+        wait_s=limits.TRANSFER_WAIT_S,
+    ),
+    "download": AdmissionClass(
+        share=0.49, max_running=256, waiting=256, wait_s=limits.TRANSFER_WAIT_S
+    ),
 }
 
 # ---- clock to us --------------------------------------------------------------------------------------
@@ -248,7 +257,7 @@ def assert_tables(peer_methods: Iterable[str]) -> None:
         "DRIVE_OPERATIONS": DRIVE_OPERATIONS,
     }.items():
         for name, call in calls.items():
-            assert call.attempt_s > 0 and call.most > 0, f"{table}[{name}]: bounds"
+            assert call.attempt_s > 0 and call.max_running > 0, f"{table}[{name}]: bounds"
             assert call.attempt_s < shortest_s, f"{table}[{name}]: outlives the request it serves"
     assert limits.SUSPECT_AFTER_S < limits.DEAD_AFTER_S < limits.HEARTBEAT_MAX_LAG_S
 

@@ -35,18 +35,18 @@ class PeerBroadcast:
 
 
 class PeerAndWorkerBroadcast:
-    """The same, and the other processes of this node, who apply it meanwhile: `tell(announcement, deadline)`."""
+    """The same, and the other processes of this node, who apply it meanwhile: `notify(announcement, deadline)`."""
 
     def __init__(
-        self, peers: Broadcaster, tell: Callable[[bytes, float], Awaitable[object]]
+        self, peers: Broadcaster, notify: Callable[[bytes, float], Awaitable[object]]
     ) -> None:
         self._peers = peers
-        self._tell = tell
+        self._notify = notify
 
     async def spread(self, version: int, *, needed: int, deadline: float) -> int:
         count, _ = await asyncio.gather(
             self._peers.spread(version, needed=needed, deadline=deadline),
-            self._tell(announcement(version), deadline),
+            self._notify(announcement(version), deadline),
         )
         return count
 

@@ -32,12 +32,14 @@ class DriveFault(enum.StrEnum):
     NO_SPACE = "no_space"
     IO = "io"  # EIO, EROFS, a failed sync: the drive is sick
     CORRUPT = "corrupt"  # the catalog or a record fails its checks
-    FORGETFUL = "forgetful"  # it has lost what it had acknowledged, and says nothing any more
+    ROLLED_BACK = "forgetful"  # it has lost what it had acknowledged, and says nothing any more
     NOT_FOUND = "not_found"  # no such staged or shard file
     CONDEMNED = "condemned"  # an earlier sync failed; nothing is acknowledged until it is checked
     BAD_REQUEST = "bad_request"
     OLD_VIEW = "old_view"  # the commit was sent before a drive of the set was replaced
-    FILLING = "filling"  # a replaced drive that has not got this key back yet: it may have had it
+    REBUILDING = (
+        "filling"  # a replaced drive that has not got this key back yet: it may have had it
+    )
 
 
 # ---- the commit protocol ---------------------------------------------------------------------------
@@ -382,22 +384,22 @@ class Recount(msgspec.Struct, array_like=True, frozen=True, tag=38):
 
 
 class Watermark(msgspec.Struct, array_like=True, frozen=True):
-    """How far a drive had come: `number` of the last write that it acknowledged, and the `opening` it belongs to."""
+    """How far a drive had come: `number` of the last write that it acknowledged, and the `incarnation` it belongs to."""
 
     drive: bytes
-    opening: int
+    incarnation: int
     number: int
 
 
 class Remember(msgspec.Struct, array_like=True, frozen=True, tag=42):
     """-> Remembered. Keeps the watermarks of other drives; FORGETFUL where this one had come further than it knows.
 
-    `vouch`: enough nodes were heard, so it may answer questions about keys. `tell`: what it keeps, too.
+    `pass_rollback_check`: enough nodes were heard, so it may answer questions about keys. `include_others`: what it keeps, too.
     """
 
     watermarks: tuple[Watermark, ...] = ()
-    vouch: bool = False
-    tell: bool = False
+    pass_rollback_check: bool = False
+    include_others: bool = False
 
 
 class Believe(msgspec.Struct, array_like=True, frozen=True, tag=44):
@@ -416,7 +418,7 @@ class Retire(msgspec.Struct, array_like=True, frozen=True, tag=36):
 class Several(msgspec.Struct, array_like=True, frozen=True, tag=43):
     """-> Answers. Encoded verbs of the commit protocol, in order. A node says it to its own drives, never to a peer."""
 
-    verbs: tuple[bytes, ...]
+    ops: tuple[bytes, ...]
 
 
 DriveOp = (
@@ -548,7 +550,9 @@ class Usage(msgspec.Struct, array_like=True, frozen=True, tag=109):
     counted_s: float = (
         0.0  # wall clock of the last full count of its registers; 0: its tallies are not known
     )
-    vouched: bool = True  # whether it answers questions about keys: the other nodes were heard
+    rollback_checked: bool = (
+        True  # whether it answers questions about keys: the other nodes were heard
+    )
     formatted: bool = True
 
 
@@ -618,11 +622,11 @@ class BucketUsages(msgspec.Struct, array_like=True, frozen=True, tag=117):
 
 
 class Recounted(msgspec.Struct, array_like=True, frozen=True, tag=118):
-    """`mended`: buckets that had been tallied wrongly, once it is `done`."""
+    """`corrected`: buckets that had been tallied wrongly, once it is `done`."""
 
     done: bool
     keys: int
-    mended: int = 0
+    corrected: int = 0
 
 
 class Blob(msgspec.Struct, array_like=True, frozen=True, tag=110):
@@ -630,9 +634,9 @@ class Blob(msgspec.Struct, array_like=True, frozen=True, tag=110):
 
 
 class Remembered(msgspec.Struct, array_like=True, frozen=True, tag=119):
-    """`vouched`: it answers questions about keys. `mine`: its own watermark."""
+    """`rollback_checked`: it answers questions about keys. `mine`: its own watermark."""
 
-    vouched: bool
+    rollback_checked: bool
     mine: Watermark
     others: tuple[Watermark, ...] = ()
 

@@ -23,12 +23,12 @@ class Watermarks:
 
     def learn(self, mark: Watermark) -> bool:
         """-> whether it was news."""
-        if not self.lacks(mark):
+        if not self.is_new(mark):
             return False
         numbers = self._numbers.setdefault(mark.drive, {})
-        if mark.opening not in numbers and len(numbers) == INCARNATIONS_REMEMBERED:
-            del numbers[min(numbers, key=lambda opening: (numbers[opening], opening))]
-        numbers[mark.opening] = mark.number
+        if mark.incarnation not in numbers and len(numbers) == INCARNATIONS_REMEMBERED:
+            del numbers[min(numbers, key=lambda incarnation: (numbers[incarnation], incarnation))]
+        numbers[mark.incarnation] = mark.number
         return True
 
     def learn_all(self, marks: Iterable[Watermark]) -> int:
@@ -41,8 +41,8 @@ class Watermarks:
 
     def __iter__(self) -> Iterator[Watermark]:
         for drive, numbers in self._numbers.items():
-            for opening, number in numbers.items():
-                yield Watermark(drive, opening, number)
+            for incarnation, number in numbers.items():
+                yield Watermark(drive, incarnation, number)
 
     @property
     def drives(self) -> Mapping[bytes, object]:
@@ -56,13 +56,13 @@ class Watermarks:
             if numbers != other._numbers.get(drive)
             for item in numbers.items()
         ]
-        return tuple(filter(other.lacks, differing))
+        return tuple(filter(other.is_new, differing))
 
-    def lacks(self, mark: Watermark) -> bool:
+    def is_new(self, mark: Watermark) -> bool:
         numbers = self._numbers.get(mark.drive, {})
-        if numbers.get(mark.opening, -1) >= mark.number:
+        if numbers.get(mark.incarnation, -1) >= mark.number:
             return False
-        if mark.opening in numbers or len(numbers) < INCARNATIONS_REMEMBERED:
+        if mark.incarnation in numbers or len(numbers) < INCARNATIONS_REMEMBERED:
             return True
-        lowest = min((number, opening) for opening, number in numbers.items())
-        return (mark.number, mark.opening) > lowest
+        lowest = min((number, incarnation) for incarnation, number in numbers.items())
+        return (mark.number, mark.incarnation) > lowest

@@ -63,7 +63,7 @@ class RollbackRecovery:
 
     async def _keeps_waiting(self, drive: LocalDrive) -> str:
         """Starts the rebuild if the drive was rolled back. Returns the reason if it cannot start, else ""."""
-        if drive.fault != DriveFault.FORGETFUL:
+        if drive.fault != DriveFault.ROLLED_BACK:
             return ""
         why = self._why_not(drive)
         if not why:

@@ -102,10 +102,10 @@ class Peers:
     async def stop(self) -> None:
         await asyncio.gather(*(link.stop() for link in self.links.values()))
 
-    def on_life(self, heard: Callable[[str], None]) -> None:
-        """`heard(peer)` is called for every batch that comes from a peer: it is evidence of life."""
+    def on_life(self, callback: Callable[[str], None]) -> None:
+        """`callback(peer)` is called for every batch that comes from a peer: it is evidence of life."""
         for link in self.links.values():
-            link.on_life = heard
+            link.on_life = callback
 
     def on_trouble(self, notice: Callable[[str, LinkFailure], None]) -> None:
         """`notice(peer, trouble)` is called when the reason why a peer is not linked changes: log it."""

@@ -89,8 +89,8 @@ def decode_error(peer: str, name: str, detail: str) -> HoldfastError:
         error = errors.CodedError(head, tail)
     elif name == "PeerRefused":
         message, _, current = tail.partition("\x1f")
-        heard = int(current) if current.isdecimal() and len(current) < 20 else 0
-        error = PeerRefused(head, f"{peer}: {message}", current=heard)
+        incarnation = int(current) if current.isdecimal() and len(current) < 20 else 0
+        error = PeerRefused(head, f"{peer}: {message}", current=incarnation)
     else:
         cls = _CLASSES.get(name, TargetFailed)
         if issubclass(cls, errors.ClientError):

@@ -121,7 +121,9 @@ class Link:
             maxlen=limits.PEER_QUEUE_FRAMES // 2
         )
         self._gate: asyncio.Future[None] | None = None  # the writer sleeps on it
-        self._told: asyncio.TimerHandle | None = None  # a message without reply waits for company
+        self._notify_timer: asyncio.TimerHandle | None = (
+            None  # a message without reply waits for company
+        )
         self._pause: asyncio.Future[None] | None = None
         self._readiness: list[asyncio.Future[Session]] = []
         self._stream: WireStream | None = None
@@ -145,7 +147,7 @@ class Link:
                 future.set_exception(Shed(f"{self.peer} ({self.lane}): too many calls wait"))
                 return future
         self._queue.append(_Outgoing(method, payload, expires_at, request_id, future))
-        if self._gate is not None or self._told is not None:
+        if self._gate is not None or self._notify_timer is not None:
             self._open_gate()
         return future
 
@@ -160,11 +162,11 @@ class Link:
         self._unconfirmed.append(_OneWay(message, self._clock.monotonic(), later_call))
         if self.state is LinkState.READY and len(self._queue) < limits.PEER_QUEUE_FRAMES:
             self._queue.append(message)
-            if self._told is None:
+            if self._notify_timer is None:
                 loop = asyncio.get_running_loop()
-                self._told = loop.call_later(NOTIFY_DELAY_S, self._open_gate)
+                self._notify_timer = loop.call_later(NOTIFY_DELAY_S, self._open_gate)
 
-    def _tell_again(self) -> None:
+    def _resend_unconfirmed(self) -> None:
         """Queues the one-way messages that the last session may have lost, ahead of the calls that wait."""
         now = self._clock.monotonic()
         while self._unconfirmed and now - self._unconfirmed[0].told_at > limits.LOCK_LEASE_S:
@@ -177,9 +179,9 @@ class Link:
             )
 
     def _open_gate(self) -> None:
-        if self._told is not None:
-            self._told.cancel()
-            self._told = None
+        if self._notify_timer is not None:
+            self._notify_timer.cancel()
+            self._notify_timer = None
         if self._gate is not None:
             call_after_pending_io(self._gate.get_loop(), wake, self._gate)
             self._gate = None
@@ -268,9 +270,11 @@ class Link:
             if self._hurry:
                 self._hurry = False
             elif failures:
-                await self._rest(min(BACKOFF_CAP_S, BACKOFF_FIRST_S * 2 ** min(failures - 1, 8)))
+                await self._back_off(
+                    min(BACKOFF_CAP_S, BACKOFF_FIRST_S * 2 ** min(failures - 1, 8))
+                )
 
-    async def _rest(self, seconds: float) -> None:
+    async def _back_off(self, seconds: float) -> None:
         loop = asyncio.get_running_loop()
         pause = self._pause = loop.create_future()
         timer = loop.call_later(seconds * self._rng.uniform(0.8, 1.0), wake, pause)
@@ -310,7 +314,7 @@ class Link:
             self.session = Session(name=name, connection=connection, openings=auth.OpeningSeal(key))
             self.state = LinkState.READY
             self._worked = True
-            self._tell_again()
+            self._resend_unconfirmed()
             for ready in self._readiness:
                 if not ready.done():
                     ready.set_result(self.session)

@@ -23,7 +23,7 @@ class Method(enum.IntEnum):
     PREPARE = 3
     COMMIT = 4
     FINISH = 5
-    VERBS = 6
+    DRIVE_OPS = 6
     LOCK = 7
     IDENTITY = 8
     INFO = 9
@@ -38,7 +38,7 @@ LANES: dict[Method, Lane] = {
     Method.PREPARE: Lane.FAST,
     Method.COMMIT: Lane.FAST,
     Method.FINISH: Lane.FAST,
-    Method.VERBS: Lane.FAST,
+    Method.DRIVE_OPS: Lane.FAST,
     Method.LOCK: Lane.LOCK,
     Method.IDENTITY: Lane.CONTROL,
     Method.INFO: Lane.CONTROL,

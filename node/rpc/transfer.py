@@ -77,7 +77,7 @@ class _Transfer:
     async def _open(self, header: bytes) -> WireStream:
         streams = self._streams
         running = streams.running[self.name]
-        if running >= self._policy.most:
+        if running >= self._policy.max_running:
             raise Shed(f"{self.peer}: {running} {self.name}s under way")
         self._ticket = streams.guard.admit(self._target)
         self._over = False
@@ -190,9 +190,11 @@ class Upload(_Transfer):
             await self._bounded(stream.send(data), self._policy.attempt_s)
             self._well()
         except TargetFailed as error:
-            told = error if self._failed is not None else await self._told(answer, error)
-            self._end(told)
-            raise told from error
+            reported = (
+                error if self._failed is not None else await self._reported_error(answer, error)
+            )
+            self._end(reported)
+            raise reported from error
         except BaseException as error:
             self._end(error)
             raise
@@ -236,15 +238,15 @@ class Upload(_Transfer):
             raise decode_error(self.peer, ending.error, ending.detail)
         return ending.payload
 
-    async def _told(
+    async def _reported_error(
         self, answer: asyncio.Task[bytes | None], error: HoldfastError
     ) -> HoldfastError:
         """A receiver that gave up has sent its reason before it closed."""
         try:
             async with asyncio.timeout(ENDING_WAIT_S):
                 self._ending(await answer)
-        except HoldfastError as told:
-            return told if getattr(told, "answered", False) else error
+        except HoldfastError as reported:
+            return reported if getattr(reported, "answered", False) else error
         except TimeoutError:
             return error
         return error

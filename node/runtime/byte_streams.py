@@ -293,16 +293,16 @@ class Listener:
         task.add_done_callback(self._tasks.discard)
 
     async def _serve(self, pipe: Pipe) -> None:
-        patience_s = OPENING_S
+        timeout_s = OPENING_S
         try:
             pipe.put(Frame.DATA, self._greeting)
             while True:
-                async with asyncio.timeout(patience_s):
+                async with asyncio.timeout(timeout_s):
                     frame, kind = await pipe.receive()
                 if frame is not Frame.OPEN:
                     return
                 await self._one(pipe, bytes(kind).decode("ascii", "replace"))
-                patience_s = IDLE_S
+                timeout_s = IDLE_S
         except (HoldfastError, TimeoutError):
             return  # whoever used it has noticed
         finally:
@@ -341,7 +341,7 @@ class ByteLane:
         self._pipes: weakref.WeakSet[Pipe] = weakref.WeakSet()
 
     @property
-    def stands(self) -> bool:
+    def is_usable(self) -> bool:
         return self._port != 0
 
     async def find(self, place: bytes) -> None:
@@ -375,7 +375,7 @@ class ByteLane:
             raise
 
     def give_back(self, pipe: Pipe) -> None:
-        if self.stands and len(self._spare) < SPARE:
+        if self.is_usable and len(self._spare) < SPARE:
             pipe.spare_since = asyncio.get_running_loop().time()
             self._spare.append(pipe)
         else:

@@ -51,11 +51,11 @@ class DriveProcess(DriveLink):
         self._arena = arena
         self._settings = settings
         self._process: subprocess.Popen[bytes] | None = None
-        self._door: socket.socket | None = None
+        self._handoff: socket.socket | None = None
         # What one process of this drive has acknowledged, for the next to be held to.
-        self._witness = os.memfd_create("holdfast-witness", os.MFD_CLOEXEC)
-        os.ftruncate(self._witness, WITNESS_BYTES)
-        weakref.finalize(self, os.close, self._witness)
+        self._ack_record = os.memfd_create("holdfast-witness", os.MFD_CLOEXEC)
+        os.ftruncate(self._ack_record, WITNESS_BYTES)
+        weakref.finalize(self, os.close, self._ack_record)
         self._pause_s = DRIVE_RESPAWN_MIN_S
         self._respawn: asyncio.TimerHandle | None = None
         self._stopped = False
@@ -90,12 +90,12 @@ class DriveProcess(DriveLink):
 
         None: there is no process now; `on_start` tells of the next.
         """
-        if self._door is None:
+        if self._handoff is None:
             return None
         ours, theirs = socket_pair()
         try:
-            letter = HANDOFF_MESSAGE.pack(caller, arena_bytes)
-            socket.send_fds(self._door, [letter], [theirs.fileno(), arena])
+            message = HANDOFF_MESSAGE.pack(caller, arena_bytes)
+            socket.send_fds(self._handoff, [message], [theirs.fileno(), arena])
         except OSError:  # it has ended, or hangs: its callers are its watchers' business
             ours.close()
             return None
@@ -115,8 +115,10 @@ class DriveProcess(DriveLink):
         given = {"socket": theirs}
         try:
             if self._settings.shared:
-                self._door, given["door"] = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-                self._door.setblocking(False)
+                self._handoff, given["door"] = socket.socketpair(
+                    socket.AF_UNIX, socket.SOCK_SEQPACKET
+                )
+                self._handoff.setblocking(False)
             self._process = subprocess.Popen(
                 self._arguments(given),
                 stdin=subprocess.DEVNULL,
@@ -125,7 +127,7 @@ class DriveProcess(DriveLink):
                 pass_fds=(
                     *(each.fileno() for each in given.values()),
                     self._arena.descriptor,
-                    self._witness,
+                    self._ack_record,
                 ),
                 start_new_session=True,
                 cwd="/",
@@ -133,7 +135,7 @@ class DriveProcess(DriveLink):
             )
         except OSError as error:
             ours.close()
-            self._close_door()
+            self._close_handoff()
             self._not_started(error)
             return
         finally:
@@ -155,7 +157,7 @@ class DriveProcess(DriveLink):
             *(f"{name}={each.fileno()}" for name, each in given.items()),
             f"arena={self._arena.descriptor}",
             f"arena_bytes={self._arena.size_bytes}",
-            f"witness={self._witness}",
+            f"witness={self._ack_record}",
             f"relaxed={int(settings.relaxed)}",
             f"direct_io={int(settings.direct_io)}",
             f"reserve={reserve.fraction},{reserve.size_bytes},{reserve.most}",
@@ -166,7 +168,7 @@ class DriveProcess(DriveLink):
         """Starts the process again later, unless the node stops."""
         if self._socket is None:
             return
-        self._close_door()
+        self._close_handoff()
         if self._process is not None:
             self._dead.append(self._process)
             self._process = None
@@ -176,10 +178,10 @@ class DriveProcess(DriveLink):
         if not self._stopped:
             self._plan_respawn()
 
-    def _close_door(self) -> None:
-        if self._door is not None:
-            self._door.close()
-            self._door = None
+    def _close_handoff(self) -> None:
+        if self._handoff is not None:
+            self._handoff.close()
+            self._handoff = None
 
     def _not_started(self, error: OSError) -> None:
         """The node has no descriptors or no memory left for now, say."""

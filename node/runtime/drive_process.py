@@ -43,16 +43,16 @@ def main(arguments: list[str]) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     connection = socket.socket(fileno=int(given["socket"]))
     arena = _shared(int(given["arena"]), int(given["arena_bytes"]))
-    witness = AckRecord(_shared(int(given["witness"]), BYTES))
+    ack_record = AckRecord(_shared(int(given["witness"]), BYTES))
     gc.freeze()
     gc.set_threshold(50_000, 20, 100)  # a page of a listing is not to pay for three collections
     status = 0
     try:
         if "door" in given:  # the node has workers
-            door = socket.socket(fileno=int(given["door"]))
-            SharedServer(options, connection, arena, witness, door).run()
+            handoff = socket.socket(fileno=int(given["door"]))
+            SharedServer(options, connection, arena, ack_record, handoff).run()
         else:
-            Server(options, connection, arena, witness).run()
+            Server(options, connection, arena, ack_record).run()
     except FramingError as left:
         print(f"drive {path}: {left}", file=sys.stderr, flush=True)
         status = 1

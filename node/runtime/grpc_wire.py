@@ -202,7 +202,7 @@ class GrpcConnection:
 
     def open(self, kind: str) -> GrpcStream | OpenedStream:
         if kind in BYTE_KINDS:
-            if self.byte_lane.stands:
+            if self.byte_lane.is_usable:
                 return self.byte_lane.open(kind)
             if time.monotonic() >= self._look_at:
                 self._look_at = time.monotonic() + BYTE_LANE_RETRY_S
@@ -409,20 +409,20 @@ class _HeartbeatChannel:
         self._ask: Any = None
         self._opened_at = 0.0
         self.sick = False
-        self._under_way = 0
+        self._in_flight = 0
         self._lock = threading.Lock()
 
     def enter(self, limit: int) -> bool:
         """Whether another heartbeat may be under way; the caller leaves when it ended."""
         with self._lock:
-            if self._under_way >= limit:
+            if self._in_flight >= limit:
                 return False
-            self._under_way += 1
+            self._in_flight += 1
             return True
 
     def leave(self) -> None:
         with self._lock:
-            self._under_way -= 1
+            self._in_flight -= 1
 
     def asker(self) -> Callable[..., bytes]:
         """Sends a heartbeat and waits for its answer. A thread that waits costs a third less than a callback, for
@@ -462,7 +462,7 @@ class GrpcHeartbeatSender:
     ) -> None:
         self._certificates = certificates
         self._bound_s = bound_s
-        self._max_under_way = max_under_way
+        self._max_in_flight = max_under_way
         self._wake = threading.Event()
         self._stopping = False
         self._kicked: set[str] = set()
@@ -503,7 +503,7 @@ class GrpcHeartbeatSender:
     ) -> None:
         due = time.monotonic()
         pool = ThreadPoolExecutor(
-            max(1, self._max_under_way * len(lanes)), thread_name_prefix="heartbeat"
+            max(1, self._max_in_flight * len(lanes)), thread_name_prefix="heartbeat"
         )
         while not self._stopping:
             now = time.monotonic()
@@ -514,7 +514,7 @@ class GrpcHeartbeatSender:
                 kicked = lane.peer in self._kicked
                 self._kicked.discard(lane.peer)
                 beat = make(lane.peer) if everyone or kicked else b""
-                if beat and lane.enter(self._max_under_way):
+                if beat and lane.enter(self._max_in_flight):
                     pool.submit(self._beat, lane, lane.asker(), beat, answered)
             self._wake.wait(max(0.0, due - time.monotonic()))
             self._wake.clear()

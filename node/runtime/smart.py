@@ -37,8 +37,8 @@ async def expects_to_fail(path: str) -> bool | None:
     except OSError:
         return None
     try:
-        said, _ = await asyncio.wait_for(process.communicate(), SMARTCTL_TIMEOUT_S)
-        return not json.loads(said)["smart_status"]["passed"]
+        output, _ = await asyncio.wait_for(process.communicate(), SMARTCTL_TIMEOUT_S)
+        return not json.loads(output)["smart_status"]["passed"]
     except (TimeoutError, ValueError, KeyError):
         return None
     finally:

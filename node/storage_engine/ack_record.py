@@ -51,11 +51,11 @@ class AckRecord:
                 _NUMBER.pack_into(self._memory, _DURABLE_AT, number)
 
     @property
-    def vouched(self) -> bool:
+    def rollback_checked(self) -> bool:
         """Whether the node has heard of the others that this drive knows all it should."""
         return bool(self._memory[_CHECKED_AT])
 
-    def vouch(self) -> None:
+    def pass_rollback_check(self) -> None:
         self._memory[_CHECKED_AT] = 1
 
     def file_synced(self, data_id: bytes) -> None:

@@ -36,7 +36,7 @@ _DIRECTORY_OPS = frozenset(
     {drive_ops.FormatRead, drive_ops.FormatWrite, drive_ops.Retire, drive_ops.Believe}
 )
 _CLOSE_S = 2.0
-_DAMAGED = frozenset({DriveFault.CORRUPT, DriveFault.FORGETFUL})
+_DAMAGED = frozenset({DriveFault.CORRUPT, DriveFault.ROLLED_BACK})
 
 
 class Server:
@@ -47,14 +47,14 @@ class Server:
         options: DriveOptions,
         connection: socket.socket,
         arena: mmap.mmap,
-        witness: AckRecord | None = None,
+        ack_record: AckRecord | None = None,
     ) -> None:
         self._options = options
         self._socket = connection
         self._arena = arena
-        self._witness = witness or AckRecord()
+        self._ack_record = ack_record or AckRecord()
         self._sending = threading.Lock()
-        self._outlet = ReplyChannel(self._send, self._condemn)
+        self._replies = ReplyChannel(self._send, self._condemn)
         self.store: Store | None = None
         self._closed: DriveError = DriveError(DriveFault.UNFORMATTED)  # why there is no store
         self.condemned: DriveError | None = None
@@ -143,14 +143,14 @@ class Server:
     def _condemn(self, error: DriveError) -> None:
         if self.condemned is None:
             self.condemned = error
-            self._witness.doubt()
+            self._ack_record.doubt()
 
     def _verdict(self) -> DriveFault:
         """What a condemned drive answers. One with a damaged catalog is not opened again: it would soon end so."""
         damaged = self.condemned is not None and self.condemned.fault in _DAMAGED
         return self.condemned.fault if self.condemned and damaged else DriveFault.CONDEMNED
 
-    def _let_go_of_damaged(self) -> None:
+    def _close_if_damaged(self) -> None:
         """A drive that is served with a damaged catalog is closed, so that it can be made a new one."""
         damage = self.condemned if self._verdict() in _DAMAGED else None
         if self.store is None or (damage := damage or self.store.damage) is None:
@@ -173,8 +173,8 @@ class Server:
                 self._options,
                 drive_id,
                 self._arena,
-                self._outlet,
-                self._witness,
+                self._replies,
+                self._ack_record,
                 new_cluster=not layout.is_formed(data),
                 fresh=fresh or not layout.is_formed(data),
             )
@@ -188,7 +188,7 @@ class Server:
             case drive_ops.FormatWrite():
                 return self._format(drive_id, op.data)
             case drive_ops.Retire():
-                self._let_go_of_damaged()
+                self._close_if_damaged()
                 if self.store is not None or self._closed.fault not in _DAMAGED:
                     why = "it can be opened" if self.store is not None else str(self._closed)
                     raise DriveError(DriveFault.BAD_REQUEST, f"not a damaged drive: {why}")
@@ -207,16 +207,16 @@ class Server:
         raise self._closed
 
     def _believe(self, op: drive_ops.Believe) -> drive_ops.Reply:
-        self._let_go_of_damaged()
+        self._close_if_damaged()
         is_open = self.store is not None
-        if is_open or self._closed.fault is not DriveFault.FORGETFUL:
+        if is_open or self._closed.fault is not DriveFault.ROLLED_BACK:
             raise DriveError(DriveFault.BAD_REQUEST, "this drive has forgotten nothing")
         engine = Engine(os.path.join(self._options.path, layout.CATALOG))
         try:
             accept_rollback(engine, op.watermarks)
         finally:
             engine.close()
-        self._witness.meet(NO_DRIVE, empty=True)  # what it remembers is not to count either
+        self._ack_record.meet(NO_DRIVE, empty=True)  # what it remembers is not to count either
         self._closed = DriveError(DriveFault.UNFORMATTED)
         self.try_open()
         if self.store is None:

@@ -60,11 +60,11 @@ class SharedServer(Server):
         options: DriveOptions,
         connection: socket.socket,
         arena: mmap.mmap,
-        witness: AckRecord,
-        door: socket.socket,
+        ack_record: AckRecord,
+        handoff: socket.socket,
     ) -> None:
-        super().__init__(options, connection, arena, witness)
-        self._door = door
+        super().__init__(options, connection, arena, ack_record)
+        self._handoff = handoff
         self._node = _Caller(0, connection)
         self._callers = {0: self._node}
         self._arenas: dict[int, memoryview] = {}
@@ -80,24 +80,24 @@ class SharedServer(Server):
         self.try_open()
         with selectors.DefaultSelector() as waiting:
             waiting.register(self._node.connection, selectors.EVENT_READ, self._node)
-            waiting.register(self._door, selectors.EVENT_READ)
+            waiting.register(self._handoff, selectors.EVENT_READ)
             while 0 in self._callers:
                 for key, _ in waiting.select():
                     if key.data is None:
-                        self._let_in(waiting)
-                    elif not self._hear(key.data):
+                        self._accept_worker(waiting)
+                    elif not self._receive(key.data):
                         waiting.unregister(key.data.connection)
-                        self._let_go(key.data)
+                        self._disconnect(key.data)
         self.close()
 
-    def _let_in(self, waiting: selectors.BaseSelector) -> None:
+    def _accept_worker(self, waiting: selectors.BaseSelector) -> None:
         try:
-            data, descriptors, _, _ = socket.recv_fds(self._door, HANDOFF_MESSAGE.size, 2)
+            data, descriptors, _, _ = socket.recv_fds(self._handoff, HANDOFF_MESSAGE.size, 2)
         except OSError:
             return
         if len(data) != HANDOFF_MESSAGE.size or len(descriptors) != 2:
             if not data:  # the node is gone
-                waiting.unregister(self._door)
+                waiting.unregister(self._handoff)
             return
         number, arena_bytes = HANDOFF_MESSAGE.unpack(data)
         caller = _Caller(number, socket.socket(fileno=descriptors[0]))
@@ -109,7 +109,7 @@ class SharedServer(Server):
         self._callers[number] = caller
         waiting.register(caller.connection, selectors.EVENT_READ, caller)
 
-    def _hear(self, caller: _Caller) -> bool:
+    def _receive(self, caller: _Caller) -> bool:
         """Takes what has come from a caller; False: it is gone."""
         try:
             frames = caller.inbox.receive()
@@ -118,7 +118,7 @@ class SharedServer(Server):
         self.take(self._of(caller.number, frames))
         return True
 
-    def _let_go(self, caller: _Caller) -> None:
+    def _disconnect(self, caller: _Caller) -> None:
         del self._callers[caller.number]
         self._arenas.pop(caller.number, None)
         with caller.sending:

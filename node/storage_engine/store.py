@@ -83,8 +83,8 @@ class Store:
         options: DriveOptions,
         drive_id: bytes,
         arena: mmap.mmap,
-        outlet: ReplyChannel,
-        witness: AckRecord,
+        replies: ReplyChannel,
+        ack_record: AckRecord,
         *,
         new_cluster: bool = True,
         fresh: bool = True,
@@ -92,8 +92,8 @@ class Store:
         """`new_cluster`: see Catalog. `fresh`: there need not be a catalog yet."""
         self.drive_id = drive_id
         self._options = options
-        self._outlet = outlet
-        self._witness = witness
+        self._replies = replies
+        self._ack_record = ack_record
         self._directory = _lock(options.path)
         catalog = os.path.join(options.path, layout.CATALOG)
         try:
@@ -105,25 +105,25 @@ class Store:
                     "its catalog is gone: put it back, or take the drive as a new one with "
                     "`holdfast drive rebuild`",
                 )
-            witness.meet(drive_id, empty=not there)
+            ack_record.meet(drive_id, empty=not there)
             self._space = layout.FreeSpace(options.path, options.reserve)
             self._ballast = Ballast(catalog, self._space)
             self._ballast.balance()
             layout.make_directories(options.path)
             if not options.relaxed:
                 layout.probe(options.path)
-            if witness.doubted:
+            if ack_record.doubted:
                 recheck.drop_cached(catalog)
             engine = self._ballast.opened(lambda: Engine(catalog))
             found = engine.sequence()
             try:
-                _check_acknowledged_writes(engine, witness)
+                _check_acknowledged_writes(engine, ack_record)
                 if engine.get(rows.ROW_ROLLED_BACK) is not None:
                     raise rolled_back_error()
                 self.catalog = Catalog(
                     engine, drive_id, time.time, new_cluster=new_cluster, fresh=fresh
                 )
-                if witness.doubted:
+                if ack_record.doubted:
                     self._recheck()
             except DriveError:
                 engine.close()  # or the next attempt finds it locked by this very process
@@ -139,22 +139,22 @@ class Store:
             relaxed=options.relaxed,
             direct_block_bytes=direct.block_bytes(options.path) if is_direct else 0,
         )
-        self._syncer = Syncer(self.catalog, outlet.send, self._sync_failed, witness)
+        self._syncer = Syncer(self.catalog, replies.send, self._sync_failed, ack_record)
         self._scans = ScanOps(self.catalog)
         self._keys = KeyOps(self.catalog, self._space, time.monotonic)
         if not there or options.relaxed:  # it has acknowledged nothing that could be missing
-            witness.vouch()
-        self._memory = WatermarkStore(self.catalog, drive_id, witness, found)
-        self._vouched = False
-        self._small = self._small_verbs()
+            ack_record.pass_rollback_check()
+        self._watermarks = WatermarkStore(self.catalog, drive_id, ack_record, found)
+        self._rollback_checked = False
+        self._small = self._catalog_handlers()
         self._identity = layout.IdentityCopy(options.path)
-        self._remains = DeferredUnlinks(self._owned, options.unlink_after_s)
+        self._unlinks = DeferredUnlinks(self._owned, options.unlink_after_s)
         self._sweeping = False
         self._next_housekeeping = 0.0
         if not self.catalog.was_clean:
             self._start_sweep()
 
-    def _small_verbs(self) -> dict[type, Callable[..., tuple[drive_ops.Reply, bool]]]:
+    def _catalog_handlers(self) -> dict[type, Callable[..., tuple[drive_ops.Reply, bool]]]:
         keys, scans, scrubs = self._keys, self._scans, ScrubOps(self.catalog)
         return {
             drive_ops.Read: keys.read,
@@ -179,9 +179,9 @@ class Store:
             drive_ops.ScrubMark: scrubs.mark,
             drive_ops.Filled: self._filled,
             drive_ops.ShardKeep: self._keep,
-            drive_ops.Tallies: self.catalog.tallies.tell,
+            drive_ops.Tallies: self.catalog.tallies.report,
             drive_ops.Recount: self.catalog.tallies.recount,
-            drive_ops.Remember: self._memory.remember,
+            drive_ops.Remember: self._watermarks.remember,
         }
 
     # ---- the serving thread ------------------------------------------------------------------------
@@ -190,10 +190,10 @@ class Store:
         if type(op) is drive_ops.Several:
             return run_batched_ops(self.small, op)
         function = self._small.get(type(op))
-        if not self._vouched and not isinstance(op, _ALLOWED_BEFORE_ROLLBACK_CHECK):
-            self._vouched = self._memory.vouched
-            if not self._vouched:
-                raise DriveError(DriveFault.FILLING, "the other nodes were not heard yet")
+        if not self._rollback_checked and not isinstance(op, _ALLOWED_BEFORE_ROLLBACK_CHECK):
+            self._rollback_checked = self._watermarks.rollback_checked
+            if not self._rollback_checked:
+                raise DriveError(DriveFault.REBUILDING, "the other nodes were not heard yet")
         return None if function is None else function(op)
 
     def large(self, call: int, op: object) -> None:
@@ -201,14 +201,14 @@ class Store:
         finish = partial(self._finish, call)
         match op:
             case drive_ops.StageOpen():
-                self._make_room()
+                self._free_space_if_tight()
                 data = self.catalog.data(_id(op.data_id))
                 staged = op.data_id in self.catalog.staged
                 self.files.open(op, referenced=data is not None, staged=staged, finish=finish)
             case drive_ops.StageWrite():
                 self.files.write(op, finish)
             case drive_ops.StageSync():
-                whole = partial(self._became_whole, op.data_id, op.size)
+                whole = partial(self._file_synced, op.data_id, op.size)
                 self.files.sync(op, whole, partial(self._finish_synced, call))
             case drive_ops.StageDrop():
                 self._drop(op.data_id, finish)
@@ -216,7 +216,7 @@ class Store:
                 self.files.read(op, finish)
             case drive_ops.ShardCheck():
                 if not self._owned(op.data_id) and self.catalog.filling and op.deep:
-                    whole = partial(self._became_whole, op.data_id, op.size)
+                    whole = partial(self._file_synced, op.data_id, op.size)
                     self.files.salvage(op, whole, partial(self._finish_synced, call))
                 elif not self._owned(op.data_id):
                     # Written by an upload that gave up, or on its way out: whole perhaps, and not stored.
@@ -233,7 +233,7 @@ class Store:
                 threading.Thread(
                     target=self._check, args=(finish,), name="check", daemon=True
                 ).start()
-                self._make_room()
+                self._free_space_if_tight()
                 self._housekeeping()
             case _:
                 raise DriveError(DriveFault.BAD_REQUEST, f"unknown verb {type(op).__name__}")
@@ -246,9 +246,9 @@ class Store:
         changed = self.catalog.write_out()
         flushed = None
         if self.catalog.unlinks:
-            flushed, self.catalog.unlinks = self._remains.add(self.catalog.unlinks), []
-        if self._remains.batches:
-            for data_id in self._remains.due():
+            flushed, self.catalog.unlinks = self._unlinks.add(self.catalog.unlinks), []
+        if self._unlinks.batches:
+            for data_id in self._unlinks.due():
                 self.files.unlink(data_id)
         if self._options.relaxed:
             self.catalog.durable = self.catalog.written  # as durable as it gets
@@ -280,12 +280,12 @@ class Store:
         return data_id in self.catalog.staged or self.catalog.data(data_id) is not None
 
     def _keep(self, op: drive_ops.ShardKeep) -> tuple[drive_ops.Reply, bool]:
-        self._remains.are_read(op.data_ids)
+        self._unlinks.are_read(op.data_ids)
         return drive_ops.Done(), False
 
-    def _make_room(self) -> None:
+    def _free_space_if_tight(self) -> None:
         if self._space.tight():
-            for data_id in self._remains.due(all_of_them=True):
+            for data_id in self._unlinks.due(all_of_them=True):
                 self.files.unlink(data_id)
 
     def _drop(self, data_id: bytes, finish: Callable[[drive_ops.Reply | DriveError], None]) -> None:
@@ -321,7 +321,7 @@ class Store:
             if tidy:
                 self.catalog.write_out()
                 self.catalog.engine.flush()
-                for data_id in (*self.files.leaving(), *self._remains.all()):
+                for data_id in (*self.files.leaving(), *self._unlinks.all()):
                     self.files.remove(data_id)
                 written = True
         finally:
@@ -332,30 +332,30 @@ class Store:
 
     # ---- other threads ------------------------------------------------------------------------------
     def _finish(self, call: int, result: drive_ops.Reply | DriveError) -> None:
-        self._outlet.send([(call, self._encode(result))])
+        self._replies.send([(call, self._encode(result))])
 
     def _finish_synced(self, call: int, result: drive_ops.Reply | DriveError) -> None:
         answer = (call, self._encode(result))
         if isinstance(result, DriveError) or self._options.relaxed:
-            self._outlet.send([answer])
+            self._replies.send([answer])
         else:
             self._syncer.answer([answer])
 
     def _encode(self, result: drive_ops.Reply | DriveError) -> bytes:
         if isinstance(result, DriveError):
             if result.condemns:
-                self._outlet.condemn(result)
+                self._replies.condemn(result)
             return drive_ops.encode(result.reply())
         return drive_ops.encode(result)
 
     def _sync_failed(self, error: DriveError, answers: Sequence[Encoded]) -> None:
-        self._outlet.condemn(error)
+        self._replies.condemn(error)
         failed = drive_ops.encode(error.reply())
-        self._outlet.send([(call, failed) for call, _ in answers])
+        self._replies.send([(call, failed) for call, _ in answers])
 
-    def _became_whole(self, data_id: bytes, size: int) -> None:
+    def _file_synced(self, data_id: bytes, size: int) -> None:
         self.catalog.add_staged(data_id, size)
-        self._witness.file_synced(data_id)
+        self._ack_record.file_synced(data_id)
 
     def _check(self, finish: Callable[[drive_ops.Reply | DriveError], None]) -> None:
         try:
@@ -407,16 +407,16 @@ class Store:
             self._space.reserve_bytes,
             self._space.full,
             catalog.tallies.counted_s,
-            self._memory.vouched,
+            self._watermarks.rollback_checked,
         )
 
     def _recheck(self) -> None:
         """Before the first answer after a failed sync (node.storage_engine.recheck)."""
-        files = filter(self._owned, self._witness.files_in_doubt(RECHECK_WINDOW_S))
+        files = filter(self._owned, self._ack_record.files_in_doubt(RECHECK_WINDOW_S))
         path_of = partial(layout.shard_file, self._options.path)
         failed = recheck.quarantine_corrupt(self._options.path, files, path_of)
-        self.catalog.scrub_anew()
-        self._witness.trust()
+        self.catalog.restart_scrub()
+        self._ack_record.trust()
         print(
             f"drive {self._options.path}: read back from the device after a failed sync; "
             f"{failed} shard files are in quarantine",
@@ -454,9 +454,9 @@ class Store:
         threading.Thread(target=run, name="sweep", daemon=True).start()
 
 
-def _check_acknowledged_writes(engine: Engine, witness: AckRecord) -> None:
+def _check_acknowledged_writes(engine: Engine, ack_record: AckRecord) -> None:
     """DriveError(CORRUPT) when the catalog lacks writes that an earlier process has acknowledged."""
-    if engine.sequence() >= witness.durable:
+    if engine.sequence() >= ack_record.durable:
         return
     with contextlib.suppress(
         DriveError

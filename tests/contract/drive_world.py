@@ -69,22 +69,22 @@ class World:
         reply = self.drive.submit(drive_id + drive_ops.encode(op))
         return drive_ops.decode_reply(await asyncio.wait_for(reply, LONG_S))
 
-    async def together(self, *wanted: drive_ops.DriveOp) -> list[drive_ops.Reply]:
+    async def call_group(self, *wanted: drive_ops.DriveOp) -> list[drive_ops.Reply]:
         return list(await asyncio.gather(*(self.ask(op) for op in wanted)))
 
     async def format(self) -> None:
         assert await self.ask(drive_ops.FormatWrite(FORMAT), NO_DRIVE) == drive_ops.Done()
-        await self.vouch()
+        await self.pass_rollback_check()
 
-    async def vouch(self, *watermarks: drive_ops.Watermark) -> drive_ops.Reply:
+    async def pass_rollback_check(self, *watermarks: drive_ops.Watermark) -> drive_ops.Reply:
         """What its node does once it has heard the others, and what they remember."""
-        return await self.ask(drive_ops.Remember(watermarks, vouch=True))
+        return await self.ask(drive_ops.Remember(watermarks, pass_rollback_check=True))
 
     async def stage(self, data_id: bytes, content: bytes) -> list[drive_ops.Reply]:
         slab = await self.arena.alloc(len(content), deadline=asyncio.get_running_loop().time() + 9)
         slab.view[:] = content
         slab.pin()
-        replies = await self.together(
+        replies = await self.call_group(
             drive_ops.StageOpen(data_id, b""),
             drive_ops.StageWrite(data_id, 0, slab.offset, len(content)),
             drive_ops.StageSync(data_id, len(content)),

@@ -51,7 +51,7 @@ async def test_streams_follow_each_other_on_one_connection(secure: bool, tmp_pat
     server = GrpcServer(noted, lambda beat: beat, certificates)
     connection = await reached(await server.start("127.0.0.1", 0), certificates)
     try:
-        assert connection.byte_lane.stands
+        assert connection.byte_lane.is_usable
         for size in (1, 3 * MIB, 5):
             message = bytes([size % 251]) * size
             assert await exchange(connection, message) == message
@@ -94,7 +94,7 @@ async def test_where_another_port_is_not_the_peers_bytes_go_by_grpc(there: str) 
     server.listener.place = port.to_bytes(2, "big") + server.listener.place[2:]
     connection = await reached(bound)
     try:
-        assert not connection.byte_lane.stands
+        assert not connection.byte_lane.is_usable
         assert await exchange(connection, b"x" * MIB) == b"x" * MIB
     finally:
         connection.close()
@@ -147,7 +147,7 @@ async def test_the_connection_that_found_the_way_is_not_kept_for_a_stream() -> N
     async with await asyncio.start_server(greet, "127.0.0.1", 0) as server:
         lane = ByteLane("127.0.0.1")
         await lane.find(server.sockets[0].getsockname()[1].to_bytes(2, "big") + greeting)
-        assert lane.stands
+        assert lane.is_usable
         assert await asyncio.wait_for(heard, 10) == b""
 
 

@@ -102,7 +102,7 @@ async def test_staged_files_survive_a_kill_once_synced_and_can_be_dropped(tmp_pa
     async with drive_world(tmp_path) as world:
         assert await world.stage(synced, b"whole") == STAGED
         await world.stage(dropped, b"not wanted")
-        await world.together(drive_ops.StageOpen(unsynced, b"header"))
+        await world.call_group(drive_ops.StageOpen(unsynced, b"header"))
         await world.crash()
         assert fault(await world.ask(drive_ops.StageSync(unsynced, 6))) == DriveFault.NOT_FOUND
         await commit(world, KEY, ep.ZERO, (synced,), 1)
@@ -122,7 +122,7 @@ async def test_a_file_that_is_only_written_counts_for_nothing(tmp_path: Path) ->
         slab = await world.arena.alloc(5, deadline=asyncio.get_running_loop().time() + 9)
         slab.view[:] = b"whole"
         opened = drive_ops.StageOpen(data, b"")
-        await world.together(opened, drive_ops.StageWrite(data, 0, slab.offset, 5))
+        await world.call_group(opened, drive_ops.StageWrite(data, 0, slab.offset, 5))
         slab.release()
         assert fault(await world.ask(check)) == DriveFault.NOT_FOUND
         assert await world.stage(data, b"whole") == STAGED

@@ -40,12 +40,12 @@ async def test_a_replaced_drive_is_silent_about_what_it_lacks_until_it_is_filled
             drive_ops.Commit(HAD, record, b"shard"),
             drive_ops.Scan("bucket"),
         ):
-            assert fault(await world.ask(op)) == DriveFault.FILLING
+            assert fault(await world.ask(op)) == DriveFault.REBUILDING
         for half in (
             drive_ops.Repair(HAD, record, b"shard"),
             drive_ops.Repair(HAD, record, b"shard", highest=later),  # not by the one that fills it
         ):
-            assert fault(await world.ask(half)) == DriveFault.FILLING
+            assert fault(await world.ask(half)) == DriveFault.REBUILDING
         whole = drive_ops.Repair(HAD, record, b"shard", highest=later, refill=True)
         repaired = await world.ask(whole)
         assert repaired == drive_ops.RepairDone(Repaired.ADDED)
@@ -56,7 +56,7 @@ async def test_a_replaced_drive_is_silent_about_what_it_lacks_until_it_is_filled
         await world.crash()  # what it lacks is not forgotten with the process
         usage = await world.ask(drive_ops.Check())
         assert isinstance(usage, drive_ops.Usage) and usage.filling
-        assert fault(await world.ask(drive_ops.Read(NEW))) == DriveFault.FILLING
+        assert fault(await world.ask(drive_ops.Read(NEW))) == DriveFault.REBUILDING
 
         assert await world.ask(drive_ops.Filled()) == drive_ops.Done()
         await world.crash()
@@ -81,7 +81,7 @@ async def test_promises_without_a_version_and_the_floor_come_back_too(tmp_path: 
         assert await world.ask(drive_ops.FormatWrite(FORMED), NO_DRIVE) == drive_ops.Done()
         low, middle, high = new_epoch(1), new_epoch(5), new_epoch(9)
         assert await world.ask(drive_ops.Promise(HAD, high)) == drive_ops.Done()
-        assert fault(await world.ask(drive_ops.Read(HAD))) == DriveFault.FILLING, (
+        assert fault(await world.ask(drive_ops.Read(HAD))) == DriveFault.REBUILDING, (
             "until it is filled"
         )
         assert await world.ask(drive_ops.Filled(middle)) == drive_ops.Done()
@@ -145,7 +145,7 @@ async def test_a_catalog_that_lost_its_rows_is_refused_until_it_is_retired(tmp_p
         assert may_be_taken(str(tmp_path)), "also where its node ends now"
         assert await world.ask(drive_ops.FormatWrite(FORMED), NO_DRIVE) == drive_ops.Done()
         assert not may_be_taken(str(tmp_path))
-        assert fault(await world.ask(drive_ops.Read(HAD))) == DriveFault.FILLING
+        assert fault(await world.ask(drive_ops.Read(HAD))) == DriveFault.REBUILDING
 
 
 async def test_a_new_drive_in_an_emptied_directory_takes_the_place_of_the_open_one(

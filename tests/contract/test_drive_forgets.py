@@ -61,10 +61,10 @@ async def test_a_drive_that_lost_nothing_serves_again_when_the_others_were_heard
         assert mark.number > 0
     for again in range(3):
         async with drive_world(tmp_path, formatted=False) as world:
-            assert fault(await world.ask(drive_ops.Read(b"b\0one"))) == DriveFault.FILLING
+            assert fault(await world.ask(drive_ops.Read(b"b\0one"))) == DriveFault.REBUILDING
             usage = await world.ask(drive_ops.Check())
-            assert isinstance(usage, drive_ops.Usage) and not usage.vouched
-            assert isinstance(await world.vouch(mark), drive_ops.Remembered)
+            assert isinstance(usage, drive_ops.Usage) and not usage.rollback_checked
+            assert isinstance(await world.pass_rollback_check(mark), drive_ops.Remembered)
             assert await holds(world, b"b\0two")
             await write(world, b"b\0again%d" % again)
             assert (await watermark(world)).number > mark.number
@@ -79,10 +79,13 @@ async def test_an_older_copy_of_a_drive_never_answers(tmp_path: Path) -> None:
             await write(world, b"b\0new")
             mark = await watermark(world)
     async with drive_world(live, formatted=False) as world:
-        assert fault(await world.vouch(mark)) == DriveFault.FORGETFUL
-        assert fault(await world.ask(drive_ops.Read(b"b\0old"))) == DriveFault.FORGETFUL
+        assert fault(await world.pass_rollback_check(mark)) == DriveFault.ROLLED_BACK
+        assert fault(await world.ask(drive_ops.Read(b"b\0old"))) == DriveFault.ROLLED_BACK
     async with drive_world(live, formatted=False) as world:  # nor after the next start
-        assert fault(await world.ask(drive_ops.Remember(vouch=True))) == DriveFault.FORGETFUL
+        assert (
+            fault(await world.ask(drive_ops.Remember(pass_rollback_check=True)))
+            == DriveFault.ROLLED_BACK
+        )
         assert await world.ask(drive_ops.Retire(), NO_DRIVE) == drive_ops.Done()
 
 
@@ -100,14 +103,14 @@ async def test_an_older_copy_may_be_taken_as_it_is(tmp_path: Path) -> None:
                 == DriveFault.BAD_REQUEST
             )
     async with drive_world(live, formatted=False) as world:
-        assert fault(await world.vouch(mark)) == DriveFault.FORGETFUL
+        assert fault(await world.pass_rollback_check(mark)) == DriveFault.ROLLED_BACK
         assert await world.ask(drive_ops.Believe((mark,)), NO_DRIVE) == drive_ops.Done()
-        assert isinstance(await world.vouch(mark), drive_ops.Remembered)
+        assert isinstance(await world.pass_rollback_check(mark), drive_ops.Remembered)
         assert await holds(world, b"b\0old") and not await holds(world, b"b\0new")
         await write(world, b"b\0more")
         later = await watermark(world)
     async with drive_world(live, formatted=False) as world:
-        assert isinstance(await world.vouch(mark, later), drive_ops.Remembered)
+        assert isinstance(await world.pass_rollback_check(mark, later), drive_ops.Remembered)
         assert await holds(world, b"b\0more")
 
 
@@ -124,10 +127,10 @@ async def test_who_remembers_more_may_speak_later(tmp_path: Path) -> None:
         await write(world, *(b"b\0%d" % number for number in range(30)))
         after = await watermark(world)
         assert after.number > before.number
-        assert isinstance(await world.vouch(after), drive_ops.Remembered), (
+        assert isinstance(await world.pass_rollback_check(after), drive_ops.Remembered), (
             "its own echo says nothing"
         )
-        assert fault(await world.vouch(before)) == DriveFault.FORGETFUL
+        assert fault(await world.pass_rollback_check(before)) == DriveFault.ROLLED_BACK
 
 
 async def test_a_flipped_bit_in_the_log_is_noticed(tmp_path: Path) -> None:
@@ -142,10 +145,10 @@ async def test_a_flipped_bit_in_the_log_is_noticed(tmp_path: Path) -> None:
     damaged[len(damaged) // 2] ^= 1
     log.write_bytes(damaged)
     async with drive_world(whole, formatted=False) as world:
-        assert isinstance(await world.vouch(mark), drive_ops.Remembered)
+        assert isinstance(await world.pass_rollback_check(mark), drive_ops.Remembered)
         assert await holds(world, b"b\x0049")
     async with drive_world(cut, formatted=False) as world:
-        assert fault(await world.vouch(mark)) == DriveFault.FORGETFUL
+        assert fault(await world.pass_rollback_check(mark)) == DriveFault.ROLLED_BACK
 
 
 async def test_it_keeps_what_it_is_told_of_others(tmp_path: Path) -> None:
@@ -155,7 +158,7 @@ async def test_it_keeps_what_it_is_told_of_others(tmp_path: Path) -> None:
         await world.ask(drive_ops.Remember((Watermark(bytes(16), 7, 90),)))
         await write(world, b"b\0key")
     async with drive_world(tmp_path, formatted=False) as world:
-        reply = await world.ask(drive_ops.Remember(tell=True))
+        reply = await world.ask(drive_ops.Remember(include_others=True))
         assert isinstance(reply, drive_ops.Remembered)
         assert reply.others == (other,)
         assert reply.mine.drive == DRIVE

@@ -311,7 +311,7 @@ async def test_a_catalog_that_rots_under_a_running_process_is_named_and_can_be_r
     keys = [b"bucket\0%04d" % number for number in range(1500)]
     async with drive_world(tmp_path) as world:
         for begin in range(0, len(keys), 250):
-            await world.together(
+            await world.call_group(
                 *(
                     drive_ops.Commit(key, object_record(new_epoch()), os.urandom(1500))
                     for key in keys[begin : begin + 250]

@@ -187,7 +187,7 @@ async def test_a_device_that_lost_synced_writes_never_votes_again(tmp_path: Path
         shutil.copytree(older, catalog)
         world.drive.start()
         reply = await world.ask(drive_ops.Read(KEY))
-        assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.FORGETFUL
+        assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.ROLLED_BACK
         assert "forgotten" in reply.detail and "made a new drive" in reply.detail
     async with drive_world(tmp_path / "drive", formatted=False) as world:
         reply = await world.ask(drive_ops.Read(KEY))

@@ -114,7 +114,7 @@ async def test_a_worker_is_connected_to_the_next_process_too(tmp_path: Path) -> 
         node.drive.on_start = worker.connect
         await node.crash()
         await until(lambda: worker.drive.running)
-        await node.vouch()
+        await node.pass_rollback_check()
         assert isinstance(await worker.ask(drive_ops.Read(b"bucket\0key")), drive_ops.State)
 
 

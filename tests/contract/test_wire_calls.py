@@ -53,10 +53,14 @@ async def test_a_call_brings_the_handlers_answer_whatever_kind_it_is() -> None:
         await asyncio.sleep(0)
         return b"later " + payload
 
-    handlers: dict[Method, Handler] = {Method.VERBS: echo, Method.LOCK: soon, Method.INFO: later}
+    handlers: dict[Method, Handler] = {
+        Method.DRIVE_OPS: echo,
+        Method.LOCK: soon,
+        Method.INFO: later,
+    }
     async with listening(Callee(handlers=handlers)) as callee, caller(callee.name) as peers:
-        assert await peers.call(callee.name, Method.VERBS, b"x", deadline=within(5)) == b"x"
-        assert await peers.call(callee.name, Method.VERBS, b"", deadline=within(5)) == b""
+        assert await peers.call(callee.name, Method.DRIVE_OPS, b"x", deadline=within(5)) == b"x"
+        assert await peers.call(callee.name, Method.DRIVE_OPS, b"", deadline=within(5)) == b""
         assert await peers.call(callee.name, Method.LOCK, b"x", deadline=within(5)) == b"soon x"
         assert await peers.call(callee.name, Method.INFO, b"x", deadline=within(5)) == b"later x"
 
@@ -98,12 +102,12 @@ async def test_a_handlers_error_keeps_its_class_and_breaks_nothing(
         raise raised
 
     async with (
-        listening(Callee(handlers={Method.VERBS: fail, Method.FINISH: echo})) as callee,
+        listening(Callee(handlers={Method.DRIVE_OPS: fail, Method.FINISH: echo})) as callee,
         caller(callee.name) as peers,
     ):
         for _ in range(5):  # more than a breaker would bear if it were the peer's sickness
             with pytest.raises(cls) as caught:
-                await peers.call(callee.name, Method.VERBS, b"", deadline=within(5))
+                await peers.call(callee.name, Method.DRIVE_OPS, b"", deadline=within(5))
             assert type(caught.value) is cls and text in str(caught.value)
             assert "secret" not in str(caught.value)
         assert await peers.call(callee.name, Method.FINISH, b"y", deadline=within(5)) == b"y"
@@ -139,12 +143,12 @@ class CountingWire(GrpcWire):
 async def test_calls_that_wait_travel_together() -> None:
     wire = CountingWire()
     async with (
-        listening(Callee(handlers={Method.VERBS: echo})) as callee,
+        listening(Callee(handlers={Method.DRIVE_OPS: echo})) as callee,
         caller(callee.name, wire=wire) as peers,
     ):
         wire.frames = 0
         calls = [
-            peers.call(callee.name, Method.VERBS, b"%d" % n, deadline=within(10))
+            peers.call(callee.name, Method.DRIVE_OPS, b"%d" % n, deadline=within(10))
             for n in range(500)
         ]
         assert await asyncio.gather(*calls) == [b"%d" % n for n in range(500)]
@@ -185,12 +189,12 @@ async def test_a_handler_that_never_answers_costs_its_bound_and_not_the_link() -
         raise AssertionError
 
     async with (
-        listening(Callee(handlers={Method.LOCK: never, Method.VERBS: echo})) as callee,
+        listening(Callee(handlers={Method.LOCK: never, Method.DRIVE_OPS: echo})) as callee,
         caller(callee.name) as peers,
     ):
         with pytest.raises(DeadlineExceeded):
             await peers.call(callee.name, Method.LOCK, b"", deadline=within(0.2))
-        assert await peers.call(callee.name, Method.VERBS, b"x", deadline=within(5)) == b"x"
+        assert await peers.call(callee.name, Method.DRIVE_OPS, b"x", deadline=within(5)) == b"x"
 
 
 @contextlib.asynccontextmanager
@@ -254,7 +258,7 @@ async def test_names_that_do_not_resolve_and_ports_that_refuse_only_fail_calls()
     async with caller(*names, linked=False) as peers:
         for name in names:
             with pytest.raises((TargetFailed, DeadlineExceeded, TargetDown)):
-                await peers.call(name, Method.VERBS, b"", deadline=within(4))
+                await peers.call(name, Method.DRIVE_OPS, b"", deadline=within(4))
             await until(lambda name=name: name in peers.troubles())  # type: ignore[misc]
             assert peers.troubles()[name].reason == "unreachable"
 
@@ -291,14 +295,14 @@ async def test_a_killed_peer_fails_what_waits_at_once_and_is_used_again_when_it_
     try:
         async with caller(name) as peers:
             waiting = peers.call(name, Method.COMMIT, b"", deadline=within(30))
-            assert await peers.call(name, Method.VERBS, b"x", deadline=within(5)) == b"x"
+            assert await peers.call(name, Method.DRIVE_OPS, b"x", deadline=within(5)) == b"x"
             os.kill(process.pid, signal.SIGKILL)
             with pytest.raises(TargetFailed):  # and no DeadlineExceeded at the bound of the call
                 await waiting
             await process.wait()
             process, _ = await peer_process(port)
             await until(lambda: peers.linked(name))
-            assert await peers.call(name, Method.VERBS, b"y", deadline=within(5)) == b"y"
+            assert await peers.call(name, Method.DRIVE_OPS, b"y", deadline=within(5)) == b"y"
     finally:
         with contextlib.suppress(ProcessLookupError):
             process.kill()
@@ -312,10 +316,10 @@ async def test_a_frozen_peer_is_bounded_and_works_on_when_it_thaws() -> None:
         async with caller(name) as peers:
             os.kill(process.pid, signal.SIGSTOP)
             with pytest.raises((DeadlineExceeded, TargetFailed)):
-                await peers.call(name, Method.VERBS, b"", deadline=within(0.5))
+                await peers.call(name, Method.DRIVE_OPS, b"", deadline=within(0.5))
             os.kill(process.pid, signal.SIGCONT)
             await until(lambda: peers.linked(name))
-            assert await peers.call(name, Method.VERBS, b"y", deadline=within(10)) == b"y"
+            assert await peers.call(name, Method.DRIVE_OPS, b"y", deadline=within(10)) == b"y"
     finally:
         process.kill()
         await process.wait()
@@ -328,7 +332,7 @@ async def test_a_dead_verdict_fails_what_waits_and_a_return_is_used_at_once() ->
 
     guard = Guard(CLOCK, RNG)
     async with (
-        listening(Callee(handlers={Method.COMMIT: never, Method.VERBS: echo})) as callee,
+        listening(Callee(handlers={Method.COMMIT: never, Method.DRIVE_OPS: echo})) as callee,
         caller(callee.name, guard=guard) as peers,
     ):
         waiting = [
@@ -339,13 +343,13 @@ async def test_a_dead_verdict_fails_what_waits_and_a_return_is_used_at_once() ->
             with pytest.raises(TargetDown):
                 await each
         with pytest.raises(TargetDown):
-            await peers.call(callee.name, Method.VERBS, b"", deadline=within(5))
+            await peers.call(callee.name, Method.DRIVE_OPS, b"", deadline=within(5))
         # The links stand again soon (the process is alive), but only membership lifts its verdict.
         await until(lambda: peers.linked(callee.name))
         with pytest.raises(TargetDown):
-            await peers.call(callee.name, Method.VERBS, b"", deadline=within(5))
+            await peers.call(callee.name, Method.DRIVE_OPS, b"", deadline=within(5))
         peers.returned(callee.name)
-        assert await peers.call(callee.name, Method.VERBS, b"x", deadline=within(5)) == b"x"
+        assert await peers.call(callee.name, Method.DRIVE_OPS, b"x", deadline=within(5)) == b"x"
         fast = guard.target("peer", callee.name, Lane.FAST)
         assert fast.breaker.state is BreakerState.CLOSED
 
@@ -366,7 +370,7 @@ async def test_a_wrong_secret_is_a_clear_error_on_both_sides_and_counted() -> No
         assert callee.inbound is not None
         assert callee.inbound.refused[WRONG_SECRET] >= 4
         with pytest.raises((TargetFailed, TargetDown)):
-            await peers.call(callee.name, Method.VERBS, b"", deadline=within(5))
+            await peers.call(callee.name, Method.DRIVE_OPS, b"", deadline=within(5))
 
 
 async def test_callers_that_are_not_in_the_volume_list_are_refused() -> None:
@@ -388,31 +392,31 @@ async def test_a_callee_that_is_somebody_else_is_refused() -> None:
 
 async def test_a_stale_incarnation_is_refused_and_cut_off() -> None:
     async with (
-        listening(Callee(handlers={Method.VERBS: echo})) as callee,
+        listening(Callee(handlers={Method.DRIVE_OPS: echo})) as callee,
         caller(callee.name, incarnation=5) as old,
     ):
-        assert await old.call(callee.name, Method.VERBS, b"x", deadline=within(5)) == b"x"
+        assert await old.call(callee.name, Method.DRIVE_OPS, b"x", deadline=within(5)) == b"x"
         async with caller(callee.name, incarnation=6) as new:
-            assert await new.call(callee.name, Method.VERBS, b"y", deadline=within(5)) == b"y"
+            assert await new.call(callee.name, Method.DRIVE_OPS, b"y", deadline=within(5)) == b"y"
             await until(lambda: not old.linked(callee.name))
             with pytest.raises((TargetFailed, TargetDown)):
-                await old.call(callee.name, Method.VERBS, b"x", deadline=within(5))
+                await old.call(callee.name, Method.DRIVE_OPS, b"x", deadline=within(5))
             await until(
                 lambda: (
                     callee.name in old.troubles()
                     and old.troubles()[callee.name].reason == STALE_INCARNATION
                 )
             )
-            assert await new.call(callee.name, Method.VERBS, b"y", deadline=within(5)) == b"y"
+            assert await new.call(callee.name, Method.DRIVE_OPS, b"y", deadline=within(5)) == b"y"
 
 
 async def test_a_stopped_client_refuses_calls() -> None:
-    async with listening(Callee(handlers={Method.VERBS: echo})) as callee:
+    async with listening(Callee(handlers={Method.DRIVE_OPS: echo})) as callee:
         async with caller(callee.name) as peers:
-            assert await peers.call(callee.name, Method.VERBS, b"x", deadline=within(5)) == b"x"
+            assert await peers.call(callee.name, Method.DRIVE_OPS, b"x", deadline=within(5)) == b"x"
         assert all(link.state is LinkState.STOPPED for link in peers.links.values())
         with pytest.raises(TargetFailed):
-            await peers.call(callee.name, Method.VERBS, b"", deadline=within(5))
+            await peers.call(callee.name, Method.DRIVE_OPS, b"", deadline=within(5))
 
 
 def test_a_server_that_stops_tells_its_peers_and_leaves_nothing_to_the_end_of_the_loop(
@@ -421,10 +425,10 @@ def test_a_server_that_stops_tells_its_peers_and_leaves_nothing_to_the_end_of_th
     """The end of a loop cancels what is left; grpc's tasks print a traceback then."""
 
     async def story() -> None:
-        callee = Callee(handlers={Method.VERBS: echo})
+        callee = Callee(handlers={Method.DRIVE_OPS: echo})
         await callee.start()
         async with caller(callee.name) as peers:
-            assert await peers.call(callee.name, Method.VERBS, b"x", deadline=within(5)) == b"x"
+            assert await peers.call(callee.name, Method.DRIVE_OPS, b"x", deadline=within(5)) == b"x"
             assert callee.server is not None
             async with asyncio.timeout(60):  # a link is no call to wait for
                 await callee.server.stop(600.0)

@@ -19,14 +19,14 @@ def resident_bytes() -> int:
 
 async def talk(count: int, payload: bytes) -> None:
     async with (
-        listening(Callee(handlers={Method.VERBS: echo})) as callee,
+        listening(Callee(handlers={Method.DRIVE_OPS: echo})) as callee,
         caller(callee.name) as peers,
     ):
-        await peers.call(callee.name, Method.VERBS, payload, deadline=within(20))
+        await peers.call(callee.name, Method.DRIVE_OPS, payload, deadline=within(20))
         gc.collect()
         before = resident_bytes()
         for _ in range(count):
-            answer = peers.call(callee.name, Method.VERBS, payload, deadline=within(20))
+            answer = peers.call(callee.name, Method.DRIVE_OPS, payload, deadline=within(20))
             assert await answer == payload
         kept = resident_bytes() - before
     allowed = count * len(payload) / 4

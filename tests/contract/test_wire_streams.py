@@ -169,7 +169,7 @@ async def test_a_dead_verdict_cuts_a_transfer_that_stands_still_and_no_other(
 async def test_more_uploads_than_allowed_are_shed(
     caller: Caller, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    row = dataclasses.replace(PEER_METHODS["upload"], most=2)
+    row = dataclasses.replace(PEER_METHODS["upload"], max_running=2)
     monkeypatch.setitem(PEER_METHODS, "upload", row)
     async with listening(Callee(upload=take_all)) as callee, caller(callee.name) as peers:
         uploads = [await peers.open_upload(callee.name, b"", deadline=within(60)) for _ in range(2)]

@@ -118,7 +118,7 @@ async def find_way_past_grpc(peers: Peers, name: str) -> None:
     session = await peers.links[name, Lane.BULK].ready()
     assert isinstance(session.connection, GrpcConnection)
     await session.connection.find_byte_lane()
-    assert session.connection.byte_lane.stands
+    assert session.connection.byte_lane.is_usable
 
 
 @contextlib.asynccontextmanager

@@ -190,7 +190,7 @@ class MemoryDrive:
             drive_ops.Tombstones: scans.tombstones,
             drive_ops.Standing: keys.standing,
             drive_ops.Filled: keys.filled,
-            drive_ops.Tallies: self.catalog.tallies.tell,
+            drive_ops.Tallies: self.catalog.tallies.report,
             drive_ops.Recount: self.catalog.tallies.recount,
             drive_ops.Scrub: scrubs.page,
             drive_ops.ShardKeep: self._keep,

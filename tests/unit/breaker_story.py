@@ -53,7 +53,7 @@ class Storyteller:
         elif what == "heartbeat":
             breaker.release()
         elif what == "linked":
-            breaker.proved_well()
+            breaker.mark_healthy()
         elif what == "ok":
             breaker.succeeded(self._ticket(more[1:]), now, float(more[0]))
         elif what == "fail":

@@ -51,8 +51,8 @@ def make_guard(**options: Any) -> tuple[Guard, Notes]:
     return Guard(LoopClock(), StillRng(), notes, **options), notes
 
 
-def once(*, attempt_s: float = 2.0, most: int = 100) -> CallPolicy:
-    return CallPolicy(attempt_s=attempt_s, most=most)
+def once(*, attempt_s: float = 2.0, max_running: int = 100) -> CallPolicy:
+    return CallPolicy(attempt_s=attempt_s, max_running=max_running)
 
 
 def policy(**changes: Any) -> Policy:

@@ -42,7 +42,7 @@ def test_a_filled_bucket_is_listed_and_counted(tmp_path: Path) -> None:
         (b"k%d" % n, True, "me") for n in range(4)
     ]
     assert len({one.epoch for one in page.entries}) == 4
-    assert catalog.tallies.tell(drive_ops.Tallies(("bucket",)))[0] == drive_ops.BucketUsages(
+    assert catalog.tallies.report(drive_ops.Tallies(("bucket",)))[0] == drive_ops.BucketUsages(
         (drive_ops.UsageCounts(4),)
     )
     counted, _ = catalog.tallies.recount(drive_ops.Recount(100))

@@ -75,7 +75,7 @@ class Served:
         self.answers: dict[int, drive_ops.Reply] = {}
         self.calls = 0
         self.rest = b""
-        self.ask(drive_ops.Remember(vouch=True))
+        self.ask(drive_ops.Remember(pass_rollback_check=True))
 
     def send(self, *wanted: drive_ops.DriveOp) -> list[int]:
         """All in one write, so that they are one batch."""

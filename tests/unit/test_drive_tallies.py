@@ -47,7 +47,7 @@ class Drive:
         self.keys.decided(drive_ops.Decided(name, record.epoch))
 
     def tallies(self) -> dict[str, UsageCounts]:
-        answer, _ = self.catalog.tallies.tell(drive_ops.Tallies(BUCKETS))
+        answer, _ = self.catalog.tallies.report(drive_ops.Tallies(BUCKETS))
         assert isinstance(answer, drive_ops.BucketUsages)
         return dict(zip(BUCKETS, answer.tallies, strict=False))
 
@@ -114,7 +114,7 @@ def test_tallies_are_what_the_registers_say(seed: int) -> None:
         if rng.random() < 0.3:
             assert drive.tallies() == drive.held()
         if rng.random() < 0.3:
-            assert not drive.recount(keys=rng.randrange(1, 4)).mended
+            assert not drive.recount(keys=rng.randrange(1, 4)).corrected
         if rng.random() < 0.1:
             drive.disk.engine.flush(rng.randrange(5))
         if rng.random() < 0.05:
@@ -132,7 +132,7 @@ def test_a_recount_under_way_takes_in_what_changes_on_both_sides_of_its_place() 
     assert not drive.recount(keys=2).done
     for key in "acgi":
         drive.put("one", key, 100)
-    assert drive.recount() == drive_ops.Recounted(True, 6, mended=1)
+    assert drive.recount() == drive_ops.Recounted(True, 6, corrected=1)
     assert drive.tallies() == drive.held() == {
         "one": UsageCounts(8, 440), "two": UsageCounts(), "empty": UsageCounts()
     }  # fmt: skip

@@ -197,7 +197,7 @@ def test_no_time_and_no_place_left() -> None:
         world = World()
         (late,) = await world.call_group([world.send(0, 0.01)], deadline_s=0.0)
         assert isinstance(late, DeadlineExceeded) and not world.sent
-        both = await world.call_group([world.send(0, 0.01), world.send(1, 0.01)], most=1)
+        both = await world.call_group([world.send(0, 0.01), world.send(1, 0.01)], max_running=1)
         assert both[0] == b"/d0" and isinstance(both[1], Shed)
 
     run_virtual(story())

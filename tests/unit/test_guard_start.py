@@ -203,12 +203,12 @@ def test_the_callers_cancel_blames_nobody_and_returns_the_probes_place() -> None
 def test_more_calls_than_the_row_allows_are_shed() -> None:
     async def story() -> None:
         guard, _ = make_guard()
-        calls = [start(guard, answering(b"x"), most=3) for _ in range(3)]
+        calls = [start(guard, answering(b"x"), max_running=3) for _ in range(3)]
         with pytest.raises(Shed):
-            await start(guard, answering(b"x"), most=3)
+            await start(guard, answering(b"x"), max_running=3)
         assert await asyncio.gather(*calls) == [b"x"] * 3
         await asyncio.sleep(0)
-        assert await start(guard, answering(b"x"), most=3) == b"x"
+        assert await start(guard, answering(b"x"), max_running=3) == b"x"
 
     run_virtual(story())
 
@@ -228,7 +228,7 @@ def test_calls_that_fail_at_once_in_a_circle_are_judged_at_once() -> None:
         raised: list[type[BaseException]] = []
         for _ in range(4):
             try:
-                await start(guard, refused, target, most=2)
+                await start(guard, refused, target, max_running=2)
             except HoldfastError as error:
                 raised.append(type(error))
         assert raised == [TargetFailed] * 3 + [TargetDown]

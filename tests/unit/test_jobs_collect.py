@@ -383,7 +383,7 @@ def test_a_set_that_cannot_be_asked_keeps_no_tombstones_of_another() -> None:
             for each in world.topology(world.names[0]).sets
         )
         first[0].refuse = lambda op: (
-            DriveFault.FILLING if isinstance(op, drive_ops.Standing) else None
+            DriveFault.REBUILDING if isinstance(op, drive_ops.Standing) else None
         )
         assert all(map(buried, (*first, *second)))
         await collect(world)

@@ -111,7 +111,7 @@ def test_a_call_in_a_pause_fails_at_once_and_a_kick_ends_the_pause() -> None:
         attempts = len(wire.dialled)
         began = CLOCK.monotonic()
         with pytest.raises(TargetFailed):
-            await link.submit(Method.VERBS, b"", began + 5, "")
+            await link.submit(Method.DRIVE_OPS, b"", began + 5, "")
         link.kick()
         await asyncio.sleep(0)
         await asyncio.sleep(0)
@@ -128,7 +128,7 @@ def test_an_attempt_that_gets_no_answer_is_bounded_and_what_waited_fails_with_it
         link = make_link(wire, lost)
         link.start()
         began = CLOCK.monotonic()
-        call = link.submit(Method.VERBS, b"", began + 60, "")
+        call = link.submit(Method.DRIVE_OPS, b"", began + 60, "")
         ready = link.ready()
         with pytest.raises(TargetFailed, match="no answer to the handshake"):
             await call
@@ -165,7 +165,7 @@ def test_calls_that_wait_for_a_dial_outlive_its_repetition() -> None:
         link = make_link(wire)
         link.start()
         await asyncio.sleep(0.5)
-        call = link.submit(Method.VERBS, b"", CLOCK.monotonic() + 60, "")
+        call = link.submit(Method.DRIVE_OPS, b"", CLOCK.monotonic() + 60, "")
         session = link.ready()
         link.redial()
         await asyncio.sleep(0.001)
@@ -188,13 +188,14 @@ def test_calls_beyond_the_queue_are_shed_and_those_given_up_make_room() -> None:
         link.start()
         deadline = CLOCK.monotonic() + 60
         calls = [
-            link.submit(Method.VERBS, b"", deadline, "") for _ in range(limits.PEER_QUEUE_FRAMES)
+            link.submit(Method.DRIVE_OPS, b"", deadline, "")
+            for _ in range(limits.PEER_QUEUE_FRAMES)
         ]
         with pytest.raises(Shed):
-            await link.submit(Method.VERBS, b"", deadline, "")
+            await link.submit(Method.DRIVE_OPS, b"", deadline, "")
         for call in calls[:10]:
             call.cancel()
-        kept = link.submit(Method.VERBS, b"", deadline, "")
+        kept = link.submit(Method.DRIVE_OPS, b"", deadline, "")
         assert not kept.done()
         link.tell(Method.FINISH, b"", deadline, "")  # kept for the next session
         await link.stop()

@@ -85,7 +85,7 @@ def test_counts_are_what_listings_show(seed: int) -> None:
         await agree()
         for node in world.up():
             for drive in node.drives:
-                assert not drive.catalog.tallies.recount(_ALL)[0].mended
+                assert not drive.catalog.tallies.recount(_ALL)[0].corrected
         total = await world.spawn(
             world.node(1).life, world.node(1).engine.usages.refresh(deadline=1e9)
         )
@@ -156,17 +156,17 @@ def test_a_drive_that_counted_wrongly_mends_itself_and_says_so() -> None:
         node = world.node(1)
         tallies = node.drives[0].catalog.tallies
         tallies.change(b"bucket\0none", (0, 0), (7, 7))
-        mended: list[int] = []
-        node.metrics.tallies_mended = mended.append
+        corrected: list[int] = []
+        node.metrics.tallies_mended = corrected.append
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
         await world.spawn(node.life, node.engine.recounter.run_once())
-        assert not mended  # none is due
+        assert not corrected  # none is due
         for drive in node.drives:
             drive.catalog.tallies.counted_s -= RECOUNT_EVERY_S
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
         await world.spawn(node.life, node.engine.recounter.run_once())
-        assert sorted(mended) == [0, 0, 0, 1]
-        assert tallies.tell(drive_ops.Tallies(("bucket",)))[0] == drive_ops.BucketUsages(
+        assert sorted(corrected) == [0, 0, 0, 1]
+        assert tallies.report(drive_ops.Tallies(("bucket",)))[0] == drive_ops.BucketUsages(
             (drive_ops.UsageCounts(1, 5),)
         )
 

@@ -7,7 +7,7 @@ from node.protocol.drive_ops import DriveFault
 from node.repair.renewal import RollbackRecovery
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
-FORGETFUL = SimpleNamespace(path="/a", drive_id=b"a", fault=DriveFault.FORGETFUL)
+FORGETFUL = SimpleNamespace(path="/a", drive_id=b"a", fault=DriveFault.ROLLED_BACK)
 SOUND = SimpleNamespace(path="/b", drive_id=b"b", fault=None)
 
 

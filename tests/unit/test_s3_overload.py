@@ -27,10 +27,15 @@ from tests.unit.test_s3_wire import Wire, read_answer
 
 
 def narrow(
-    monkeypatch: pytest.MonkeyPatch, traffic: str, *, most: int, wait_s: float, waiting: int = 256
+    monkeypatch: pytest.MonkeyPatch,
+    traffic: str,
+    *,
+    max_running: int,
+    wait_s: float,
+    waiting: int = 256,
 ) -> None:
     """So many places for a class of requests, of servers made from now on."""
-    lane = replace(S3_LANES[traffic], most=most, waiting=waiting, wait_s=wait_s)
+    lane = replace(S3_LANES[traffic], max_running=max_running, waiting=waiting, wait_s=wait_s)
     monkeypatch.setitem(S3_LANES, traffic, lane)
 
 
@@ -68,7 +73,7 @@ def test_more_than_may_run_and_wait_is_shed_and_the_rest_is_served(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "STUCK_AFTER_S", 20.0)
-    narrow(monkeypatch, "read", most=2, waiting=1, wait_s=20.0)
+    narrow(monkeypatch, "read", max_running=2, waiting=1, wait_s=20.0)
     with listening(World()) as world, ThreadPoolExecutor(8) as pool:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
@@ -88,7 +93,7 @@ def test_more_than_may_run_and_wait_is_shed_and_the_rest_is_served(
 
 
 def test_a_wait_for_a_place_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    narrow(monkeypatch, "read", most=1, wait_s=0.1)
+    narrow(monkeypatch, "read", max_running=1, wait_s=0.1)
     with listening(World()) as world, ThreadPoolExecutor(2) as pool:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
@@ -103,7 +108,9 @@ def test_a_wait_for_a_place_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_where_no_place_comes_free_nobody_waits_for_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    narrow(monkeypatch, "read", most=1, wait_s=60.0)  # longer than the client of this test waits
+    narrow(
+        monkeypatch, "read", max_running=1, wait_s=60.0
+    )  # longer than the client of this test waits
     with listening(World()) as world, ThreadPoolExecutor(2) as pool:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
@@ -121,7 +128,7 @@ def test_where_no_place_comes_free_nobody_waits_for_one(monkeypatch: pytest.Monk
 
 
 def test_a_client_that_dawdles_gives_way_to_those_in_line(monkeypatch: pytest.MonkeyPatch) -> None:
-    narrow(monkeypatch, "write", most=1, wait_s=60.0)
+    narrow(monkeypatch, "write", max_running=1, wait_s=60.0)
     monkeypatch.setattr(limits, "SLOW_CLIENT_S", 0.05)
     with listening(World()) as world:
         wire = Wire(world)
@@ -274,7 +281,7 @@ def test_a_port_that_is_taken_is_a_configuration_error() -> None:
 def test_a_long_upload_without_a_prospect_is_refused_before_it_becomes_a_task(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    narrow(monkeypatch, "upload", most=1, wait_s=0.5)
+    narrow(monkeypatch, "upload", max_running=1, wait_s=0.5)
     begun: list[Any] = []
     run = Exchange.run
 

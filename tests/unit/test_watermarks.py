@@ -31,33 +31,37 @@ class Drive:
 
     def __init__(self, name: str) -> None:
         self.drive_id = name.encode().ljust(16)
-        self.number, self.opening = 0, 1
+        self.number, self.incarnation = 0, 1
         self.ends: dict[int, int] = {}
         self.kept = Watermarks()
-        self.vouched, self.forgot = True, False
+        self.rollback_checked, self.forgot = True, False
 
     def restarted(self) -> None:
-        self.ends[self.opening] = self.number
-        self.opening += 1
-        self.vouched = False
+        self.ends[self.incarnation] = self.number
+        self.incarnation += 1
+        self.rollback_checked = False
 
     def rolled_back(self, number: int) -> None:
         """An older copy, from its first opening."""
-        self.ends, self.opening, self.number = {1: number}, 99, number
+        self.ends, self.incarnation, self.number = {1: number}, 99, number
         self.kept = Watermarks()
-        self.vouched = False
+        self.rollback_checked = False
 
     def remember(self, verb: drive_ops.Remember) -> drive_ops.Reply:
         for mark in verb.watermarks:
             if mark.drive != self.drive_id:
                 self.kept.learn(mark)
-            elif mark.opening != self.opening and mark.number > self.ends.get(mark.opening, -1):
+            elif mark.incarnation != self.incarnation and mark.number > self.ends.get(
+                mark.incarnation, -1
+            ):
                 self.forgot = True
         if self.forgot:
             raise DriveFailed(DriveFault.CORRUPT, "it has forgotten")
-        self.vouched |= verb.vouch
-        mine = Watermark(self.drive_id, self.opening, self.number)
-        return drive_ops.Remembered(self.vouched, mine, tuple(self.kept) if verb.tell else ())
+        self.rollback_checked |= verb.pass_rollback_check
+        mine = Watermark(self.drive_id, self.incarnation, self.number)
+        return drive_ops.Remembered(
+            self.rollback_checked, mine, tuple(self.kept) if verb.include_others else ()
+        )
 
 
 @dataclass
@@ -87,7 +91,7 @@ class World:
             return drive.remember(verb)
 
         def local_drives() -> tuple[Any, ...]:
-            state = DriveState.ONLINE if drive.vouched else DriveState.STARTING
+            state = DriveState.ONLINE if drive.rollback_checked else DriveState.STARTING
             return (SimpleNamespace(drive_id=drive.drive_id, state=state),)
 
         def state(peer: str) -> Any:
@@ -170,7 +174,7 @@ async def test_a_drive_that_lost_nothing_serves_within_a_moment() -> None:
     await asyncio.sleep(5.0)
     world.power_on(world.nodes["n1"])
     await asyncio.sleep(0.5)
-    assert world.nodes["n1"].drive.vouched
+    assert world.nodes["n1"].drive.rollback_checked
 
 
 @in_virtual_time
@@ -181,7 +185,7 @@ async def test_an_older_copy_is_never_vouched_for() -> None:
     world.nodes["n1"].drive.rolled_back(99)
     world.power_on(world.nodes["n1"])
     await asyncio.sleep(20.0)
-    assert world.nodes["n1"].drive.forgot and not world.nodes["n1"].drive.vouched
+    assert world.nodes["n1"].drive.forgot and not world.nodes["n1"].drive.rollback_checked
 
 
 @in_virtual_time
@@ -194,7 +198,7 @@ async def test_what_is_remembered_outlives_the_power_of_all_nodes() -> None:
         world.power_on(node)
     await asyncio.sleep(1.0)
     assert world.nodes["n1"].drive.forgot
-    assert all(n.drive.vouched for n in world.nodes.values() if n.name != "n1")
+    assert all(n.drive.rollback_checked for n in world.nodes.values() if n.name != "n1")
 
 
 @in_virtual_time
@@ -203,10 +207,10 @@ async def test_alone_a_node_waits_for_a_read_quorum() -> None:
     world.power_off(*world.nodes)
     world.power_on(world.nodes["n1"])
     await asyncio.sleep(60.0)
-    assert not world.nodes["n1"].drive.vouched
+    assert not world.nodes["n1"].drive.rollback_checked
     world.power_on(world.nodes["n2"])
     await asyncio.sleep(1.0)
-    assert world.nodes["n1"].drive.vouched and world.nodes["n2"].drive.vouched
+    assert world.nodes["n1"].drive.rollback_checked and world.nodes["n2"].drive.rollback_checked
 
 
 @in_virtual_time
@@ -218,12 +222,12 @@ async def test_who_comes_later_and_remembers_more_is_listened_to() -> None:
         world.nodes[name].drive.rolled_back(50)
         world.power_on(world.nodes[name])
     await asyncio.sleep(5.0)
-    assert world.nodes["n1"].drive.vouched, "nobody who lives knows better"
+    assert world.nodes["n1"].drive.rollback_checked, "nobody who lives knows better"
     await written(world, 300)  # more than it ever had
     world.power_on(world.nodes["n3"])
     await asyncio.sleep(2.0)
     assert world.nodes["n1"].drive.forgot and world.nodes["n2"].drive.forgot
-    assert world.nodes["n3"].drive.vouched
+    assert world.nodes["n3"].drive.rollback_checked
 
 
 @in_virtual_time
@@ -237,9 +241,9 @@ async def test_an_older_program_and_one_that_is_never_ready_hold_nobody_up() -> 
     stuck.task.cancel()  # alive, and it never gets to ask its drive
     world.power_on(world.nodes["n1"])
     await asyncio.sleep(WATERMARK_PEER_TIMEOUT_S / 2)
-    assert not world.nodes["n1"].drive.vouched
+    assert not world.nodes["n1"].drive.rollback_checked
     await asyncio.sleep(WATERMARK_PEER_TIMEOUT_S)
-    assert world.nodes["n1"].drive.vouched
+    assert world.nodes["n1"].drive.rollback_checked
 
 
 @in_virtual_time

@@ -19,7 +19,7 @@ def run_batched_ops(
     """`small` answers one; None: not here and now. A fault of the drive itself ends them all, and is raised."""
     found: list[bytes] = []
     waits = False
-    for data in op.verbs:
+    for data in op.ops:
         try:
             one = drive_ops.decode_op(data)
             answer = small(one)

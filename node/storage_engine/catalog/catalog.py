@@ -68,7 +68,7 @@ class Catalog:
         self.written = 0
         self._rows: dict[bytes, bytes | None] = {}
         self._shards: dict[bytes, bytes | None] = {}
-        self.at_hand: dict[bytes, Register] = {}
+        self.cached_registers: dict[bytes, Register] = {}
         self._unsynced: dict[bytes, int] = {}
         self._unsynced_most = _UNSYNCED  # then those that are durable by now are forgotten
         self.marked = 0  # the last batch with a marked row
@@ -143,7 +143,7 @@ class Catalog:
         except DriveError:
             return drive_ops.ScrubState()  # progress alone: the pass begins anew
 
-    def scrub_anew(self) -> None:
+    def restart_scrub(self) -> None:
         """A pass of the scrub is under way from the start."""
         self.scrub = drive_ops.ScrubState(started_s=self.wall(), finished_s=self.scrub.finished_s)
         self.put(rows.ROW_SCRUB, rows.encode(rows.ROW_SCRUB, self.scrub))
@@ -240,11 +240,11 @@ class Catalog:
         self._rows[row] = rows.encode_since(row, since_s)
         self.in_doubt.setdefault(key, {})[epoch] = since_s
 
-    def keep_at_hand(self, key: bytes, register: Register) -> None:
+    def cache_register(self, key: bytes, register: Register) -> None:
         """Spares the next verb a `load`, unless the key changes first."""
-        if len(self.at_hand) >= DRIVE_REGISTERS_KEPT:
-            self.at_hand.clear()
-        self.at_hand[key] = register
+        if len(self.cached_registers) >= DRIVE_REGISTERS_KEPT:
+            self.cached_registers.clear()
+        self.cached_registers[key] = register
 
     def raise_floor(self, floor: bytes) -> None:
         if floor > self.floor:
@@ -253,7 +253,7 @@ class Catalog:
             self.mark(rows.ROW_FLOOR)
 
     def store(self, key: bytes, register: Register) -> None:
-        self.at_hand.pop(key, None)
+        self.cached_registers.pop(key, None)
         row = rows.REGISTER + key
         if not register.entries and register.highest <= self.floor:
             self.delete(row)
@@ -273,7 +273,7 @@ class Catalog:
         epochs = self.in_doubt.get(key)
         if epochs is None or epochs.pop(epoch, None) is None:
             return
-        self.at_hand.pop(key, None)
+        self.cached_registers.pop(key, None)
         if not epochs:
             del self.in_doubt[key]
             self.alone.pop(key, None)

@@ -40,7 +40,7 @@ class KeyOps:
     ) -> None:
         self._catalog = catalog
         self._space = space
-        self._let_go = SupersededEpochs(monotonic)
+        self._superseded = SupersededEpochs(monotonic)
 
     # ---- reading ---------------------------------------------------------------------------------
     def read(self, op: drive_ops.Read) -> Answer:
@@ -135,7 +135,7 @@ class KeyOps:
     # ---- writing ---------------------------------------------------------------------------------
     def commit(self, op: drive_ops.Commit | drive_ops.CommitCopy) -> Answer:
         catalog, key = self._catalog, op.key
-        register = catalog.at_hand.get(key) or catalog.load(key)
+        register = catalog.cached_registers.get(key) or catalog.load(key)
         try:
             record = rec.decode_for_drive(op.record)
         except rec.RecordError as error:
@@ -147,7 +147,7 @@ class KeyOps:
             raise DriveError(
                 DriveFault.OLD_VIEW, "a drive of the set was replaced since this commit was sent"
             )
-        if epoch in self._let_go.since or (register.entries and register.find(epoch)):
+        if epoch in self._superseded.since or (register.entries and register.find(epoch)):
             highest = reg.highest_answered(register, catalog.floor)
             return drive_ops.Committed(True, highest), self._waits(key, register)
         bucket = key.partition(b"\0")[0]
@@ -163,7 +163,7 @@ class KeyOps:
         after, accepted = reg.commit(register, catalog.floor, record.base, Entry(epoch, False, row))
         if not accepted:
             highest = reg.highest_answered(register, catalog.floor)
-            recalls_ms = 0 if _never_had(register, epoch) else self._let_go.recalls_ms
+            recalls_ms = 0 if _never_had(register, epoch) else self._superseded.recalls_ms
             return drive_ops.Committed(False, highest, recalls_ms=recalls_ms), self._waits(
                 key, register
             )
@@ -180,7 +180,7 @@ class KeyOps:
         if record.kind == _TOMBSTONE:
             catalog.note_tombstone(key, known=_has_tombstone(register.entries))
         if register.entries:
-            catalog.keep_at_hand(key, after)  # the older ones go when it is decided
+            catalog.cache_register(key, after)  # the older ones go when it is decided
         else:
             catalog.alone[key] = (epoch, rec.counted(record))
         return drive_ops.Committed(True, after.highest), True
@@ -191,7 +191,7 @@ class KeyOps:
         shard = b"" if entry is None else self._catalog.shard_of(key, entry)
         if not shard:
             raise DriveError(DriveFault.NOT_FOUND, "the inline shard that is to be copied")
-        self._catalog.keep_at_hand(key, register)  # a version is copied before it is replaced
+        self._catalog.cache_register(key, register)  # a version is copied before it is replaced
         return shard
 
     def repair(self, op: drive_ops.Repair) -> Answer:
@@ -260,7 +260,7 @@ class KeyOps:
             catalog.tallies.change(key, rec.NOTHING, alone[1])
             catalog.drop_in_doubt(key, epoch)
             return
-        register = catalog.at_hand.get(key) or catalog.load(key)
+        register = catalog.cached_registers.get(key) or catalog.load(key)
         after, gone = reg.decided(register, epoch)
         plan = catalog.plan_references(None, gone) if gone else []
         catalog.tallies.change(key, usage_of(register), usage_of(after))
@@ -310,18 +310,18 @@ class KeyOps:
             catalog.mark(rows.REGISTER + key)
             catalog.drop_tombstone(key)
             catalog.raise_floor(floor)
-            self._let_go.add(epoch)
+            self._superseded.add(epoch)
         return self._waits(key, Register())
 
     def standing(self, op: drive_ops.Standing) -> Answer:
         catalog = self._catalog
         if catalog.filling:
             raise _rebuilding_error()
-        kinds = bytes(self._standing(_key(key), epoch) for key, epoch in op.tombstones)
+        kinds = bytes(self._tombstone_state(_key(key), epoch) for key, epoch in op.tombstones)
         # Waits for a flush whatever is marked: flags, and what they let go, are durable with the answer.
         return drive_ops.TombstoneStates(kinds), True
 
-    def _standing(self, key: bytes, epoch: bytes) -> drive_ops.TombstoneState:
+    def _tombstone_state(self, key: bytes, epoch: bytes) -> drive_ops.TombstoneState:
         try:
             register = self._catalog.load(key)
         except DriveError:
@@ -370,7 +370,7 @@ class KeyOps:
                 self._catalog.drop_in_doubt(key, entry.epoch)
             if entry.payload.shard == rows.SHARD_APART:
                 self._catalog.delete_shard(key + entry.epoch)
-            self._let_go.add(entry.epoch)
+            self._superseded.add(entry.epoch)
 
 
 def _has_tombstone(entries: tuple[Entry, ...]) -> bool:
@@ -395,7 +395,7 @@ def _key(key: bytes) -> bytes:
 
 
 def _rebuilding_error() -> DriveError:
-    return DriveError(DriveFault.FILLING, "this drive was replaced and is being rebuilt")
+    return DriveError(DriveFault.REBUILDING, "this drive was replaced and is being rebuilt")
 
 
 def _decoded(data: bytes) -> rec.Record:

@@ -29,7 +29,7 @@ class ScanOps:
 
     def scan(self, op: drive_ops.Scan) -> tuple[drive_ops.Reply, bool]:
         if self._catalog.filling:
-            raise DriveError(DriveFault.FILLING, "this drive was replaced and is being rebuilt")
+            raise DriveError(DriveFault.REBUILDING, "this drive was replaced and is being rebuilt")
         self._catalog.write_out()
         return self._answer(op), self._catalog.anything_unsynced()
 

@@ -34,10 +34,10 @@ class Syncer:
         catalog: Catalog,
         send: Callable[[Sequence[Encoded]], None],
         fail: Callable[[DriveError, Sequence[Encoded]], None],
-        witness: AckRecord,
+        ack_record: AckRecord,
     ) -> None:
         self._catalog = catalog
-        self._witness = witness
+        self._ack_record = ack_record
         self._send = send
         self._fail = fail
         self._wake = threading.Condition()
@@ -55,9 +55,9 @@ class Syncer:
         began, catalog = time.monotonic(), self._catalog
         written, newest = catalog.written, catalog.engine.sequence()
         catalog.engine.flush()
-        self._witness.synced(newest)
+        self._ack_record.synced(newest)
         if answers:
-            self._witness.acknowledged = newest
+            self._ack_record.acknowledged = newest
         # Never lowered by much: the other thread may set an older one, which only means one flush more.
         catalog.durable = max(catalog.durable, written)
         self._flush_s += (time.monotonic() - began - self._flush_s) * _WEIGHT

@@ -66,21 +66,21 @@ class UsageCounters:
 
     def load(self, stored: Iterator[tuple[bytes, bytes]]) -> None:
         """`stored`: their rows. A rotten one puts all in doubt, and is written anew by the recount."""
-        rotten = False
+        corrupt = False
         for row, value in stored:
             try:
                 self._tallies[row[1:]] = list(
                     msgspec.structs.astuple(rows.decode_usage(row, value))
                 )
             except DriveError:
-                self._tallies[row[1:]], rotten = [-1], True  # like no other
+                self._tallies[row[1:]], corrupt = [-1], True  # like no other
         try:
             counted = self._catalog.get(rows.ROW_COUNTED)
             if counted is not None:
                 self.counted_s = rows.decode_since(rows.ROW_COUNTED, counted)
         except DriveError:
-            rotten = True
-        if rotten:
+            corrupt = True
+        if corrupt:
             self.doubt()
 
     # ---- keeping ---------------------------------------------------------------------------------
@@ -121,7 +121,7 @@ class UsageCounters:
         self._catalog.put(rows.ROW_COUNTED, rows.encode_since(rows.ROW_COUNTED, self.counted_s))
 
     # ---- verbs -----------------------------------------------------------------------------------
-    def tell(self, op: drive_ops.Tallies) -> tuple[drive_ops.Reply, bool]:
+    def report(self, op: drive_ops.Tallies) -> tuple[drive_ops.Reply, bool]:
         if not self.counted_s or self._catalog.filling:
             return drive_ops.BucketUsages(()), False
         if not op.buckets:

@@ -42,30 +42,32 @@ _watermarks = msgspec.msgpack.Decoder(tuple[Watermark, ...])
 class WatermarkStore:
     """Of one open drive. Only the serving thread calls in here."""
 
-    def __init__(self, catalog: Catalog, drive_id: bytes, witness: AckRecord, found: int) -> None:
+    def __init__(
+        self, catalog: Catalog, drive_id: bytes, ack_record: AckRecord, found: int
+    ) -> None:
         """`found`: number of the last write before this process wrote anything."""
         self._catalog = catalog
         self._drive_id = drive_id
-        self._witness = witness
+        self._ack_record = ack_record
         self._known = Watermarks(self._stored())
         row = catalog.get(ROW_INCARNATIONS)
         before = () if row is None else _incarnations.decode(rows.unseal(ROW_INCARNATIONS, row))
-        if witness.vouched and before:  # the same opening goes on, in another process
-            self.opening = before[-1][0]
+        if ack_record.rollback_checked and before:  # the same opening goes on, in another process
+            self.incarnation = before[-1][0]
             self._ends = dict(before[:-1])
             return
-        self.opening = int.from_bytes(os.urandom(7), "big")
+        self.incarnation = int.from_bytes(os.urandom(7), "big")
         ended = list(before[:-1])
         ended += [(name, found) for name, _ in before[-1:]]
-        kept = [*ended, (self.opening, found)][-DRIVE_INCARNATIONS_KEPT:]
+        kept = [*ended, (self.incarnation, found)][-DRIVE_INCARNATIONS_KEPT:]
         self._ends = dict(kept[:-1])
         catalog.put(ROW_INCARNATIONS, rows.seal(ROW_INCARNATIONS, _encoder.encode(kept)))
         catalog.write_out()
         catalog.engine.flush()
 
     @property
-    def vouched(self) -> bool:
-        return self._witness.vouched
+    def rollback_checked(self) -> bool:
+        return self._ack_record.rollback_checked
 
     def _stored(self) -> tuple[Watermark, ...]:
         row = self._catalog.get(ROW_WATERMARKS)
@@ -81,22 +83,22 @@ class WatermarkStore:
         others = [mark for mark in op.watermarks if mark.drive != self._drive_id]
         for mark in op.watermarks:
             if mark.drive == self._drive_id:
-                self._judge(mark)
+                self._check_own_watermark(mark)
         news = self._known.learn_all(others)
         if news:
             encoded = _encoder.encode(tuple(self._known))
             self._catalog.put(ROW_WATERMARKS, rows.seal(ROW_WATERMARKS, encoded))
-        if op.vouch:
-            self._witness.vouch()
-        mine = Watermark(self._drive_id, self.opening, self._witness.acknowledged)
-        known = tuple(self._known) if op.tell else ()
-        return drive_ops.Remembered(self.vouched, mine, known), False
+        if op.pass_rollback_check:
+            self._ack_record.pass_rollback_check()
+        mine = Watermark(self._drive_id, self.incarnation, self._ack_record.acknowledged)
+        known = tuple(self._known) if op.include_others else ()
+        return drive_ops.Remembered(self.rollback_checked, mine, known), False
 
-    def _judge(self, mark: Watermark) -> None:
+    def _check_own_watermark(self, mark: Watermark) -> None:
         engine = self._catalog.engine
-        if mark.opening == self.opening:
+        if mark.incarnation == self.incarnation:
             return
-        knew = self._ends.get(mark.opening)
+        knew = self._ends.get(mark.incarnation)
         if knew is None and len(self._ends) >= DRIVE_INCARNATIONS_KEPT - 1:
             return  # from before all that the list has
         if knew is not None and mark.number <= knew:
@@ -113,7 +115,7 @@ def accept_rollback(engine: Engine, marks: Iterable[Watermark]) -> None:
     openings = () if row is None else _incarnations.decode(rows.unseal(ROW_INCARNATIONS, row))
     ends = dict(openings[:-1]) | {name: engine.sequence() for name, _ in openings[-1:]}
     for mark in marks:
-        ends[mark.opening] = max(mark.number, ends.get(mark.opening, 0))
+        ends[mark.incarnation] = max(mark.number, ends.get(mark.incarnation, 0))
     kept = [*ends.items(), (_NO_INCARNATION, 0)][
         -DRIVE_INCARNATIONS_KEPT:
     ]  # the last one has not ended
@@ -130,7 +132,7 @@ def accept_rollback(engine: Engine, marks: Iterable[Watermark]) -> None:
 def rolled_back_error(lost: str = "writes", *, condemns: bool = False) -> DriveError:
     """Of a drive that has lost what it acknowledged: its next answer could contradict an earlier one."""
     return DriveError(
-        DriveFault.FORGETFUL,
+        DriveFault.ROLLED_BACK,
         f"it has forgotten what it had acknowledged ({lost}): its log is damaged, an older copy lies there, or the "
         "device loses what it reports as synced. It is made a new drive as soon as the others of its set can fill it",
         condemns=condemns,
