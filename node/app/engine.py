@@ -112,7 +112,7 @@ class Engine:
         self.migration = MigrationService(
             objects,
             path.documents,
-            replicator.bring_to,
+            replicator.copy_to,
             endpoints,
             throttle,
             get_logger("holdfast.migration"),

@@ -29,7 +29,7 @@ class ReplicationScans:
     async def begin(self, bucket: str, *, everything: bool, deadline: float) -> ResyncScan:
         """From the bucket's start. One that takes everything and is under way becomes no smaller."""
         there = await self.read(bucket, deadline=deadline)
-        everything = everything or (there.is_under_way and there.everything)
+        everything = everything or (there.is_running and there.everything)
         walk = ResyncScan(begun_s=self._clock.now(), everything=everything)
         await self.keep(bucket, walk, deadline=deadline)
         return walk

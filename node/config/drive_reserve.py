@@ -15,15 +15,17 @@ MAX_DRIVE_RESERVE_FRACTION = 0.05  # unless it is more than this share of a smal
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DriveReserve:
-    """`size_bytes`, but no more than `most` of the drive; and never less than `fraction` of it."""
+    """`size_bytes`, but no more than `max_fraction` of the drive; and never less than `fraction` of it."""
 
     fraction: float = DRIVE_RESERVE_FRACTION
     size_bytes: int = DRIVE_RESERVE_BYTES
-    most: float = MAX_DRIVE_RESERVE_FRACTION
+    max_fraction: float = MAX_DRIVE_RESERVE_FRACTION
 
     def of(self, total_bytes: int) -> int:
         """Of a drive of this size."""
-        return int(max(total_bytes * self.fraction, min(self.size_bytes, total_bytes * self.most)))
+        return int(
+            max(total_bytes * self.fraction, min(self.size_bytes, total_bytes * self.max_fraction))
+        )
 
 
 DEFAULT_RESERVE = DriveReserve()
@@ -34,7 +36,7 @@ def parse_reserve(text: str) -> DriveReserve:
     if match := re.fullmatch(r"(\d{1,2}(?:\.\d{1,3})?)\s*%", text):
         return DriveReserve(fraction=float(match[1]) / 100, size_bytes=0)
     try:
-        return DriveReserve(fraction=0.0, size_bytes=parse_size(text), most=1.0)
+        return DriveReserve(fraction=0.0, size_bytes=parse_size(text), max_fraction=1.0)
     except ValueError:
         raise ValueError(
             f"{text!r} is no reserve; write a share or a size, as in 2% or 10GiB"

@@ -240,8 +240,8 @@ def _secret_with_bom(resolved: ResolvedSettings) -> Secret | None:
     """The cluster secret with the byte order mark that earlier versions took for a part of it: as the previous
     secret it opens what they stored, and their nodes are understood."""
     secret = resolved.values["cluster_secret"]
-    former = (secret if secret.text else resolved.values["root_password"]).former
-    return Secret(former) if former else None
+    with_bom = (secret if secret.text else resolved.values["root_password"]).with_bom
+    return Secret(with_bom) if with_bom else None
 
 
 def _reported(name: str, problems: list[str]) -> bool:

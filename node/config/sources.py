@@ -40,14 +40,14 @@ _SERVICE_LINKS = ("HOLDFAST_SERVICE_", "HOLDFAST_PORT")
 class SettingValue:
     """An effective value. `origin` is for people: "flag --node", "environment HOLDFAST_NODE", ...
 
-    `former`: what earlier versions took for the value, where that differs: a file's byte order mark was part of it.
+    `with_bom`: what earlier versions took for the value, where that differs: a file's byte order mark was part of it.
     `path`: the file that the option's _FILE variable names.
     """
 
     option: Option
     text: str | None
     origin: str
-    former: str | None = None
+    with_bom: str | None = None
     path: str | None = None
 
     @property
@@ -121,12 +121,12 @@ def _from_environment(
         return None
     if content != content.strip():
         warnings.append(f"{file_variable}: {path} begins or ends with white space, which counts")
-    former = f"\ufeff{content}" if data.startswith(text_files.MARK) else None
+    with_bom = f"\ufeff{content}" if data.startswith(text_files.MARK) else None
     return SettingValue(
         option=option,
         text=content,
         origin=f"file {path} ({file_variable})",
-        former=former,
+        with_bom=with_bom,
         path=path,
     )
 

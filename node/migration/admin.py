@@ -365,7 +365,7 @@ def _line(loss: Loss) -> str:
 def _check_task(job: Job, task: Task, wanted: MigrationTask) -> None:
     """Raises CodedError if the request does not fit the migration."""
     place = f"{wanted.target}/{wanted.source_bucket or job.bucket}"
-    is_repairing = Task.REPAIR in job.wanted or (job.task is Task.REPAIR and not job.is_resting)
+    is_repairing = Task.REPAIR in job.wanted or (job.task is Task.REPAIR and not job.is_idle)
     refusals = {
         "its migration is being finished": job.ends,
         f"its source is {job.place}": wanted.target and place != job.place,
@@ -462,7 +462,7 @@ def _state(job: Job) -> models.MigrationState:
         return "paused"
     if job.waits:
         return "waiting"
-    return "resting" if job.is_resting and not job.wanted else "working"
+    return "resting" if job.is_idle and not job.wanted else "working"
 
 
 def _report(one: Report) -> models.MigrationReport:

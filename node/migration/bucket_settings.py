@@ -71,11 +71,11 @@ async def draft_settings(
     answers = await asyncio.gather(*(_get_setting(source, setting) for setting in SETTINGS))
     draft = DraftStore(services.store)
     store = cast(ObjectStore, draft)
-    doors = LocalS3Client(replace(services, store=store, access=Access(store, services.identity)))
-    await doors.create_bucket(scope, caller, bucket, deadline=deadline)
+    client = LocalS3Client(replace(services, store=store, access=Access(store, services.identity)))
+    await client.create_bucket(scope, caller, bucket, deadline=deadline)
 
     async def put(operation: str, document: bytes) -> None:
-        await doors.configure(scope, caller, operation, bucket, document, deadline=deadline)
+        await client.configure(scope, caller, operation, bucket, document, deadline=deadline)
 
     async def apply(setting: Setting, answer: HttpResponse) -> list[Loss]:
         try:
@@ -99,8 +99,8 @@ async def draft_settings(
             carried.append(setting.title)
     settings = dict(draft.buckets[bucket].settings)
     try:
-        if said := await _quota(source):
-            set_quota(settings, quota_in({"quota.json": said}))
+        if reported := await _quota(source):
+            set_quota(settings, quota_in({"quota.json": reported}))
             carried.append("quota")
     except ClientError as error:
         losses.append(Loss(foreign.QUOTA, "quota", str(error)))
@@ -161,14 +161,14 @@ async def _quota(source: Source) -> str:
     """Returns the quota as MinIO, RustFS and Holdfast report it, or "". S3 has no quotas."""
     try:
         answer = await source.bucket.admin_request("get-bucket-quota")
-        said = msgspec.json.decode(answer.body, type=dict[str, object])
+        reported = msgspec.json.decode(answer.body, type=dict[str, object])
     except (TargetFailed, msgspec.DecodeError):
         return ""
-    if answer.status in (401, 403) and "Code" in said:
+    if answer.status in (401, 403) and "Code" in reported:
         raise CodedError(
-            "AccessDenied", f"cannot be read there (answered {answer.status} {said['Code']})"
+            "AccessDenied", f"cannot be read there (answered {answer.status} {reported['Code']})"
         )
-    is_set = any(said.get(limit) for limit in ("quota", "size", "rate", "requests"))
+    is_set = any(reported.get(limit) for limit in ("quota", "size", "rate", "requests"))
     return answer.body.decode() if answer.status == 200 and is_set else ""
 
 

@@ -40,11 +40,11 @@ class Cleanup:
             pass
         else:
             if VERSIONING not in info.settings:
-                await self._uncover(job.bucket)
+                await self._drop_markers(job.bucket)
         await self._job_store.forget_deleted(job.bucket, deadline=self._deadline())
         await self._job_store.forget(job.bucket, deadline=self._deadline())
 
-    async def _uncover(self, bucket: str) -> None:
+    async def _drop_markers(self, bucket: str) -> None:
         """Delete markers that node.migration.importer left where there are no versions."""
         after: bytes | None = b""
         while after is not None:

@@ -140,7 +140,7 @@ class Copier:
             return CopyResult(0, True)
         reading = await source.open(one)
         plan = self._plan(one, reading, await source.parts(one))
-        return await self._carry_out(self._importer, bucket, reading, plan)
+        return await self._execute(self._importer, bucket, reading, plan)
 
     async def repair(
         self, source: Source, bucket: str, one: SourceVersion, record: Record
@@ -159,7 +159,7 @@ class Copier:
             return None
         if cold.location_of(record) is not None:
             raise CodedError("InvalidObjectState", "its data is in a cold storage class")
-        return await self._carry_out(self._importer.over(record), bucket, reading, plan)
+        return await self._execute(self._importer.over(record), bucket, reading, plan)
 
     def _annotations(self, one: SourceVersion) -> dict[str, str]:
         return replica_annotations(_replica(one)) | self._importer.identity(one)
@@ -190,7 +190,7 @@ class Copier:
         is_etag_opaque = ETAG in system
         return _Plan(new, parts, _Digests(one.etag, checksum), lost, is_etag_opaque)
 
-    async def _carry_out(
+    async def _execute(
         self, importer: Importer, bucket: str, reading: SourceReader, plan: _Plan
     ) -> CopyResult:
         try:
@@ -198,7 +198,7 @@ class Copier:
         except DigestMismatch as error:
             # Nothing else proves this data, so it must read the same twice.
             plan = plan.expecting(error.found)
-            record = await self._store_encrypted(importer, bucket, reading.anew(), plan)
+            record = await self._store_encrypted(importer, bucket, reading.reopened(), plan)
         return CopyResult(record.size, record.etag == reading.record.etag, plan.lost)
 
     async def _store_encrypted(

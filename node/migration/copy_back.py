@@ -99,7 +99,7 @@ class CopyBack:
         number, newest_shared = position
         is_written = there is None or not await self._is_same(source, there, record)
         if is_written:
-            if number > newest_shared and not await source.way_back.keeps_ids():
+            if number > newest_shared and not await source.copy_back.keeps_ids():
                 raise CodedError("InvalidRequest", "it would hide a newer version at the source")
             there = await self._write(job, source, key, record, there, outcome)
         if there is None:
@@ -145,8 +145,8 @@ class CopyBack:
         if not is_marker or source.versioned or before is not None:
             headers = _headers(record)
             if _SSE in headers and not job.of_minio:  # MinIO refuses what it cannot encrypt
-                await _check_encrypts(source.way_back, key, headers)
-            etag = await self._write_back(source.way_back, job.bucket, key, record, headers)
+                await _check_encrypts(source.copy_back, key, headers)
+            etag = await self._write_back(source.copy_back, job.bucket, key, record, headers)
             outcome.add(copied=1, copied_bytes=record.size)
         versions = await source.key(key)
         found = next((v for v in versions if v.mark in marks_of(record) and not v.is_null), None)
@@ -168,7 +168,7 @@ class CopyBack:
         described = await source.describe(there)
         if aspects := self._aspects(described, record, protection):
             version = (("versionId", there.version),) if there.version else ()
-            await RemoteMetadata(source.way_back, there.key, version).tell(
+            await RemoteMetadata(source.copy_back, there.key, version).tell(
                 record, unexpired(protection, self._clock.now()), aspects, str
             )
             described = await source.describe(there)
@@ -229,10 +229,10 @@ class CopyBack:
         version = (("versionId", one.version),)
         try:
             try:
-                await source.way_back.call("DELETE", one.key, version)
+                await source.copy_back.call("DELETE", one.key, version)
             except _REFUSALS:  # the client that deleted it here was allowed to bypass its retention
                 bypass = {"x-amz-bypass-governance-retention": "true"}
-                await source.way_back.call("DELETE", one.key, version, bypass)
+                await source.copy_back.call("DELETE", one.key, version, bypass)
             if await source_has(source, one.key, one.version):
                 raise CodedError("InvalidRequest", "the source acknowledged it, but still has it")
         except _REFUSALS as error:

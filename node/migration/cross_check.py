@@ -104,23 +104,23 @@ class CrossCheck:
     def _deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def advance(self, job: Job, there: RemoteBucket, walk: CrossCheckScan) -> None:
+    async def advance(self, job: Job, there: RemoteBucket, scan: CrossCheckScan) -> None:
         """Checks the next page. After an error the walk is unchanged, so the call can be repeated."""
-        route = walk.routes[0]
-        by_key, markers = await _page(there, route, walk.markers)
-        judge = _classify_versions if route is not _OBJECTS_V2 else _classify_current
-        here = await self._keys_here(job.bucket, sorted(by_key, key=str.encode), walk.last)
-        verdicts = {key: judge(by_key[key], here[key]) for key in by_key}
+        route = scan.routes[0]
+        by_key, markers = await _page(there, route, scan.markers)
+        classify = _classify_versions if route is not _OBJECTS_V2 else _classify_current
+        here = await self._keys_here(job.bucket, sorted(by_key, key=str.encode), scan.last)
+        verdicts = {key: classify(by_key[key], here[key]) for key in by_key}
         for key in [key for key, verdict in verdicts.items() if verdict.missing]:
             # A listing is not a snapshot: a client may have changed the key in the middle of it.
-            verdicts[key] = judge(by_key[key], await self._key_here(job.bucket, key))
+            verdicts[key] = classify(by_key[key], await self._key_here(job.bucket, key))
         for key, verdict in verdicts.items():
-            _record(walk, route, key, verdict)
+            _record(scan, route, key, verdict)
         if here:
-            walk.last = next(reversed(here.items()))
-        walk.markers = markers
+            scan.last = next(reversed(here.items()))
+        scan.markers = markers
         if not markers:
-            del walk.routes[0]
+            del scan.routes[0]
 
     async def _keys_here(
         self, bucket: str, keys: Sequence[str], known: tuple[str, _LocalKey]
@@ -228,19 +228,19 @@ def _mark(entry: _Entry) -> str:
 
 
 def _record(
-    walk: CrossCheckScan, route: _ListingMethod, key: str, verdict: _Classification
+    scan: CrossCheckScan, route: _ListingMethod, key: str, verdict: _Classification
 ) -> None:
     entries = [*verdict.copied, *verdict.superseded, *verdict.missing]
     if route is not _VERSIONS:
-        walk.count("objects", entries)
+        scan.count("objects", entries)
     if route is not _OBJECTS_V2:
-        walk.count("versions", entries)
-        walk.count("copied", verdict.copied)
-        walk.count("superseded", verdict.superseded)
-    if not verdict.missing or key in walk.findings:
+        scan.count("versions", entries)
+        scan.count("copied", verdict.copied)
+        scan.count("superseded", verdict.superseded)
+    if not verdict.missing or key in scan.findings:
         return
     what = f"version {verdict.missing[0].version}" if route is _VERSIONS else "the current object"
-    if len(walk.findings) < MAX_MIGRATION_REPORT_LINES:
-        walk.findings[key] = f"a second listing of the source shows {what}, which has no copy here"
+    if len(scan.findings) < MAX_MIGRATION_REPORT_LINES:
+        scan.findings[key] = f"a second listing of the source shows {what}, which has no copy here"
     else:
-        walk.unnamed += 1
+        scan.unnamed += 1

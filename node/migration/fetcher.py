@@ -55,7 +55,7 @@ class Fetcher:
         self._scanner = scanner
         self._copier = copier
         self._known: dict[str, tuple[float, Job]] = {}
-        self._under_way: dict[tuple[str, str, str], asyncio.Future[None]] = {}
+        self._in_flight: dict[tuple[str, str, str], asyncio.Future[None]] = {}
 
     async def job(self, bucket: str, *, deadline: float) -> Job | None:
         """As it was BUCKET_CACHE_S ago at the most. None: the bucket does not migrate any more."""
@@ -120,13 +120,13 @@ class Fetcher:
     def begin(self, bucket: str, wanted: FetchRequest) -> asyncio.Future[None]:
         """Shed where too many are under way."""
         name = (bucket, wanted.one.key, wanted.one.place)
-        coming = self._under_way.get(name)
+        coming = self._in_flight.get(name)
         if coming is None:
-            if len(self._under_way) >= MIGRATION_FETCHES:
-                raise Shed(f"{len(self._under_way)} objects are being copied for clients")
+            if len(self._in_flight) >= MIGRATION_FETCHES:
+                raise Shed(f"{len(self._in_flight)} objects are being copied for clients")
             coming = self._cluster.spawn(self._copy(bucket, wanted))
-            self._under_way[name] = coming
-            coming.add_done_callback(lambda _: self._under_way.pop(name, None))
+            self._in_flight[name] = coming
+            coming.add_done_callback(lambda _: self._in_flight.pop(name, None))
         return coming
 
     async def _copy(self, bucket: str, wanted: FetchRequest) -> None:

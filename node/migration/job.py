@@ -168,7 +168,7 @@ class Job(msgspec.Struct, frozen=True):
         return f"{self.target}/{self.source}"
 
     @property
-    def is_resting(self) -> bool:
+    def is_idle(self) -> bool:
         """Between two tasks."""
         return self.cursor is None and not self.ranges
 
@@ -183,7 +183,7 @@ def line(key: str, version: str, what: str) -> str:
 
 def start_next_task(job: Job, now_s: float) -> Job:
     """The next task, if it is time for one."""
-    if not job.is_resting or (not job.wanted and (job.recheck or now_s < job.next_s)):
+    if not job.is_idle or (not job.wanted and (job.recheck or now_s < job.next_s)):
         return job
     if _should_copy_first(job):
         job = _with(job, wanted=(Task.COPY, *job.wanted), retried=True)
@@ -255,7 +255,7 @@ def complete_range(
         marks=(*job.marks[-MIGRATION_RATE_SAMPLES:], mark),
         waits="",
     )
-    return _ended(job, now_s) if job.is_resting else job
+    return _ended(job, now_s) if job.is_idle else job
 
 
 def _ended(job: Job, now_s: float) -> Job:
@@ -326,7 +326,7 @@ def unverified_reason(job: Job, *, complete: bool = False) -> str:
         return "the last comparison with --content found differences, and only another one can clear them"
     moved = [job.reports[task] for task in COPYING if task in job.reports]
     changed_s = max([job.changed_s, *(r.finished_s for r in moved if r.tally.copied)])
-    if changed_s > last.begun_s or (not job.is_resting and _has_changed(job)):
+    if changed_s > last.begun_s or (not job.is_idle and _has_changed(job)):
         return "the source or the copy has changed since the last comparison"
     if complete and last.totals is None:
         return "a node of an earlier version took part in the last comparison"
@@ -347,7 +347,7 @@ def rate(job: Job) -> tuple[float, float]:
 def left_s(job: Job) -> float | None:
     """Until the task is done; None: nobody knows."""
     versions, size_bytes = rate(job)
-    if job.is_resting or job.ahead.after is not None or not versions:
+    if job.is_idle or job.ahead.after is not None or not versions:
         return None
     by_bytes = (job.ahead.size_bytes - job.tally.size_bytes) / size_bytes if size_bytes else 0.0
     return max((job.ahead.versions - job.tally.versions) / versions, by_bytes, 0.0)

@@ -49,16 +49,16 @@ class Source:
         self,
         name: str,
         bucket: RemoteBucket,
-        way_back: RemoteBucket,
+        copy_back: RemoteBucket,
         versioned: bool,
         clock: Clock,
         rest: ThrottleDelay,
     ) -> None:
-        """`way_back`: to write there, which is not repeated by itself. `versioned`: versions are, or were, on.
+        """`copy_back`: to write there, which is not repeated by itself. `versioned`: versions are, or were, on.
         `rest`: after a piece of data that took so long."""
         self.name = name
         self.bucket = bucket
-        self.way_back = way_back
+        self.copy_back = copy_back
         self.versioned = versioned
         self._rest = rest
         self._clock = clock
@@ -78,7 +78,7 @@ class Source:
         return SourceReader(self, one, record, 0, one.size, answer.body, losses_in(answer.headers))
 
     async def may_read(self, one: SourceVersion) -> bool:
-        answer = await self._ask(one, "HEAD", (), {})
+        answer = await self._request(one, "HEAD", (), {})
         return answer.status not in (401, 403)
 
     async def describe(self, one: SourceVersion) -> Record:
@@ -90,7 +90,7 @@ class Source:
     async def parts(self, one: SourceVersion) -> tuple[Part, ...]:
         """Returns the parts of a multipart object, or () for any other or if the source does not reveal them."""
         count = part_count(one.etag)
-        return await parts_of(partial(self._ask, one), one.size, count) if count else ()
+        return await parts_of(partial(self._request, one), one.size, count) if count else ()
 
     async def range(self, one: SourceVersion, start: int, end: int) -> bytes:
         began = self._clock.monotonic()
@@ -100,7 +100,7 @@ class Source:
         await self._rest(self._clock.monotonic() - began)
         return answer.body
 
-    async def _ask(
+    async def _request(
         self, one: SourceVersion, method: str, query: Pairs, headers: Mapping[str, str]
     ) -> HttpResponse:
         return await self.bucket.ask(
@@ -116,7 +116,7 @@ class Source:
     ) -> HttpResponse:
         # SeaweedFS compares If-Match with the current version, whichever version the request names.
         same = {"if-match": f'"{one.etag}"'} if one.etag and not one.version else {}
-        answer = self._successful(await self._ask(one, method, (), {**same, **headers}))
+        answer = self._successful(await self._request(one, method, (), {**same, **headers}))
         if one.etag and strip_etag(answer.headers.get("etag") or one.etag) != one.etag:
             raise SourceChanged()
         return answer
@@ -137,7 +137,7 @@ class Source:
     async def _described(self, one: SourceVersion, headers: Mapping[str, str]) -> Record:
         tags: dict[str, str] = {}
         if headers.get("x-amz-tagging-count", "0") != "0":
-            answer = self._successful(await self._ask(one, "GET", (("tagging", ""),), {}))
+            answer = self._successful(await self._request(one, "GET", (("tagging", ""),), {}))
             tags = {
                 tag.findtext("{*}Key", ""): tag.findtext("{*}Value", "")
                 for tag in document(answer.body).iterfind("{*}TagSet/{*}Tag")
@@ -179,7 +179,7 @@ class SourceReader:
     def part(self, start: int, end: int) -> SourceReader:
         return SourceReader(self._source, self.version, self.record, start, end, self._head)
 
-    def anew(self) -> SourceReader:
+    def reopened(self) -> SourceReader:
         """All of it, read once more."""
         return SourceReader(self._source, self.version, self.record, 0, self.record.size)
 
@@ -219,6 +219,6 @@ class Sources:
 
     def _source(self, target: str, bucket: str, versioned: bool, rest: ThrottleDelay) -> Source:
         row = "ask_source" if rest is no_delay else "read_source"
-        patient = self._endpoints.bucket(target, bucket, row=row)
-        way_back = self._endpoints.bucket(target, bucket)
-        return Source(f"{target}/{bucket}", patient, way_back, versioned, self._clock, rest)
+        retrying = self._endpoints.bucket(target, bucket, row=row)
+        copy_back = self._endpoints.bucket(target, bucket)
+        return Source(f"{target}/{bucket}", retrying, copy_back, versioned, self._clock, rest)

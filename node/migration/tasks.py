@@ -38,7 +38,7 @@ class TaskRunner:
         objects: Objects,
         copier: Copier,
         verifier: Verifier,
-        way_back: CopyBack,
+        copy_back: CopyBack,
         clock: Clock,
     ) -> None:
         self._objects = objects
@@ -50,7 +50,7 @@ class TaskRunner:
             Task.SWITCH: self._switch,
             Task.VERIFY: verifier.run,
             Task.CONTENT: verifier.run,
-            Task.BACK: way_back.run,
+            Task.BACK: copy_back.run,
             Task.REPAIR: self._repair,
         }
 

@@ -53,11 +53,11 @@ class _Progress:
     begun_s: float  # of the migration
     key_range: KeyRange
     after: str
-    is_whole: bool = False
+    is_complete: bool = False
     done: set[str] = field(default_factory=set)
     tally: Counters = field(default_factory=Counters)
     named: list[str] = field(default_factory=list)
-    walk: CrossCheckScan | None = None  # of the cross-check
+    scan: CrossCheckScan | None = None  # of the cross-check
 
 
 class MigrationWorker:
@@ -87,8 +87,8 @@ class MigrationWorker:
         self._cleanup = cleanup
         self._throttle = throttle
         self._log = log
-        self._looks_at = 0.0
-        self._asks_at: dict[str, float] = {}  # buckets whose source is left alone until then
+        self._next_run_at = 0.0
+        self._retry_at: dict[str, float] = {}  # buckets whose source is left alone until then
         self._progress: dict[str, _Progress] = {}  # by bucket
 
     def _deadline(self) -> float:
@@ -96,25 +96,25 @@ class MigrationWorker:
 
     def wake(self) -> None:
         """Makes the next turn look for work, which an operator has just requested at this node."""
-        self._looks_at = 0.0
-        self._asks_at.clear()
+        self._next_run_at = 0.0
+        self._retry_at.clear()
 
     async def run_once(self) -> None:
         """Begins ranges for MIGRATION_RUN_S at the most. Where there are none it looks now and then."""
         now = self._clock.monotonic()
-        if now < self._looks_at:
+        if now < self._next_run_at:
             return
-        self._looks_at = now + MIGRATION_POLL_INTERVAL_S
+        self._next_run_at = now + MIGRATION_POLL_INTERVAL_S
         buckets = await self._job_store.buckets(deadline=self._deadline())
         self._progress = {name: one for name, one in self._progress.items() if name in buckets}
         while buckets and self._clock.monotonic() < now + MIGRATION_RUN_S:
             buckets = [bucket for bucket in buckets if await self._step(bucket)]
         if buckets:
-            self._looks_at = 0.0
+            self._next_run_at = 0.0
 
     async def _step(self, bucket: str) -> bool:
         """One range of a bucket; -> whether there may be more to do at once."""
-        if self._clock.monotonic() < self._asks_at.get(bucket, 0.0):
+        if self._clock.monotonic() < self._retry_at.get(bucket, 0.0):
             return False
         try:
             job = await self._job_store.change(
@@ -126,7 +126,7 @@ class MigrationWorker:
             )
             if job is not None and job.ends and self._cluster.is_leader():
                 await self._cleanup.run(job)
-            if job is None or job.ends or job.paused or job.is_resting:
+            if job is None or job.ends or job.paused or job.is_idle:
                 return False
             if not await self._has_its_bucket(job):
                 return False
@@ -166,7 +166,7 @@ class MigrationWorker:
         return False
 
     async def _wait(self, bucket: str, reason: str) -> None:
-        self._asks_at[bucket] = self._clock.monotonic() + MIGRATION_RETRY_S
+        self._retry_at[bucket] = self._clock.monotonic() + MIGRATION_RETRY_S
         self._log.warning("a migration waits", bucket=bucket, reason=reason)
         try:
             await self._job_store.change(
@@ -222,15 +222,15 @@ class MigrationWorker:
             self._progress[job.bucket] = progress
         checked = None
         if key_range.is_cross_check:
-            progress.walk = progress.walk or CrossCheckScan.of(job)
-            if progress.walk.result is None:
+            progress.scan = progress.scan or CrossCheckScan.of(job)
+            if progress.scan.result is None:
                 began = self._clock.monotonic()
-                await self._cross_check.advance(job, source.bucket, progress.walk)
+                await self._cross_check.advance(job, source.bucket, progress.scan)
                 await self._throttle.delay(self._clock.monotonic() - began)
-            if (checked := progress.walk.result) is None:
+            if (checked := progress.scan.result) is None:
                 return  # the range stays with this node, whose next step takes the next page
-        elif not progress.is_whole:
-            await self._go_through(job, source, progress)
+        elif not progress.is_complete:
+            await self._process_range(job, source, progress)
         now_s = self._clock.now()
         await self._job_store.change(
             job.bucket,
@@ -241,13 +241,13 @@ class MigrationWorker:
         )
         del self._progress[job.bucket]
 
-    async def _go_through(self, job: Job, source: Source, progress: _Progress) -> None:
-        looks_at = self._clock.monotonic() + MIGRATION_POLL_INTERVAL_S
+    async def _process_range(self, job: Job, source: Source, progress: _Progress) -> None:
+        check_at = self._clock.monotonic() + MIGRATION_POLL_INTERVAL_S
 
         async def one(diff: KeyDiff) -> None:
-            nonlocal looks_at
-            if self._clock.monotonic() >= looks_at:
-                looks_at = self._clock.monotonic() + MIGRATION_POLL_INTERVAL_S
+            nonlocal check_at
+            if self._clock.monotonic() >= check_at:
+                check_at = self._clock.monotonic() + MIGRATION_POLL_INTERVAL_S
                 await self._check(job)
             outcome = await self._tasks.run(job, source, diff)
             progress.tally += outcome.tally
@@ -260,7 +260,7 @@ class MigrationWorker:
             await self._throttle.each(left, one, concurrency=MIGRATION_CONCURRENCY, until=math.inf)
             progress.after = batch.until
             progress.done.clear()
-        progress.is_whole = True
+        progress.is_complete = True
 
     async def _check(self, job: Job) -> None:
         now = await self._job_store.read(job.bucket, deadline=self._deadline())

@@ -103,11 +103,11 @@ def chosen(checksums: Mapping[str, str]) -> dict[str, str]:
 
 
 def check_completion(
-    algorithm: str, kind: str, asked: str, told: Iterable[tuple[int, Collection[str]]]
+    algorithm: str, kind: str, asked: str, claimed: Iterable[tuple[int, Collection[str]]]
 ) -> None:
     """Whether the end of an upload goes with its beginning.
 
-    `asked`: the kind of checksum that the client names now, if it does. `told`: each part's number, and the algorithms
+    `asked`: the kind of checksum that the client names now, if it does. `claimed`: each part's number, and the algorithms
     of the checksums that the client says it has.
     """
     kind = kind if algorithm else FULL_OBJECT
@@ -119,7 +119,7 @@ def check_completion(
         )
     if kind == FULL_OBJECT:
         return
-    for number, names in told:
+    for number, names in claimed:
         if algorithm in names:
             continue
         for name in names:

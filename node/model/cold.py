@@ -73,12 +73,12 @@ def transitioned(record: Record, name: str, place: ColdLocation) -> Record:
 def with_restore(record: Record, until_s: float) -> Record:
     """A copy of the data is to be here until then. Where there is one, that has a new end."""
     if is_remote_only(record):
-        told = 'ongoing-request="true"'
+        header = 'ongoing-request="true"'
     else:
-        told = f'ongoing-request="false", expiry-date="{formatdate(until_s, usegmt=True)}"'
+        header = f'ongoing-request="false", expiry-date="{formatdate(until_s, usegmt=True)}"'
     return records.replace(
         record,
-        headers={**record.headers, RESTORE_HEADER: told},
+        headers={**record.headers, RESTORE_HEADER: header},
         system={**record.system, _UNTIL: str(until_s)},
     )
 

@@ -21,12 +21,12 @@ DAY_NS = 86_400 * 1_000_000_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Transition:
-    """To another storage class: of current versions by age or date, or of older ones (`is_old`) since they are."""
+    """To another storage class: of current versions by age or date, or of older ones (`is_noncurrent`) since they are."""
 
     storage_class: str
     days: int = 0
     date_ns: int | None = None
-    is_old: bool = False
+    is_noncurrent: bool = False
     newest_kept: int = 0
 
 
@@ -41,7 +41,7 @@ class Rule:
     below: int | None = None
     days: int | None = None
     date_ns: int | None = None
-    lone_markers: bool = False  # delete markers that hide nothing any more
+    expired_markers: bool = False  # delete markers that hide nothing any more
     noncurrent_days: int | None = None
     newest_kept: int = 0  # of the versions that are not current
     upload_days: int | None = None
@@ -62,7 +62,7 @@ class Rule:
         return None if self.days is None else due_ns(since_ns, self.days, day_ns)
 
     @property
-    def by_name_alone(self) -> bool:
+    def filters_by_prefix_only(self) -> bool:
         return not self.tags and self.above is None and self.below is None
 
 
@@ -109,7 +109,7 @@ def class_due(
         for rule in rules
         if rule.fits(key, size, tags)
         for each in rule.transitions
-        if each.is_old == (older is not None) and (older or 0) >= each.newest_kept
+        if each.is_noncurrent == (older is not None) and (older or 0) >= each.newest_kept
         for when in (
             each.date_ns if each.date_ns is not None else due_ns(since_ns, each.days, day_ns),
         )
@@ -155,7 +155,7 @@ def _rule(element: Element) -> Rule:
     if len(rule_id) > 255:
         raise _invalid("ID length should not exceed allowed limit of 255")
     prefix, tags, above, below = _filter(element)
-    days, date_ns, lone_markers = _expiration(element)
+    days, date_ns, expired_markers = _expiration(element)
     old = element.find("{*}NoncurrentVersionExpiration")
     uploads = element.find("{*}AbortIncompleteMultipartUpload")
     rule = Rule(
@@ -166,7 +166,7 @@ def _rule(element: Element) -> Rule:
         below=below,
         days=days,
         date_ns=date_ns,
-        lone_markers=lone_markers,
+        expired_markers=expired_markers,
         noncurrent_days=None if old is None else _number(old, "NoncurrentDays"),
         newest_kept=0
         if old is None or old.find("{*}NewerNoncurrentVersions") is None
@@ -177,9 +177,11 @@ def _rule(element: Element) -> Rule:
     has_action = rule.transitions or old is not None or uploads is not None
     if element.find("{*}Expiration") is None and not has_action:
         raise CodedError("InvalidRequest", "At least one action needs to be specified in a rule")
-    if (rule.lone_markers or uploads is not None) and not rule.by_name_alone:
+    if (rule.expired_markers or uploads is not None) and not rule.filters_by_prefix_only:
         what = (
-            "ExpiredObjectDeleteMarker" if rule.lone_markers else "AbortIncompleteMultipartUpload"
+            "ExpiredObjectDeleteMarker"
+            if rule.expired_markers
+            else "AbortIncompleteMultipartUpload"
         )
         raise CodedError("InvalidRequest", f"{what} cannot be specified with tags or sizes")
     return rule
@@ -241,7 +243,7 @@ def _transitions(element: Element) -> tuple[Transition, ...]:
             Transition(
                 storage_class=_class(each),
                 days=_number(each, "NoncurrentDays", least=0),
-                is_old=True,
+                is_noncurrent=True,
                 newest_kept=_number(each, "NewerNoncurrentVersions", MAX_NEWER_VERSIONS)
                 if kept
                 else 0,

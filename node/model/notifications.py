@@ -189,11 +189,11 @@ def events_of(
     order = record.epoch.hex().upper()
     if is_removed_version(event, record):
         order += "1"  # behind the event that told of this version
-    told: set[str] = set()
+    notified: set[str] = set()
     for rule in rules_of(info.settings[NOTIFICATION]):
-        if rule.target in told or not rule.fits(event, key):
+        if rule.target in notified or not rule.fits(event, key):
             continue
-        told.add(rule.target)
+        notified.add(rule.target)
         entry = _entry(info, key, event, record, origin, now_s, order, rule.rule_id)
         yield Event(rule.target, info.name, key, order, now_s, msgspec.json.encode(entry).decode())
 

@@ -358,5 +358,5 @@ class ResyncScan(msgspec.Struct, frozen=True):
     finished_s: float = 0.0
 
     @property
-    def is_under_way(self) -> bool:
+    def is_running(self) -> bool:
         return self.begun_s > 0 and not self.finished_s

@@ -121,7 +121,7 @@ class ColdStorage:
         self._rng = rng
         self._log = log
         self._day_s = day_s
-        self._looks_at = 0.0
+        self._next_run_at = 0.0
         self._failures: dict[str, _Failures] = {}  # by target
         self._unusable: set[str] = set()  # targets that failed their last check
         self._sweep_problem = ""  # the last object that the current or last sweep failed on
@@ -180,7 +180,7 @@ class ColdStorage:
 
         await self._objects.cold.reword(bucket, key, version, leave, deadline=self._deadline())
         self._has_moved = True
-        self._looks_at = min(self._looks_at, self._clock.monotonic() + JOB_RETRY_INTERVAL_S)
+        self._next_run_at = min(self._next_run_at, self._clock.monotonic() + JOB_RETRY_INTERVAL_S)
         return True
 
     def _local(self, there: _ColdObject, record: Record) -> Open:
@@ -201,16 +201,16 @@ class ColdStorage:
     async def run_once(self) -> None:
         """The node in charge checks the targets every few minutes, and sweeps them at least once a day."""
         now = self._clock.monotonic()
-        if now < self._looks_at or not self._cluster.is_leader():
+        if now < self._next_run_at or not self._cluster.is_leader():
             return
-        self._looks_at = now + min(COLD_INTERVAL_S, self._day_s / 20)
+        self._next_run_at = now + min(COLD_INTERVAL_S, self._day_s / 20)
         problem = await self._check_targets()
         try:
             await self._sweep(self._clock.monotonic() + COLD_RUN_S)
         except HoldfastError as error:
             problem = problem or str(error)
         if problem:
-            self._looks_at = min(self._looks_at, now + JOB_RETRY_INTERVAL_S)
+            self._next_run_at = min(self._next_run_at, now + JOB_RETRY_INTERVAL_S)
         problem = problem or self._sweep_problem
         if problem and problem != self.status.problem:
             self._log.warning("data at other endpoints waits", reason=problem)
@@ -248,7 +248,7 @@ class ColdStorage:
                 await self._end_sweep(_Sweep(today, "", 0, 0, sweep.objects, sweep.size_bytes))
                 return
             kept = await self._throttle.each(
-                names, self._look_at, concurrency=LIFECYCLE_CONCURRENCY, until=math.inf
+                names, self._sweep_object, concurrency=LIFECYCLE_CONCURRENCY, until=math.inf
             )
             sweep = msgspec.structs.replace(
                 sweep,
@@ -266,7 +266,7 @@ class ColdStorage:
         self._recounts_at = now + _RECOUNT_DELAY_FACTOR * (now - (self._sweep_began or now))
         self._retries_at = max(self._recounts_at, now + self._day_s / 24)
 
-    async def _look_at(self, name: str) -> int:
+    async def _sweep_object(self, name: str) -> int:
         """Returns the size of the object if a version refers to it, else 0. Deletes what no version needs any more."""
         document = await self._documents.read(name, deadline=self._deadline())
         if document is None:
@@ -280,9 +280,9 @@ class ColdStorage:
             place = None if record is None else cold.location_of(record)
             if record is not None and place is not None and place.name == remote_name:
                 size = there.size
-                await self._tend_restored_copy(there, place, record)
+                await self._maintain_restored_copy(there, place, record)
             elif self._clock.now() >= there.begun_s + COLD_GRACE_S:  # else it may be under way
-                await self._write_anew(there, remote_name)
+                await self._rewrite_record(there, remote_name)
                 await self._delete(there.target, remote_name)
                 await self._documents.delete(
                     name, expected=document.version, deadline=self._deadline()
@@ -291,7 +291,7 @@ class ColdStorage:
             self._sweep_problem = f"{there.bucket}/{there.key} at {there.target}: {error}"
         return size
 
-    async def _write_anew(self, there: _ColdObject, name: str) -> None:
+    async def _rewrite_record(self, there: _ColdObject, name: str) -> None:
         """Drives that are dark may have a record that names it, and would be believed when they return.
 
         What is written after that one ends it, as it does with any write that nobody knows the outcome of.
@@ -316,7 +316,7 @@ class ColdStorage:
             if error.code != "NoSuchKey":
                 raise
 
-    async def _tend_restored_copy(
+    async def _maintain_restored_copy(
         self, there: _ColdObject, place: ColdLocation, record: Record
     ) -> None:
         """Deletes a restored copy that has expired, and completes a restore that was interrupted."""

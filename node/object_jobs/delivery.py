@@ -39,10 +39,10 @@ Lane = tuple[str, ...]  # a target, or a target and the bucket and key of its ev
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """`whole`: it is the target's, not this event's."""
+    """`affects_target`: it is the target's, not this event's."""
 
     text: str
-    whole: bool
+    affects_target: bool
 
 
 class EventSender(Protocol):
@@ -53,7 +53,7 @@ class EventSender(Protocol):
         """Those that this node knows."""
         ...
 
-    async def bring(self, event: Event) -> Failure | None:
+    async def deliver(self, event: Event) -> Failure | None:
         """May come again with what it brought before."""
         ...
 
@@ -114,7 +114,7 @@ class _DeliveryState:
     held: dict[str, _OutboxDocument] = field(default_factory=dict)
     seen: frozenset[Name] = frozenset()
     done: set[Name] = field(default_factory=set)  # and still in a document
-    rests: dict[Lane, _Backoff] = field(default_factory=dict)
+    backoffs: dict[Lane, _Backoff] = field(default_factory=dict)
     problems: dict[str, str] = field(default_factory=dict)  # the last failure of each target
     busy: set[Lane] = field(default_factory=set)
     workers: set[asyncio.Future[None]] = field(default_factory=set)
@@ -129,7 +129,7 @@ class Delivery:
         documents: Documents,
         lister: Lister,
         prefix: str,
-        courier: EventSender,
+        sender: EventSender,
         observer: Observer,
         log: Log,
     ) -> None:
@@ -138,11 +138,11 @@ class Delivery:
         self._documents = documents
         self._lister = lister
         self._prefix = prefix
-        self._courier = courier
+        self._sender = sender
         self._observer = observer
         self._log = log
-        self._memory = _DeliveryState()
-        self._rests_until = 0.0
+        self._state = _DeliveryState()
+        self._next_run_at = 0.0
         self.status = DeliveryStatus()
 
     def is_leader(self) -> bool:
@@ -155,7 +155,7 @@ class Delivery:
             self._observer.events_waiting(0)
             self._observer.oldest_event(0.0)
             return False
-        return self._clock.monotonic() >= self._rests_until
+        return self._clock.monotonic() >= self._next_run_at
 
     async def run_once(self) -> None:
         """One look, and EVENTS_RUN_S of sending at the most."""
@@ -163,9 +163,9 @@ class Delivery:
             return
         now = self._clock.monotonic()
         if (
-            not self._courier.targets
+            not self._sender.targets
         ):  # it looks now and then, to tell of events that wait for others'
-            self._rests_until = now + EVENTS_IDLE_INTERVAL_S
+            self._next_run_at = now + EVENTS_IDLE_INTERVAL_S
         try:
             await self._work()
         except* HoldfastError as errors:  # documents are read beside each other
@@ -174,9 +174,9 @@ class Delivery:
 
     def stop(self) -> None:
         """What is under way ends, and comes again with whoever is in charge next."""
-        for worker in self._memory.workers:
+        for worker in self._state.workers:
             worker.cancel()
-        self._memory = _DeliveryState()
+        self._state = _DeliveryState()
         self.status = DeliveryStatus()
 
     def _note(self, problem: str) -> None:
@@ -186,54 +186,54 @@ class Delivery:
 
     def _note_targets(self) -> None:
         """Reports every failing target, so that one does not hide another."""
-        self._note("; ".join(text for _, text in sorted(self._memory.problems.items())))
+        self._note("; ".join(text for _, text in sorted(self._state.problems.items())))
 
     async def _work(self) -> None:
-        memory = self._memory
-        memory.held = await self._look()
-        events = [event for held in memory.held.values() for event in held.events]
+        state = self._state
+        state.held = await self._read_outboxes()
+        events = [event for held in state.held.values() for event in held.events]
         names = frozenset(event.name for event in events)
-        memory.done &= names
-        before, memory.seen = memory.seen, names
+        state.done &= names
+        before, state.seen = state.seen, names
         lanes = self._lanes(events, before)
-        memory.rests = {
-            lane: rest for lane, rest in memory.rests.items() if len(lane) == 1 or lane in lanes
+        state.backoffs = {
+            lane: rest for lane, rest in state.backoffs.items() if len(lane) == 1 or lane in lanes
         }
         self._count()
-        memory.problems = {t: text for t, text in memory.problems.items() if self.status.waiting[t]}
+        state.problems = {t: text for t, text in state.problems.items() if self.status.waiting[t]}
         self._note_targets()
         if not events:
             return
         until = self._clock.monotonic() + EVENTS_RUN_S
-        turns = iter(lanes.items())
+        pending = iter(lanes.items())
 
         async def worker() -> None:
-            for lane, its in turns:  # one iterator for all workers: each takes the next lane
-                memory.busy.add(lane)
+            for lane, its in pending:  # one iterator for all workers: each takes the next lane
+                state.busy.add(lane)
                 try:
-                    await self._send(memory, lane, its, until)
+                    await self._send(state, lane, its, until)
                 except HoldfastError as error:
                     self._note(str(error))
                 finally:
-                    memory.busy.discard(lane)
+                    state.busy.discard(lane)
 
-        count = min(EVENTS_CONCURRENCY - len(memory.workers), len(lanes))
+        count = min(EVENTS_CONCURRENCY - len(state.workers), len(lanes))
         workers = {self._cluster.spawn(worker()) for _ in range(count)}
-        memory.workers |= workers
+        state.workers |= workers
         for one in workers:
-            one.add_done_callback(memory.workers.discard)
+            one.add_done_callback(state.workers.discard)
         if workers:  # those of earlier turns go on meanwhile
             await asyncio.wait(workers, timeout=EVENTS_RUN_S)
         await self._clear()
         self._count()
 
     def _count(self) -> None:
-        memory = self._memory
+        state = self._state
         left = {  # an event may be queued twice
             event.name: event
-            for held in memory.held.values()
+            for held in state.held.values()
             for event in held.events
-            if event.name not in memory.done
+            if event.name not in state.done
         }.values()
         self.status.waiting = Counter(event.target for event in left)
         self._observer.events_waiting(len(left))
@@ -243,10 +243,10 @@ class Delivery:
     # ---- the outboxes ----------------------------------------------------------------------------
     async def held(self) -> list[Event]:
         """All that wait, asked of any node. What was delivered a moment ago may be among them."""
-        found = await self._look()
+        found = await self._read_outboxes()
         return [event for held in found.values() for event in held.events]
 
-    async def _look(self) -> dict[str, _OutboxDocument]:
+    async def _read_outboxes(self) -> dict[str, _OutboxDocument]:
         """All documents of all nodes. Those that are as they were are not read again."""
         found: dict[str, int] = {}
         after: bytes | None = b""
@@ -260,11 +260,11 @@ class Delivery:
             )
             found |= {entry.key.decode(): ep.number(entry.epoch) for entry in entries}
         looked: dict[str, _OutboxDocument] = {}
-        turns = iter(found.items())
+        pending = iter(found.items())
 
         async def worker() -> None:
-            for name, version in turns:
-                known = self._memory.held.get(name)
+            for name, version in pending:
+                known = self._state.held.get(name)
                 if known is not None and known.version == version:
                     looked[name] = known
                     continue
@@ -279,8 +279,8 @@ class Delivery:
 
     async def _clear(self) -> None:
         """Takes what was delivered out of the documents. One that got more events meanwhile has its next turn."""
-        done = self._memory.done
-        for name, held in list(self._memory.held.items()):
+        done = self._state.done
+        for name, held in list(self._state.held.items()):
             left = tuple(event for event in held.events if event.name not in done)
             if len(left) == len(held.events):
                 continue
@@ -304,7 +304,7 @@ class Delivery:
         """What may be sent now, in order: up to the last event of a key that the look before found, too."""
         lanes: dict[Lane, list[Event]] = defaultdict(list)
         for event in sorted(events, key=lambda event: (event.order, event.record)):
-            if event.name not in self._memory.done and event.name[:3] not in self._memory.busy:
+            if event.name not in self._state.done and event.name[:3] not in self._state.busy:
                 lanes[event.name[:3]].append(event)
         ready = {}
         for lane, its in lanes.items():
@@ -315,36 +315,36 @@ class Delivery:
         return ready
 
     async def _send(
-        self, memory: _DeliveryState, lane: Lane, events: list[Event], until: float
+        self, state: _DeliveryState, lane: Lane, events: list[Event], until: float
     ) -> None:
         target = lane[:1]
         for event in events:
-            if event.name in memory.done:
+            if event.name in state.done:
                 continue  # it was there twice
             now = self._clock.monotonic()
             if self._clock.now() - event.time_s > EVENTS_KEEP_S:
                 self._log.warning("an event is dropped", target=event.target, bucket=event.bucket)
-                await self._courier.give_up(event)
-                self._end(memory, event, "dropped")
+                await self._sender.give_up(event)
+                self._end(state, event, "dropped")
                 continue
-            resting = any(now < memory.rests.get(one, _Backoff()).until for one in (target, lane))
+            resting = any(now < state.backoffs.get(one, _Backoff()).until for one in (target, lane))
             if now >= until or resting:
                 return
-            failure = await self._courier.bring(event)
+            failure = await self._sender.deliver(event)
             if failure is not None:
-                failing = target if failure.whole else lane
-                memory.rests.setdefault(failing, _Backoff()).failed(self._clock.monotonic())
+                failing = target if failure.affects_target else lane
+                state.backoffs.setdefault(failing, _Backoff()).failed(self._clock.monotonic())
                 self._observer.event_sent("failed")
-                memory.problems[event.target] = failure.text
+                state.problems[event.target] = failure.text
                 self._note_targets()
                 return
-            memory.rests.pop(target, None)
-            memory.rests.pop(lane, None)
-            if not any(other[0] == event.target for other in memory.rests):
-                memory.problems.pop(event.target, None)
+            state.backoffs.pop(target, None)
+            state.backoffs.pop(lane, None)
+            if not any(other[0] == event.target for other in state.backoffs):
+                state.problems.pop(event.target, None)
                 self._note_targets()
-            self._end(memory, event, "delivered")
+            self._end(state, event, "delivered")
 
-    def _end(self, memory: _DeliveryState, event: Event, outcome: str) -> None:
-        memory.done.add(event.name)
+    def _end(self, state: _DeliveryState, event: Event, outcome: str) -> None:
+        state.done.add(event.name)
         self._observer.event_sent(outcome)

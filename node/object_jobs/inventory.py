@@ -150,30 +150,30 @@ class InventoryJob:
         self._day_s = day_s
         self._look_s = min(INVENTORY_INTERVAL_S, day_s / 20)
         self._retry_s = min(INVENTORY_RETRY_S, day_s / 20)
-        self._rests_until = 0.0
+        self._next_run_at = 0.0
         self._last = ""  # the report that had its turn last
-        self._put_off: dict[str, tuple[float, str]] = {}  # reports: until when, and why
+        self._deferred: dict[str, tuple[float, str]] = {}  # reports: until when, and why
         self.problem = ""
 
     async def run_once(self) -> None:
         """Works for INVENTORY_RUN_S at the most. Where there is nothing to do, it looks every INVENTORY_INTERVAL_S."""
         if not self._cluster.is_leader():
-            self._put_off.clear()
+            self._deferred.clear()
             self.problem = ""
             return
         now = self._clock.monotonic()
-        if now < self._rests_until:
+        if now < self._next_run_at:
             return
-        self._rests_until = now + self._look_s
+        self._next_run_at = now + self._look_s
         try:
             if await self._work(now + INVENTORY_RUN_S):
-                self._rests_until = 0.0
-            self.problem = next((why for _, why in self._put_off.values()), "")
+                self._next_run_at = 0.0
+            self.problem = next((why for _, why in self._deferred.values()), "")
         except HoldfastError as error:
             if self.problem != str(error):
                 self._log.warning("inventories wait", reason=str(error))
             self.problem = str(error)
-            self._rests_until = min(self._rests_until, now + JOB_RETRY_INTERVAL_S)
+            self._next_run_at = min(self._next_run_at, now + JOB_RETRY_INTERVAL_S)
 
     def _deadline(self) -> float:
         return self._clock.monotonic() + INVENTORY_DEADLINE_S
@@ -183,22 +183,22 @@ class InventoryJob:
         buckets = await self._objects.list_buckets(deadline=self._deadline())
         tasks = {task.name: task for info in buckets for task in _tasks(info)}
         await self._forget_others(tasks)
-        self._put_off = {name: why for name, why in self._put_off.items() if name in tasks}
+        self._deferred = {name: why for name, why in self._deferred.items() if name in tasks}
         more = False
         for name in sorted(tasks, key=lambda name: (name <= self._last, name)):
             if self._clock.monotonic() >= until:
                 return True
-            if self._put_off.get(name, (0.0, ""))[0] > self._clock.monotonic():
+            if self._deferred.get(name, (0.0, ""))[0] > self._clock.monotonic():
                 continue
             self._last = name
             try:
                 more = not await self._report(tasks[name], until) or more
-                self._put_off.pop(name, None)
+                self._deferred.pop(name, None)
             except DocumentConflict:
                 continue  # another node is at it
             except ClientError as error:  # its destination does not take it; others go on
                 why = f"{name.removeprefix(_PREFIX)}: {error}"
-                self._put_off[name] = (self._clock.monotonic() + self._retry_s, why)
+                self._deferred[name] = (self._clock.monotonic() + self._retry_s, why)
                 self._log.warning(
                     "an inventory waits",
                     inventory=name.removeprefix(_PREFIX),
@@ -275,7 +275,9 @@ class InventoryJob:
         version = await self._save(task, msgspec.structs.replace(report, writing=key), version)
         if report.writing:  # whoever was at it lost power
             await self._remove(task.inventory.bucket, report.writing)
-        file, report = await self._fill(task, msgspec.structs.replace(report, writing=""), until)
+        file, report = await self._build_file(
+            task, msgspec.structs.replace(report, writing=""), until
+        )
         if file.rows:
             data = await self._cpu.run(file.finish)
             written = await self._put(task, key, "application/gzip", data)
@@ -321,7 +323,7 @@ class InventoryJob:
                 )
 
     # ---- rows ------------------------------------------------------------------------------------
-    async def _fill(self, task: _Task, report: Report, until: float) -> tuple[_File, Report]:
+    async def _build_file(self, task: _Task, report: Report, until: float) -> tuple[_File, Report]:
         """-> as many rows as fit into a file or into the time, and the report behind them."""
         file, source, inventory = _File(), task.info.name, task.inventory
         while True:
@@ -368,7 +370,7 @@ class InventoryJob:
         info, fields = task.info, task.inventory.fields
         later: dict[tuple[str, str], Protection] = {}
         if OBJECT_LOCK in info.settings and not OBJECT_LOCK_FIELDS.isdisjoint(fields):
-            later = await self._said_later(info.name, versions)
+            later = await self._changed_protection(info.name, versions)
         text = info.settings.get(LIFECYCLE) if EXPIRATION in fields else None
         rules = rules_of(text) if text else ()
         day_ns = int(self._day_s * 1e9)
@@ -383,7 +385,7 @@ class InventoryJob:
             for one in versions
         ]
 
-    async def _said_later(
+    async def _changed_protection(
         self, bucket: str, versions: Sequence[ListedVersion]
     ) -> dict[tuple[str, str], Protection]:
         """What protects versions now, by key and id, where that is not what they were written with."""

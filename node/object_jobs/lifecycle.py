@@ -131,7 +131,7 @@ class Lifecycle:
         self._day_ns = int(day_s * 1e9)
         self._look_s = min(LIFECYCLE_INTERVAL_S, day_s / 20)
         self._retry_s = day_s / 24
-        self._rests_until = self._retries_at = 0.0
+        self._next_run_at = self._retries_at = 0.0
         self._problem = ""  # why no walk can run
         self._failure = ""  # see Progress
         self._failed: dict[str, str] = {}
@@ -147,17 +147,17 @@ class Lifecycle:
             return
         status.cold_objects, status.cold_bytes = there.objects, there.size_bytes
         if self._cold_problem and not there.problem:  # a target has recovered
-            self._rests_until = self._retries_at = 0.0
+            self._next_run_at = self._retries_at = 0.0
         self._cold_problem = there.problem
         now = self._clock.monotonic()
-        if now >= self._rests_until:
-            self._rests_until = now + self._look_s
+        if now >= self._next_run_at:
+            self._next_run_at = now + self._look_s
             try:
                 await self._work(now + LIFECYCLE_RUN_S)
             except HoldfastError as error:
                 self._problem = str(error)
             if self._problem or self._failed:
-                self._rests_until = min(self._rests_until, now + JOB_RETRY_INTERVAL_S)
+                self._next_run_at = min(self._next_run_at, now + JOB_RETRY_INTERVAL_S)
         self._report()
 
     def _fail(self, failure: str) -> None:
@@ -173,7 +173,7 @@ class Lifecycle:
             self._log.warning("the lifecycle of objects waits", reason=problem)
         self.status.problem = problem
 
-    def _away(self) -> int:
+    def _offline_drives(self) -> int:
         return sum(view.n - len(self._cluster.online(view)) for view in self._cluster.views)
 
     def _deadline(self) -> float:
@@ -192,19 +192,19 @@ class Lifecycle:
         if self._clock.monotonic() >= self._retries_at:
             progress.done = {n: mark for n, mark in progress.done.items() if n not in self._failed}
         left = [name for name, mark in marks.items() if progress.done.get(name) != mark]
-        away = self._away()
-        self._problem = f"{away} drives are away" if left and away else ""
-        if not left or away:
+        offline = self._offline_drives()
+        self._problem = f"{offline} drives are away" if left and offline else ""
+        if not left or offline:
             status.bucket = ""
             return
-        self._rests_until = 0.0
+        self._next_run_at = 0.0
         progress.done = {name: mark for name, mark in progress.done.items() if name in marks}
         begun = progress.place.bucket
         for name in sorted(left, key=lambda name: (name != begun, name)):
             status.bucket = name
             place = progress.place if name == begun else LifecycleCursor(bucket=name)
             self._failure = progress.failure if name == begun else ""
-            progress.place = await self._walk(with_rules[name], place, until)
+            progress.place = await self._scan_bucket(with_rules[name], place, until)
             if progress.place.bucket:
                 break
             progress.done[name] = marks[name]
@@ -224,14 +224,14 @@ class Lifecycle:
         return msgspec.json.decode(document.data, type=Progress) if document else Progress()
 
     # ---- one bucket ------------------------------------------------------------------------------
-    async def _walk(
+    async def _scan_bucket(
         self, info: BucketInfo, place: LifecycleCursor, until: float
     ) -> LifecycleCursor:
         """-> where it goes on; an empty place: it is done."""
         rules = rules_of(info.settings[LIFECYCLE])
         if not place.key and any(rule.upload_days for rule in rules):
             await self._abort_uploads(info.name, rules, until)
-        while self._clock.monotonic() < until and not self._away():
+        while self._clock.monotonic() < until and not self._offline_drives():
             page = await self._objects.list_versions(
                 info.name,
                 after=place.key,
@@ -329,10 +329,10 @@ class Lifecycle:
         elif version.is_latest:
             what, named = "marker", version.version_id
             is_due = lone and any(
-                rule.lone_markers
+                rule.expired_markers
                 or ((end := rule.ends_ns(version.mtime_ns, day_ns)) and end <= now_ns)
                 for rule in rules
-                if rule.by_name_alone and key.startswith(rule.prefix)
+                if rule.filters_by_prefix_only and key.startswith(rule.prefix)
             )
 
             def still(record: Record, current: bool) -> bool:

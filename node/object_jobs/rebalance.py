@@ -90,7 +90,7 @@ class _Scan:
 
 @dataclass(slots=True)
 class _SetState:
-    walk: _Scan | None = None
+    scan: _Scan | None = None
     proven: int = 0
     clear: dict[bytes, float] = field(default_factory=dict)  # catalog key -> when (monotonic)
     kept: str = ""  # a former copy that could not be deleted, and why
@@ -176,7 +176,7 @@ class Rebalancer:
         found.update({_PROVEN.format(i): s.proven for i, s in self._sets.items() if s.proven})
         return found
 
-    def _said(self, node: str, name: str) -> int:
+    def _published(self, node: str, name: str) -> int:
         if node == self._cluster.me:
             return self.publish().get(name, 0)
         return self._cluster.membership.state(node).versions.get(name, 0)
@@ -185,7 +185,7 @@ class Rebalancer:
         """QuorumLost: a living node goes by an older placement; it would meet closed keys."""
         revision = self._cluster.topology.revision
         for node in self._cluster.membership.alive():
-            if node in self._cluster.nodes and self._said(node, PLACEMENT) < revision:
+            if node in self._cluster.nodes and self._published(node, PLACEMENT) < revision:
                 raise QuorumLost(f"{node} has not heard of the new placement yet")
 
     def _nothing_older(self) -> bool:
@@ -193,14 +193,17 @@ class Rebalancer:
         cluster = self._cluster
         alive = {cluster.me, *cluster.membership.alive()}
         return all(
-            node in alive and self._said(node, PLACING) >= cluster.topology.revision
+            node in alive and self._published(node, PLACING) >= cluster.topology.revision
             for node in cluster.nodes
         )
 
     def _all_proven(self) -> bool:
         revision = self._cluster.topology.revision
         return self._nothing_older() and all(
-            any(self._said(m.node, _PROVEN.format(view.index)) == revision for m in view.members)
+            any(
+                self._published(m.node, _PROVEN.format(view.index)) == revision
+                for m in view.members
+            )
             for view in self._cluster.views
         )
 
@@ -215,34 +218,34 @@ class Rebalancer:
             and self._clock.monotonic() < until
             and len(state.clear) < MAX_PENDING_MOVE_DELETES
         ):
-            if state.walk is None:
+            if state.scan is None:
                 if state.clear:
                     return  # a walk would only meet them again
                 now = self._clock.monotonic()
-                state.walk = _Scan(revision, self._nothing_older(), now)
+                state.scan = _Scan(revision, self._nothing_older(), now)
                 await self._learn_uploads()
-            walk = state.walk
-            ended = await self._page(view, state, walk, until)
-            elapsed = self._clock.monotonic() - walk.began
-            self.status.keys_left = max(self._expected(view) - walk.seen, 0)
-            self.status.rate = walk.seen / elapsed if elapsed > 0 else 0.0
+            scan = state.scan
+            ended = await self._page(view, state, scan, until)
+            elapsed = self._clock.monotonic() - scan.began
+            self.status.keys_left = max(self._expected(view) - scan.seen, 0)
+            self.status.rate = scan.seen / elapsed if elapsed > 0 else 0.0
             if ended:
-                state.walk = None
-                if walk.failed:
-                    raise QuorumLost(f"not every key can be moved now, as {walk.failed}")
-                if not walk.misplaced:
+                state.scan = None
+                if scan.failed:
+                    raise QuorumLost(f"not every key can be moved now, as {scan.failed}")
+                if not scan.misplaced:
                     state.kept = ""
-                if walk.proof and not walk.misplaced:
+                if scan.proof and not scan.misplaced:
                     state.proven = revision
                     self._log.info("a set has no keys of others any more", set=view.index)
                 return  # what is left is for the next turn
 
-    async def _page(self, view: SetView, state: _SetState, walk: _Scan, until: float) -> bool:
+    async def _page(self, view: SetView, state: _SetState, scan: _Scan, until: float) -> bool:
         """-> whether the walk has come to its end."""
         answers = await call_slots(
             self._cluster,
             view,
-            dict.fromkeys(range(view.n), (drive_ops.Entries(walk.after, REDUNDANCY_SCAN_PAGE),)),
+            dict.fromkeys(range(view.n), (drive_ops.Entries(scan.after, REDUNDANCY_SCAN_PAGE),)),
             deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
         )
         pages = [a[0] for a in answers.values() if a and isinstance(a[0], drive_ops.RawPage)]
@@ -263,7 +266,7 @@ class Rebalancer:
         for key, entry in sorted(newest.items()):
             gone = entry.kind == Kind.TOMBSTONE
             if not (gone and entry.decided) and self._misplaced(view, key):
-                walk.misplaced += 1
+                scan.misplaced += 1
                 if not gone:  # else it is settled by others first
                     todo.append(key)
 
@@ -271,7 +274,7 @@ class Rebalancer:
             try:
                 await self._move(view, key)
             except HoldfastError as error:  # one key must not hold up the others
-                walk.failed = f"{_shown(key)}: {error}"
+                scan.failed = f"{_shown(key)}: {error}"
             else:
                 state.clear[key] = self._clock.monotonic() + MOVE_GRACE_S
 
@@ -279,10 +282,10 @@ class Rebalancer:
             todo, move, concurrency=MOVE_CONCURRENCY, until=until, pause=self._pause
         )
         if len(done) < len(todo):
-            walk.after = todo[len(done) - 1] if done else walk.after
+            scan.after = todo[len(done) - 1] if done else scan.after
             return False
-        walk.seen += len(newest)
-        walk.after = horizon or b""
+        scan.seen += len(newest)
+        scan.after = horizon or b""
         return horizon is None
 
     async def _move(self, view: SetView, key: bytes) -> None:
@@ -312,7 +315,7 @@ class Rebalancer:
             async def check(key: bytes) -> None:
                 try:
                     async with checks:
-                        if await self.is_home(key):
+                        if await self.is_relocated(key):
                             names.append(records.split_catalog_key(key))
                 except HoldfastError as error:
                     state.kept = f"{_shown(key)}: {error}"
@@ -328,7 +331,7 @@ class Rebalancer:
         await self._throttle.each(groups, clear, concurrency=1, until=until)
         return bool(due)
 
-    async def is_home(self, key: bytes) -> bool:
+    async def is_relocated(self, key: bytes) -> bool:
         """Returns whether the former copy may be deleted. Raises QuorumLost if the new copy is not verified."""
         name = records.split_catalog_key(key)
         placed_by = self._placed_by(name)

@@ -96,12 +96,12 @@ class Replicator:
         self._canned = canned
         self._failures: dict[str, str] = {}  # the last one of each destination that is failing
 
-    async def bring(self, event: Event) -> Failure | None:
+    async def deliver(self, event: Event) -> Failure | None:
         name, _, bucket = event.target.partition("/")
         try:
             there = self._endpoints.bucket(name, bucket)
         except UnknownEndpoint as error:
-            return Failure(str(error), whole=True)
+            return Failure(str(error), affects_target=True)
         policy = JOBS["replicate"]
         try:
             await self._guard.run(
@@ -116,9 +116,11 @@ class Replicator:
             # An open circuit breaker must not hide the error that opened it.
             if isinstance(error, TargetFailed) or event.target not in self._failures:
                 self._failures[event.target] = f"the replication target {event.target} {error}"
-            return Failure(self._failures[event.target], whole=True)
+            return Failure(self._failures[event.target], affects_target=True)
         except HoldfastError as error:
-            return Failure(f"{event.bucket}/{event.key} to {event.target}: {error}", whole=False)
+            return Failure(
+                f"{event.bucket}/{event.key} to {event.target}: {error}", affects_target=False
+            )
         self._failures.pop(event.target, None)
         return None
 
@@ -166,7 +168,7 @@ class Replicator:
         if not is_there:
             own_id = sort_key_of(record)[:48]
             replica = {REPLICA_HEADER: str(Replica(own_id, record.mtime_ns))}
-            sent = await self._bring_whole(event, there, record, replica)
+            sent = await self._send_version(event, there, record, replica)
             remote_id = "" if sent.version_id == own_id else sent.version_id
             # Who had it already, from a sender that lost power, has it as it was then.
             aspects |= {Subresource.ACL} if ACL in record.system else set()
@@ -212,7 +214,7 @@ class Replicator:
         )
         return unexpired(protection, self._clock.now())
 
-    async def bring_to(
+    async def copy_to(
         self,
         there: RemoteBucket,
         bucket: str,
@@ -227,10 +229,10 @@ class Replicator:
         event = Event("", bucket, key, "", self._clock.now(), public_id(record))
         replica = {REPLICA_HEADER: str(Replica(record.version_id, record.mtime_ns))}
         given = {**(headers or {}), **(replica if record.version_id else {})}
-        sent = await self._bring_whole(event, there, record, given)
+        sent = await self._send_version(event, there, record, given)
         return sent.etag
 
-    async def _bring_whole(
+    async def _send_version(
         self, event: Event, there: RemoteBucket, record: Record, replica: Mapping[str, str]
     ) -> _Sent:
         if event.key.startswith("/") and await there.is_minio():
@@ -367,8 +369,10 @@ class Replicator:
                 if attempt == REPLICATION_PART_TRIES:
                     raise
         etag = answer.headers.get("etag", "")
-        told = "".join(f"<Checksum{n}>{v}</Checksum{n}>" for n, v in checksums.items())
-        return f"<Part><PartNumber>{number}</PartNumber><ETag>{escape(etag)}</ETag>{told}</Part>"
+        elements = "".join(f"<Checksum{n}>{v}</Checksum{n}>" for n, v in checksums.items())
+        return (
+            f"<Part><PartNumber>{number}</PartNumber><ETag>{escape(etag)}</ETag>{elements}</Part>"
+        )
 
 
 def _verify(answer: HttpResponse, md5: str, checksums: Mapping[str, str]) -> None:

@@ -65,7 +65,7 @@ class Resync:
         self._delivery = delivery
         self._throttle = throttle
         self._log = log
-        self._looks_at = self._searches_at = 0.0
+        self._next_run_at = self._searches_at = 0.0
 
     def _deadline(self) -> float:
         return self._clock.monotonic() + REPLICATION_OPEN_S
@@ -73,19 +73,19 @@ class Resync:
     async def run_once(self) -> None:
         """Works for RESYNC_RUN_S at the most. Where nothing is to be done it looks now and then."""
         now = self._clock.monotonic()
-        if now < self._looks_at:
+        if now < self._next_run_at:
             return
-        self._looks_at = now + RESYNC_POLL_INTERVAL_S
+        self._next_run_at = now + RESYNC_POLL_INTERVAL_S
         try:
-            await self._make_good()
+            await self._rescan_overflowed()
             if self._delivery.is_leader():
                 await self._search()
                 if await self._work(now + RESYNC_RUN_S):
-                    self._looks_at = 0.0
+                    self._next_run_at = 0.0
         except HoldfastError as error:
             self._log.warning("a resync waits", reason=str(error))
 
-    async def _make_good(self) -> None:
+    async def _rescan_overflowed(self) -> None:
         """What this node's outbox refused is found by a walk."""
         refused = self._objects.not_enqueued
         for bucket in list(refused):
@@ -99,30 +99,30 @@ class Resync:
             return
         for info in await self._objects.list_buckets(deadline=self._deadline()):
             if REPLICATION in info.settings:
-                walk = await self._walks.read(info.name, deadline=self._deadline())
-                if not walk.begun_s:
+                scan = await self._walks.read(info.name, deadline=self._deadline())
+                if not scan.begun_s:
                     await self._walks.begin(info.name, everything=False, deadline=self._deadline())
         self._searches_at = now + RESYNC_INTERVAL_S
 
     async def _work(self, until: float) -> bool:
         """-> whether there is more to do at once."""
         more = False
-        async for bucket in self._walked_buckets():
-            walk = await self._walks.read(bucket, deadline=self._deadline())
-            if not walk.is_under_way:
-                if self._clock.now() - walk.finished_s < RESYNC_INTERVAL_S:
+        async for bucket in self._scanned_buckets():
+            scan = await self._walks.read(bucket, deadline=self._deadline())
+            if not scan.is_running:
+                if self._clock.now() - scan.finished_s < RESYNC_INTERVAL_S:
                     continue
-                walk = await self._walks.begin(bucket, everything=False, deadline=self._deadline())
+                scan = await self._walks.begin(bucket, everything=False, deadline=self._deadline())
             info = await self._replicated(bucket)
             if info is None:
                 await self._walks.forget(bucket, deadline=self._deadline())
                 continue
-            while walk.is_under_way and self._clock.monotonic() < until and self._has_room():
-                walk = await self._page(info, walk)
-            more = more or (walk.is_under_way and self._has_room())
+            while scan.is_running and self._clock.monotonic() < until and self._has_capacity():
+                scan = await self._page(info, scan)
+            more = more or (scan.is_running and self._has_capacity())
         return more
 
-    async def _walked_buckets(self) -> AsyncIterator[str]:
+    async def _scanned_buckets(self) -> AsyncIterator[str]:
         after: bytes | None = b""
         while after is not None:
             entries, after = await self._lister.entries(
@@ -143,36 +143,36 @@ class Resync:
             return None
         return info if REPLICATION in info.settings else None
 
-    def _has_room(self) -> bool:
+    def _has_capacity(self) -> bool:
         return self._delivery.status.waiting.total() < MAX_RESYNC_BACKLOG
 
-    def _is_a_drive_away(self) -> bool:
+    def _is_drive_offline(self) -> bool:
         return any(len(self._cluster.online(view)) < view.n for view in self._cluster.views)
 
-    async def _page(self, info: BucketInfo, walk: ResyncScan) -> ResyncScan:
+    async def _page(self, info: BucketInfo, scan: ResyncScan) -> ResyncScan:
         page = await self._objects.list_versions(
             info.name,
-            after=walk.key,
-            after_version=walk.version,
+            after=scan.key,
+            after_version=scan.version,
             limit=RESYNC_PAGE,
             deadline=self._deadline(),
         )
         keys = [list(versions) for _, versions in groupby(page.versions, key=lambda one: one.key)]
         counts = await self._throttle.each(
             keys,
-            lambda versions: self._enqueue(info, versions, everything=walk.everything),
+            lambda versions: self._enqueue(info, versions, everything=scan.everything),
             concurrency=RESYNC_CONCURRENCY,
             until=math.inf,
         )
         there = await self._walks.read(info.name, deadline=self._deadline())
-        if there.begun_s != walk.begun_s:
+        if there.begun_s != scan.begun_s:
             return there  # somebody asked for another one meanwhile
         done = msgspec.structs.replace(
-            walk,
+            scan,
             key=page.next_key,
             version=page.next_version,
-            seen=walk.seen + len(page.versions),
-            lined_up=walk.lined_up + sum(counts),
+            seen=scan.seen + len(page.versions),
+            lined_up=scan.lined_up + sum(counts),
             finished_s=0.0 if page.next_key else self._clock.now(),
         )
         await self._walks.keep(info.name, done, deadline=self._deadline())
@@ -191,7 +191,7 @@ class Resync:
                     info.name, one.key, one.version_id, deadline=self._deadline()
                 )
             except (QuorumLost, Undecided) as error:
-                if self._is_a_drive_away():
+                if self._is_drive_offline():
                     raise  # it may be read when that is back
                 self._log.warning("the next resync looks at a key again", reason=str(error))
                 return count

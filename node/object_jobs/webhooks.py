@@ -24,9 +24,9 @@ class Webhooks:
         self.targets = targets
         self._post = post
 
-    async def bring(self, event: Event) -> Failure | None:
-        def failure(text: str, *, whole: bool = True) -> Failure:
-            return Failure(f"the webhook {event.target} {text}", whole)
+    async def deliver(self, event: Event) -> Failure | None:
+        def failure(text: str, *, affects_target: bool = True) -> Failure:
+            return Failure(f"the webhook {event.target} {text}", affects_target)
 
         address = self.targets.get(event.target)
         if address is None:
@@ -40,7 +40,9 @@ class Webhooks:
             return failure(str(error))
         if 200 <= status < 300:
             return None
-        return failure(f"answered {status}", whole=not 400 <= status < 500 or status in _RETRYABLE)
+        return failure(
+            f"answered {status}", affects_target=not 400 <= status < 500 or status in _RETRYABLE
+        )
 
     async def give_up(self, event: Event) -> None:
         """The log has said it."""

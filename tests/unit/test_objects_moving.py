@@ -398,14 +398,14 @@ def test_one_key_whose_former_copy_cannot_be_cleared_holds_up_no_other(
         await fill(world)
         monkeypatch.setattr(rebalance, "MAX_PENDING_MOVE_DELETES", 3)
         monkeypatch.setattr(rebalance, "REDUNDANCY_SCAN_PAGE", 2)
-        is_home, stuck = rebalance.Rebalancer.is_home, b"bucket\0k3"
+        is_home, stuck = rebalance.Rebalancer.is_relocated, b"bucket\0k3"
 
         async def asked(self: rebalance.Rebalancer, key: bytes) -> bool:
             if key == stuck:
                 raise Undecided("nobody can say what is there")
             return await is_home(self, key)
 
-        monkeypatch.setattr(rebalance.Rebalancer, "is_home", asked)
+        monkeypatch.setattr(rebalance.Rebalancer, "is_relocated", asked)
         world.place(0, 1)
         with pytest.raises(TimeoutError):
             await move(world, 40 * MOVE_GRACE_S)

@@ -338,7 +338,7 @@ def test_a_resync_takes_along_what_was_there_before() -> None:
         assert len(await versions(world, "there")) == 1
         await world.on(3, lambda o, d: o.resync("here", deadline=d))
         walk = await walked(world)
-        assert (walk.seen, walk.lined_up, walk.is_under_way) == (7, 5, False)
+        assert (walk.seen, walk.lined_up, walk.is_running) == (7, 5, False)
         there, here = await versions(world, "there"), await versions(world, "here")
         assert [one for one in here if one not in there] == here[:1]  # what a lifecycle rule marked
         asked = len(world.requests)
