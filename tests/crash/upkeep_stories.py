@@ -77,11 +77,15 @@ async def _lose_a_shard(world: CrashWorld) -> None:
     node = world.node(3)
     view = node.engine.cluster.views[0]
     encoded = records.catalog_key("bucket", key)
-    found = await world.on(3, lambda o, d: node.engine.lookup.find(view, encoded, deadline=d))
+    found = await world.on(
+        3, lambda o, d: node.engine.data_path.lookup.find(view, encoded, deadline=d)
+    )
     entry = drive_ops.Enqueue(encoded, found.record.epoch, (slot,))
     await world.on(
         3,
-        lambda o, d: node.engine.repairer.ask(view, dict.fromkeys(range(view.n), entry), d),
+        lambda o, d: node.engine.data_path.repairer.ask(
+            view, dict.fromkeys(range(view.n), entry), d
+        ),
     )
 
 

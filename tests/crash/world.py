@@ -117,7 +117,7 @@ class CrashNode(FakeNode):
 
         replica = DirectoryReplica(
             len(world.names),
-            self.engine.documents,
+            self.engine.data_path.documents,
             DriveCopies(self.gate, self.clock),
             PeerBroadcast(self.peers, self.membership),
             DirectoryCipher(_KEKS, world.cluster_id, self.rng),
@@ -136,7 +136,7 @@ class CrashNode(FakeNode):
             _KEKS,
             self.clock,
             self.rng,
-            KeyUsageTracker(self.engine.documents, self.clock),
+            KeyUsageTracker(self.engine.data_path.documents, self.clock),
         )
         self.engine.identity.start()
 

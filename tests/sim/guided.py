@@ -71,7 +71,7 @@ async def late_behind_fence(work: Workload) -> None:
         await work.read("reader", 2, KEY)
         engine = world.engine(2)
         place = (engine.cluster.views[0], _catalog_key())
-        await world.on(2, engine.repairer.resolve(*place, deadline=world.now + 5))
+        await world.on(2, engine.data_path.repairer.resolve(*place, deadline=world.now + 5))
         await late
 
 
@@ -86,7 +86,7 @@ async def late_repair(work: Workload) -> None:
     with _late(world, 1, (4,)):
         engine = world.engine(1)
         view = engine.cluster.views[0]
-        mend = engine.repairer.repair(
+        mend = engine.data_path.repairer.repair(
             view, _catalog_key(), view.by_node[world.names[3]].slots, deadline=world.now + 5
         )
         late = asyncio.ensure_future(world.on(1, mend))

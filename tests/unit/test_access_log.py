@@ -128,14 +128,14 @@ def test_a_node_writes_its_lines_into_the_cluster() -> None:
         objects = world.node(1).objects
         objects.log_access("photos", lambda info: f"{info.name} was asked")
         objects.log_access("logs", lambda _: "it has no log itself")
-        await world.spawn(world.node(1).life, objects.access_log.deliver(everything=True))
+        await world.spawn(world.node(1).life, objects.cases.access_log.deliver(everything=True))
         [key] = await world.keys(at=2, bucket="logs")
         assert await world.get(key, at=3, bucket="logs") == b"photos was asked\n"
         await world.delete(key, bucket="logs")
         await world.on(1, lambda o, d: o.delete_bucket("logs", deadline=d))
         await world.on(1, lambda o, d: o.create_bucket("logs", "somebody else", deadline=d))
         objects.log_access("photos", lambda info: f"{info.name} was asked")
-        await world.spawn(world.node(1).life, objects.access_log.deliver(everything=True))
+        await world.spawn(world.node(1).life, objects.cases.access_log.deliver(everything=True))
         assert await world.keys(bucket="logs") == []
 
     simulate(story)

@@ -327,7 +327,7 @@ def test_what_the_standing_says_outlives_a_power_off_of_everything() -> None:
         ask = drive_ops.Standing(((key, epoch),))
         answers = await world.spawn(
             node.life,
-            node.engine.repairer.ask(
+            node.engine.data_path.repairer.ask(
                 view, dict.fromkeys(range(16), ask), world.clock.monotonic() + 5
             ),
         )
@@ -351,7 +351,8 @@ async def _standing(world: ClusterWorld, slot: int, ask: drive_ops.Standing) -> 
     node = world.node(2)
     view = node.engine.cluster.views[0]
     answers = await world.spawn(
-        node.life, node.engine.repairer.ask(view, {slot: ask}, world.clock.monotonic() + 5)
+        node.life,
+        node.engine.data_path.repairer.ask(view, {slot: ask}, world.clock.monotonic() + 5),
     )
     reply = answers[slot]
     assert isinstance(reply, drive_ops.TombstoneStates)

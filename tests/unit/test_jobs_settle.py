@@ -198,7 +198,7 @@ def test_a_key_below_the_floor_is_repaired_though_its_buckets_generation_was_fen
         await world.bucket()
         await raise_floor_above_missed_write(world, content(size))
         # The first look of DeleteBucket says "empty", the second finds the key.
-        lister = world.node(3).engine.parts.lister
+        lister = world.node(3).engine.data_path.lister
         looked = 0
         any_key = lister.any_key
 

@@ -250,7 +250,7 @@ def test_what_clients_write_while_a_migration_ends_stays() -> None:
         await world.work(copied)
         for key in ("a", "b"):
             await world.client(lambda store, d, key=key: store.delete(HERE, key, deadline=d))
-        lister = world.node(1).engine.parts.lister
+        lister = world.node(1).engine.data_path.lister
         entries = lister.entries
 
         async def listed(bucket: str, **how: Any) -> Any:

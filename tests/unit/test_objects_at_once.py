@@ -92,7 +92,7 @@ def test_what_another_node_wrote_is_never_lost_to_a_guess() -> None:
         await world.bucket()
         traffic = Traffic(world)
         for node in world.nodes.values():  # nobody hears of the others' writes
-            node.engine.writer.epochs.observe_commit = lambda *_, **_named: None
+            node.engine.data_path.writer.epochs.observe_commit = lambda *_, **_named: None
         for turn in range(40):
             at, value = 1 + turn % 4, f"{turn}".encode()
             traffic.clear()

@@ -66,7 +66,7 @@ async def left(world: Hooked) -> int:
     """Documents with events that wait."""
     entries, _ = await world.on(
         2,
-        lambda o, d: world.node(2).engine.parts.lister.entries(
+        lambda o, d: world.node(2).engine.data_path.lister.entries(
             SYSTEM_BUCKET, prefix=b"events/", after=b"", limit=1000, deadline=d
         ),
     )  # fmt: skip
@@ -138,7 +138,7 @@ def test_writes_one_after_another_at_changing_nodes_are_told_in_that_order(
         await world.make("bucket", **{NOTIFICATION: RULE})
         delivery = world.node(1).engine.delivery
         monkeypatch.setattr("node.object_jobs.delivery.EVENTS_AT_ONCE", 1)
-        documents = world.node(1).engine.documents
+        documents = world.node(1).engine.data_path.documents
         monkeypatch.setattr(documents, "read", slowly(documents.read))
         etags: list[str] = []
         done = asyncio.Event()
@@ -241,7 +241,7 @@ def test_outboxes_that_cannot_be_read_now_are_read_later(monkeypatch: pytest.Mon
 
         delivery = world.node(1).engine.delivery
         with monkeypatch.context() as patched:
-            patched.setattr(world.node(1).engine.documents, "read", lost)
+            patched.setattr(world.node(1).engine.data_path.documents, "read", lost)
             await world.turns()
         assert "two nodes are away" in delivery.status.problem and not world.told
         await world.turns()
@@ -259,7 +259,7 @@ def test_a_cluster_without_webhooks_is_not_searched_for_events_all_the_time() ->
             looks.append(world.clock.monotonic())
             return [], None
 
-        world.node(1).engine.parts.lister.entries = look
+        world.node(1).engine.data_path.lister.entries = look
         for _ in range(100):
             await delivery.run_once()
             await asyncio.sleep(1)

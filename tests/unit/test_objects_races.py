@@ -75,7 +75,7 @@ def test_settings_of_a_bucket_are_in_force_everywhere_when_the_answer_is_there()
             await change(to)
             assert [await seen(at) for at in (1, 2, 3, 4)] == [to] * 4
 
-        documents = world.node(3).engine.documents
+        documents = world.node(3).engine.data_path.documents
         read = documents.read
 
         async def slowly(name: str, *, deadline: float) -> Any:

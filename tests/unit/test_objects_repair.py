@@ -250,7 +250,7 @@ async def enqueue(world: ClusterWorld, key: str, missed: tuple[int, ...]) -> Non
     """Says that these slots lack the object's newest version."""
     engine, name = world.node(1).engine, b"bucket\0" + key.encode()
     view, deadline = engine.cluster.views[0], world.clock.monotonic() + 9
-    found = await at(world, 1, engine.repairer.look(view, name, deadline=deadline))
+    found = await at(world, 1, engine.data_path.repairer.look(view, name, deadline=deadline))
     entry = drive_ops.Enqueue(name, found.record.epoch, missed)
     engine.cluster.notify_slots(view, range(8), entry, deadline=deadline)
 
@@ -314,7 +314,7 @@ def test_a_pause_stops_what_is_under_way() -> None:
         await world.power_on(4)
         await asyncio.sleep(60.0)  # every node's turn has come
         repairs = world.node(1).engine.repairs
-        brought, before = [], world.node(1).engine.repairer.repair
+        brought, before = [], world.node(1).engine.data_path.repairer.repair
 
         async def first_ones(*args: Any, **named: Any) -> RepairResult:
             brought.append(args)
@@ -322,7 +322,7 @@ def test_a_pause_stops_what_is_under_way() -> None:
                 repairs.pause.set_paused(True)
             return await before(*args, **named)
 
-        world.node(1).engine.repairer.repair = first_ones
+        world.node(1).engine.data_path.repairer.repair = first_ones
         await at(world, 1, repairs.round())
         assert 0 < repairs.status.repaired < 12
         repairs.pause.set_paused(False)

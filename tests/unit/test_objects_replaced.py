@@ -90,7 +90,9 @@ def test_a_write_that_the_lost_drive_had_taken_is_not_completed_behind_the_new_o
         view = world.node(1).engine.cluster.views[0]
         held = await world.spawn(
             world.node(1).life,
-            world.node(1).engine.repairer.look(view, key, deadline=world.clock.monotonic() + 9),
+            world.node(1).engine.data_path.repairer.look(
+                view, key, deadline=world.clock.monotonic() + 9
+            ),
         )
         base = held.record.epoch
         late = records.replace(
@@ -133,13 +135,13 @@ def test_promises_for_keys_that_nobody_holds_are_rebuilt() -> None:
         fence = drive_ops.Fence(b"bucket\0never", highest)
         await world.spawn(
             node.life,
-            node.engine.repairer.ask(
+            node.engine.data_path.repairer.ask(
                 view, dict.fromkeys(range(view.n), fence), world.clock.monotonic() + 9
             ),
         )
         await world.spawn(
             node.life,
-            node.engine.repairer.ask(
+            node.engine.data_path.repairer.ask(
                 view,
                 dict.fromkeys(range(view.n), drive_ops.BucketFence("dropped", 3)),
                 world.clock.monotonic() + 9,

@@ -92,20 +92,22 @@ async def half_written(world: ClusterWorld, name: str, holders: int) -> None:
     node = world.node(1)
     view, key = node.engine.cluster.views[0], f"bucket\0{name}".encode()
     deadline = world.clock.monotonic() + 9
-    found = await world.spawn(node.life, node.engine.repairer.look(view, key, deadline=deadline))
+    found = await world.spawn(
+        node.life, node.engine.data_path.repairer.look(view, key, deadline=deadline)
+    )
     assert found.record is not None
     base = found.record.epoch
     late = records.replace(
         found.record, epoch=ep.make(ep.number(base) + 1, bytes(15) + b"\7"), base=base
     )
-    shards = node.engine.repairer.inline_shards(found, range(view.n))
+    shards = node.engine.data_path.repairer.inline_shards(found, range(view.n))
     asked: dict[int, drive_ops.DriveOp] = {
         slot: drive_ops.Commit(key, records.encode(late), shards[slot], view.number)
         for slot in range(holders)
     }
     fence = drive_ops.Fence(key, ep.make(ep.number(base) + 2, bytes(16)))
     asked |= dict.fromkeys(range(holders, view.n), fence)
-    await world.spawn(node.life, node.engine.repairer.ask(view, asked, deadline))
+    await world.spawn(node.life, node.engine.data_path.repairer.ask(view, asked, deadline))
 
 
 @pytest.mark.parametrize(

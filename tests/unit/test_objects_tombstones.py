@@ -21,14 +21,16 @@ async def collect(world: ClusterWorld, key: str, slots: range = range(16)) -> No
     node = world.node(1)
     states = await world.spawn(
         node.life,
-        node.engine.repairer.ask(
+        node.engine.data_path.repairer.ask(
             view, {slot: drive_ops.Read(name) for slot in range(16)}, world.clock.monotonic() + 5
         ),
     )
     (epoch,) = {state.entries[-1].epoch for state in states.values()}
     assert all(len(state.entries) == 1 and state.entries[0].decided for state in states.values())
     ask = {slot: drive_ops.Collect(name, epoch) for slot in slots}
-    await world.spawn(node.life, node.engine.repairer.ask(view, ask, world.clock.monotonic() + 5))
+    await world.spawn(
+        node.life, node.engine.data_path.repairer.ask(view, ask, world.clock.monotonic() + 5)
+    )
 
 
 async def raise_floors(world: ClusterWorld, by: int) -> None:
