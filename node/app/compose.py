@@ -344,7 +344,7 @@ class Node:
                 self.settings.trusted_proxies,
                 self._logins(),
             ),
-            Later(lambda: self.engine and self.engine.started and self.engine.path.documents),
+            Later(lambda: self.engine and self.engine.started and self.engine.data_path.documents),
             ClusterView(self, self.facts),
             Later(self._migrations),
             self.metrics,

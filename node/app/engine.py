@@ -30,6 +30,8 @@ from node.cluster.topology import Topology
 from node.drives.boot import DriveProbe
 from node.errors import TargetFailed
 from node.identity.drive_copies import DriveCopies
+from node.identity.kms.keys import VaultKeys
+from node.identity.kms.token import TokenRenewer
 from node.identity.master_keys import MasterKeys
 from node.identity.ports import Broadcaster
 from node.identity.replica import VERSION_NAME
@@ -73,6 +75,8 @@ class Engine:
 
     identity: Identity  # set by start(), because deriving its keys is asynchronous
     started = False
+    vault_keys: VaultKeys | None
+    vault_token: TokenRenewer | None
 
     def __init__(self, node: Host, topology: Topology) -> None:
         self._node = node
@@ -81,7 +85,7 @@ class Engine:
         self.locks = self._lock_server()
         self.lock_service = build_lock_service(node, topology, self.locks)
         self.cluster = cluster = build_cluster(node, topology, self.locks)
-        self.path = path = build_data_path(node, cluster, self.lock_service)
+        self.data_path = path = build_data_path(node, cluster, self.lock_service)
         self.storage = StorageHandlers(
             cluster.member, self.locks, node.gate, node.arena, node.clock
         )
@@ -150,7 +154,9 @@ class Engine:
             Method.IDENTITY: self._on_identity,
             Method.INFO: node.facts.on_info,
             Method.ADMIN: node.facts.on_admin,
-            Method.BUCKET: self._on_bucket if node.tell_of_bucket else self.path.buckets.on_changed,
+            Method.BUCKET: self._on_bucket
+            if node.tell_of_bucket
+            else self.data_path.buckets.on_changed,
         }
 
     async def start(self, jobs: Callable[[Engine, PrincipalIdBackfill], Iterable[Job]]) -> None:
@@ -162,7 +168,7 @@ class Engine:
             node.settings,
             self.topology.cluster_id,
             len(self.topology.lock_servers),
-            documents=self.path.documents,
+            documents=self.data_path.documents,
             copies=self._copies(),
             spread=self._spread(),
             guard=node.guard,
@@ -304,7 +310,7 @@ class Engine:
 
     async def _on_bucket(self, context: PeerContext, notice: bytes) -> bytes:
         """Of a node with workers: the peer waits until none of them goes by what it remembers."""
-        answer = self.path.buckets.on_changed(context, notice)
+        answer = self.data_path.buckets.on_changed(context, notice)
         assert self._node.tell_of_bucket is not None
         if not await self._node.tell_of_bucket(notice, context.deadline - _ANSWER_S):
             raise TargetFailed("some processes of this node have not heard of it yet")

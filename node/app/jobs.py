@@ -143,8 +143,8 @@ def jobs_of_clients(engine: Engine) -> tuple[Job, ...]:
         Job(
             "readings",
             SHARD_KEEP_INTERVAL_S,
-            engine.path.sources.active_reads.renew_keeps,
-            engine.path.sources.active_reads.is_due,
+            engine.data_path.sources.active_reads.renew_keeps,
+            engine.data_path.sources.active_reads.is_due,
         ),
         job("access_log", ACCESS_LOG_LOOK_S, engine.objects.cases.access_log.deliver),
         Job(

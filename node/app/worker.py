@@ -162,7 +162,9 @@ class Worker(Node):
         return await self.engine.identity.handle_spread(payload)
 
     def _on_bucket(self, payload: bytes) -> bytes:
-        return b"" if self.engine is None else self.engine.path.buckets.on_changed(None, payload)
+        return (
+            b"" if self.engine is None else self.engine.data_path.buckets.on_changed(None, payload)
+        )
 
     def _on_stop(self, _payload: bytes) -> bytes:
         self.stopping.set()

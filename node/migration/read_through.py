@@ -10,13 +10,12 @@ until all has been copied (node.migration.merged_listing).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Concatenate, ParamSpec, TypeVar, cast
+from typing import TypeVar
 
 from node.buckets.encryption import check_customer_key
-from node.buckets.registry import BucketRegistry
 from node.errors import (
     CodedError,
     Deleted,
@@ -34,15 +33,22 @@ from node.migration.job_store import JobStore
 from node.migration.key_diff import marks_of
 from node.migration.merged_listing import MergedListing
 from node.migration.source_description import kept_headers
+from node.model.buckets import NO_SETTINGS, BucketInfo
 from node.model.conditions import check_read
+from node.model.encryption import Encryption
+from node.model.listings import CompletedPart, Listing, PartInfo, VersionListing
 from node.model.objects import (
     NO_CONDITIONS,
+    Body,
     ByteRange,
     Conditions,
     DeleteResult,
     Deletion,
+    NewObject,
     ObjectReader,
+    Subresource,
 )
+from node.model.protection import Protection
 from node.model.versions import NULL, VERSIONING
 from node.objects.reader import resolve_range
 from node.objects.service import Objects
@@ -51,38 +57,22 @@ from node.protocol.record import Part, Record
 
 MIGRATION_PASSED_BYTES = 16 * MIB  # larger ones are passed on to who asks while they come
 T = TypeVar("T")
-P = ParamSpec("P")
-# A use case of one key: (bucket, key, ...). It may name a `version`, has its `conditions`, and a `deadline`.
-OfKey = Callable[Concatenate[str, str, P], Awaitable[T]]
 PassOn = Callable[[FetchRequest], Awaitable[T]]
 
 
-class ReadThrough:
-    """What is not named here is the object layer's own."""
+class ReadThrough(Objects):
+    """The object store that clients use. It overrides the operations that a migration affects."""
 
     def __init__(
-        self,
-        objects: Objects,
-        buckets: BucketRegistry,
-        job_store: JobStore,
-        importer: Importer,
-        fetcher: Fetcher,
+        self, local: Objects, job_store: JobStore, importer: Importer, fetcher: Fetcher
     ) -> None:
-        self._objects = objects
-        self._buckets = buckets
+        super().__init__(local.cases)
         self._job_store = job_store
         self._importer = importer
         self._fetcher = fetcher
-        listing = MergedListing(objects, buckets, job_store, importer, fetcher, self._migrates)
-        self.list_objects, self.list_versions = listing.objects, listing.versions
-        self.protect = self._of_version(objects.protect)
-        self.copy_part = self._of_version(objects.copy_part)
-        self._copy = self._of_version(objects.copy, "source_version")
-        self.put = self._by_conditions(objects.put)
-        self.complete_upload = self._by_conditions(objects.complete_upload)
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._objects, name)
+        self._listing = MergedListing(
+            local, self._buckets, job_store, importer, fetcher, self._migrates
+        )
 
     async def _migrates(self, bucket: str, deadline: float) -> bool:
         info = self._buckets.unchanged(bucket)
@@ -96,34 +86,6 @@ class ReadThrough:
     async def _has_versions(self, bucket: str, deadline: float) -> bool:
         info = await self._buckets.get(bucket, deadline=deadline)
         return VERSIONING in info.settings
-
-    # ---- in front of the use cases --------------------------------------------------------------
-    def _of_version(self, use_case: OfKey[P, T], version: str = "version") -> OfKey[P, T]:
-        """A use case that needs a version, which is copied first where it is not here."""
-
-        async def asked(bucket: str, key: str, /, *args: P.args, **how: P.kwargs) -> T:
-            return await self._asked(
-                bucket,
-                key,
-                str(how.get(version, "")),
-                lambda: use_case(bucket, key, *args, **how),
-                cast(float, how["deadline"]),
-            )
-
-        return asked
-
-    def _by_conditions(self, use_case: OfKey[P, T]) -> OfKey[P, T]:
-        """A write, whose conditions are about what clients see."""
-
-        async def asked(bucket: str, key: str, /, *args: P.args, **how: P.kwargs) -> T:
-            conditions = how.get("conditions", NO_CONDITIONS)
-            if conditions is not NO_CONDITIONS:
-                await self._copy_for(
-                    bucket, key, cast(Conditions, conditions), cast(float, how["deadline"])
-                )
-            return await use_case(bucket, key, *args, **how)
-
-        return asked
 
     async def _copy_for(self, bucket: str, key: str, conditions: Conditions, d: float) -> None:
         if conditions and await self._migrates(bucket, d):
@@ -182,7 +144,7 @@ class ReadThrough:
         deadline: float,
     ) -> Record:
         async def ask() -> Record:
-            return await self._objects.head(
+            return await self.cases.reads.head(
                 bucket, key, version=version, conditions=conditions, deadline=deadline
             )
 
@@ -206,7 +168,7 @@ class ReadThrough:
         deadline: float,
     ) -> ObjectReader:
         ask = partial(
-            self._objects.get,
+            self.cases.reads.get,
             bucket,
             key,
             byte_range=byte_range,
@@ -230,10 +192,185 @@ class ReadThrough:
 
         return await self._asked(bucket, key, version, ask, deadline, pass_on)
 
-    async def copy(self, source_bucket: str, source_key: str, *where: Any, **how: Any) -> Record:
-        conditions = how.get("conditions", NO_CONDITIONS)
-        await self._copy_for(where[0], where[1], conditions, how["deadline"])
-        return await self._copy(source_bucket, source_key, *where, **how)
+    async def list_objects(
+        self,
+        bucket: str,
+        *,
+        prefix: str = "",
+        delimiter: str = "",
+        after: str = "",
+        limit: int = 1000,
+        deadline: float,
+    ) -> Listing:
+        return await self._listing.objects(
+            bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit, deadline=deadline
+        )
+
+    async def list_versions(
+        self,
+        bucket: str,
+        *,
+        prefix: str = "",
+        delimiter: str = "",
+        after: str = "",
+        after_version: str = "",
+        limit: int = 1000,
+        deadline: float,
+    ) -> VersionListing:
+        return await self._listing.versions(
+            bucket,
+            prefix=prefix,
+            delimiter=delimiter,
+            after=after,
+            after_version=after_version,
+            limit=limit,
+            deadline=deadline,
+        )
+
+    # ---- writing --------------------------------------------------------------------------------
+    def put(
+        self,
+        bucket: str,
+        key: str,
+        body: Body,
+        new: NewObject,
+        *,
+        known: BucketInfo | None = None,
+        conditions: Conditions = NO_CONDITIONS,
+        deadline: float,
+    ) -> Awaitable[Record]:
+        """Stores an object. Conditions also apply to a version that exists only at the source."""
+        if conditions is NO_CONDITIONS:
+            return self.cases.writes.put(bucket, key, body, new, known=known, deadline=deadline)
+        return self._put_if(bucket, key, body, new, known, conditions, deadline)
+
+    async def _put_if(
+        self,
+        bucket: str,
+        key: str,
+        body: Body,
+        new: NewObject,
+        known: BucketInfo | None,
+        conditions: Conditions,
+        deadline: float,
+    ) -> Record:
+        await self._copy_for(bucket, key, conditions, deadline)
+        return await self.cases.writes.put(
+            bucket, key, body, new, known=known, conditions=conditions, deadline=deadline
+        )
+
+    async def copy(
+        self,
+        source_bucket: str,
+        source_key: str,
+        bucket: str,
+        key: str,
+        describe: Callable[[Record], Awaitable[NewObject]] | None = None,
+        *,
+        encryption: Encryption | None = None,
+        source_version: str = "",
+        source_customer_key: bytes = b"",
+        source_conditions: Conditions = NO_CONDITIONS,
+        conditions: Conditions = NO_CONDITIONS,
+        deadline: float,
+    ) -> Record:
+        await self._copy_for(bucket, key, conditions, deadline)
+
+        def copy() -> Awaitable[Record]:
+            return self.cases.writes.copy(
+                source_bucket,
+                source_key,
+                bucket,
+                key,
+                describe,
+                encryption=encryption,
+                source_version=source_version,
+                source_customer_key=source_customer_key,
+                source_conditions=source_conditions,
+                conditions=conditions,
+                deadline=deadline,
+            )
+
+        return await self._asked(source_bucket, source_key, source_version, copy, deadline)
+
+    async def copy_part(
+        self,
+        source_bucket: str,
+        source_key: str,
+        byte_range: ByteRange | None,
+        bucket: str,
+        key: str,
+        upload_id: str,
+        number: int,
+        *,
+        customer_key: bytes = b"",
+        source_version: str = "",
+        source_customer_key: bytes = b"",
+        source_conditions: Conditions = NO_CONDITIONS,
+        deadline: float,
+    ) -> PartInfo:
+        def copy() -> Awaitable[PartInfo]:
+            return self.cases.uploads.copy_part(
+                source_bucket,
+                source_key,
+                byte_range,
+                bucket,
+                key,
+                upload_id,
+                number,
+                customer_key=customer_key,
+                source_version=source_version,
+                source_customer_key=source_customer_key,
+                source_conditions=source_conditions,
+                deadline=deadline,
+            )
+
+        return await self._asked(source_bucket, source_key, source_version, copy, deadline)
+
+    async def complete_upload(
+        self,
+        bucket: str,
+        key: str,
+        upload_id: str,
+        parts: tuple[CompletedPart, ...],
+        *,
+        checksums: dict[str, str],
+        kind: str = "",
+        size: int | None = None,
+        customer_key: bytes = b"",
+        conditions: Conditions = NO_CONDITIONS,
+        deadline: float,
+    ) -> Record:
+        await self._copy_for(bucket, key, conditions, deadline)
+        return await self.cases.uploads.complete_upload(
+            bucket,
+            key,
+            upload_id,
+            parts,
+            checksums=checksums,
+            kind=kind,
+            size=size,
+            customer_key=customer_key,
+            conditions=conditions,
+            deadline=deadline,
+        )
+
+    async def protect(
+        self,
+        bucket: str,
+        key: str,
+        change: Callable[[Protection], Protection],
+        *,
+        aspect: Subresource,
+        version: str = "",
+        deadline: float,
+    ) -> Protection:
+        def protect() -> Awaitable[Protection]:
+            return self.cases.revisions.protect(
+                bucket, key, change, aspect=aspect, version=version, deadline=deadline
+            )
+
+        return await self._asked(bucket, key, version, protect, deadline)
 
     # ---- describing and deleting ----------------------------------------------------------------
     async def revise(
@@ -256,7 +393,9 @@ class ReadThrough:
             bucket,
             key,
             version,
-            lambda: self._objects.revise(bucket, key, own, version=version, deadline=deadline),
+            lambda: self.cases.revisions.revise(
+                bucket, key, own, version=version, deadline=deadline
+            ),
             deadline,
         )
 
@@ -267,12 +406,19 @@ class ReadThrough:
         *,
         version: str = "",
         conditions: Conditions = NO_CONDITIONS,
+        bypass_governance: bool = False,
+        system: Mapping[str, str] = NO_SETTINGS,
         deadline: float,
-        **how: Any,
     ) -> Record | None:
         async def delete() -> Record | None:
-            return await self._objects.delete(
-                bucket, key, version=version, conditions=conditions, deadline=deadline, **how
+            return await self.cases.deletes.delete(
+                bucket,
+                key,
+                version=version,
+                conditions=conditions,
+                bypass_governance=bypass_governance,
+                system=system,
+                deadline=deadline,
             )
 
         if not await self._migrates(bucket, deadline):
@@ -287,7 +433,7 @@ class ReadThrough:
         wanted = await self._fetcher.missing(bucket, key, version, deleting=True, deadline=deadline)
         if wanted is not None:  # it may be retained, which has to be known here
             await self._fetcher.fetch(bucket, wanted, deadline=deadline)
-        there = await self._objects.version(bucket, key, version, deadline=deadline)
+        there = await self.cases.reads.version(bucket, key, version, deadline=deadline)
         if there is not None:
             for mark in marks_of(there):
                 await self._job_store.note_deleted(bucket, key, mark, deadline=deadline)
@@ -297,7 +443,7 @@ class ReadThrough:
         self, bucket: str, deletions: Sequence[Deletion], *, deadline: float
     ) -> list[DeleteResult]:
         if not await self._migrates(bucket, deadline):
-            return await self._objects.delete_all(bucket, deletions, deadline=deadline)
+            return await self.cases.deletes.delete_all(bucket, deletions, deadline=deadline)
         permits = asyncio.Semaphore(MIGRATION_CONCURRENCY)
 
         async def delete(one: Deletion) -> DeleteResult:
@@ -322,4 +468,4 @@ class ReadThrough:
                 "OperationAborted",
                 f"The bucket is being migrated. `holdfast migrate finish {bucket}` ends that.",
             )
-        await self._objects.delete_bucket(bucket, deadline=deadline)
+        await super().delete_bucket(bucket, deadline=deadline)

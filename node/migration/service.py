@@ -18,7 +18,6 @@ from node.migration.tasks import TaskRunner
 from node.migration.verifier import Verifier
 from node.migration.worker import MigrationWorker
 from node.objects.service import Objects
-from node.objects.use_cases.parts import Parts
 from node.observe.log import Log
 from node.remote_s3.client import Endpoints
 
@@ -28,28 +27,29 @@ class MigrationService:
 
     def __init__(
         self,
-        parts: Parts,
         objects: Objects,
         documents: Documents,
         write_back: WriteBack,
         endpoints: Endpoints,
-        pace: Throttle,
+        throttle: Throttle,
         log: Log,
         create_key: CreateKey,
     ) -> None:
-        clock = parts.cluster.clock
+        cases = objects.cases
+        cluster, lister = cases.writes.cluster, cases.lister
+        clock = cluster.clock
         self.create_key = create_key
         self.sources = Sources(endpoints, clock)
-        self.job_store = JobStore(documents, parts.lister)
-        self.importer = Importer(parts)
-        copier = Copier(objects, self.importer, parts.uploads, create_key, clock)
+        self.job_store = JobStore(documents, lister)
+        self.importer = Importer(cases)
+        copier = Copier(objects, self.importer, cases.uploads.uploads, create_key, clock)
         scanner = KeyScanner(objects, self.job_store, clock)
         fetcher = Fetcher(
-            parts.cluster, parts.buckets, self.job_store, self.sources, scanner, copier
+            cluster, cases.writes.buckets, self.job_store, self.sources, scanner, copier
         )
-        self.store = ReadThrough(objects, parts.buckets, self.job_store, self.importer, fetcher)
+        self.store = ReadThrough(objects, self.job_store, self.importer, fetcher)
         self.worker = MigrationWorker(
-            parts.cluster,
+            cluster,
             objects,
             self.job_store,
             self.sources,
@@ -62,7 +62,7 @@ class MigrationService:
                 clock,
             ),
             CrossCheck(objects, self.job_store, clock),
-            Cleanup(objects, self.job_store, parts.lister, clock),
-            pace,
+            Cleanup(objects, self.job_store, lister, clock),
+            throttle,
             log,
         )

@@ -26,7 +26,6 @@ from node.object_jobs.inventory import InventoryJob
 from node.object_jobs.lifecycle import Lifecycle
 from node.object_jobs.rebalance import Rebalancer
 from node.objects.service import Objects
-from node.objects.use_cases.parts import Parts
 from node.observe.alerts import Alerts
 from node.observe.health import Health
 from node.observe.history import History
@@ -60,9 +59,8 @@ class Engine(Protocol):
     cluster: Cluster
     locks: LockServer
     lock_service: LockService
-    vouching: RollbackCheck
+    rollback_check: RollbackCheck
     pools: PoolManager
-    parts: Parts
     objects: Objects
     vault_keys: VaultKeys | None
     vault_token: TokenRenewer | None

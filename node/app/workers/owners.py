@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 _BITS = 40
-_SERVICE = 1 << 62  # those of the engine's lock service lie above the writers'
+LOCK_SERVICE_OWNERS = 1 << 62  # those of the engine's lock service lie above the writers'
 
 
 def first_owner(number: int) -> int:
@@ -13,4 +13,4 @@ def first_owner(number: int) -> int:
 
 def owner_process(attempt: int) -> int:
     """Which process a lock's owner belongs to."""
-    return (attempt & (_SERVICE - 1)) >> _BITS
+    return (attempt & (LOCK_SERVICE_OWNERS - 1)) >> _BITS

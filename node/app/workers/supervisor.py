@@ -19,6 +19,7 @@ from typing import Any, Protocol
 from locks.messages import Release
 from locks.messages import encode as encode_lock
 from node.app.audited import Lines
+from node.app.builders.data_path import DataPath
 from node.app.workers import letters
 from node.app.workers.channel import Answer, Line
 from node.app.workers.letters import Subject
@@ -26,7 +27,6 @@ from node.app.workers.owners import owner_process
 from node.app.workers.relay import answer as answer_relayed
 from node.app.workers.told_epochs import ToldEpochs
 from node.app.workers.workplace import Hired, Workplace
-from node.buckets.registry import BucketRegistry
 from node.buckets.throttle import Throttle
 from node.drives.boot import DriveProbe
 from node.drives.format import Format, encode_format
@@ -56,8 +56,8 @@ _NEWS_S = BUCKET_NOTIFY_TIMEOUT_S - 1.0  # for workers to hear what the one who 
 class Engine(parts.Engine, Protocol):
     """node.app.engine.Engine."""
 
-    buckets: BucketRegistry
-    pace: Throttle
+    data_path: DataPath
+    throttle: Throttle
 
 
 class Host(parts.Node, Protocol):
@@ -356,7 +356,7 @@ class Crew:
     async def _on_bucket(self, notice: bytes) -> bytes:
         """A worker has changed a bucket; it tells the peers by itself."""
         engine = self._engine()
-        engine.buckets.on_changed(None, notice)
+        engine.data_path.buckets.on_changed(None, notice)
         await self.tell_of_bucket(notice, self._clock.monotonic() + _NEWS_S)
         return b""
 
@@ -371,7 +371,7 @@ class Crew:
             self._node.trace.add(request)
         if (engine := self._node.engine) is not None:
             for began, seconds in report.took:
-                engine.pace.client_impact.request_took(seconds, began)
+                engine.throttle.client_impact.request_took(seconds, began)
         self._gauge()
         return b""
 

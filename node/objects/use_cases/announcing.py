@@ -5,28 +5,35 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 
+from node.buckets.outbox import Outbox
+from node.buckets.registry import BucketRegistry
+from node.buckets.replication_scans import ReplicationScans
 from node.errors import HoldfastError, NoSuchBucket, NoSuchVersion
 from node.limits import EVENTS_WRITE_S
 from node.model.buckets import BucketInfo
 from node.model.notifications import NOTIFICATION, RequestOrigin, events_of, is_removed_version
-from node.model.replication import REPLICATION, ResyncScan
-from node.objects.use_cases.parts import Parts
+from node.model.replication import REPLICATION
 from node.objects.use_cases.replicating import ReplicationQueue
 from node.objects.use_cases.revising import Revisions
-from node.objects.versions import Home
+from node.objects.versions import Home, Versions
 from node.protocol.record import Record
 from node.quorum.lookup import LookupResult
+from node.quorum.sets import Cluster
 
 
+@dataclass(frozen=True, slots=True)
 class Announcements:
     """Events and versions are queued here and go out by node.object_jobs.delivery."""
 
-    def __init__(self, parts: Parts, queue: ReplicationQueue, revisions: Revisions) -> None:
-        self._parts = parts
-        self._clock = parts.cluster.clock
-        self._queue = queue
-        self._revisions = revisions
+    cluster: Cluster
+    buckets: BucketRegistry
+    versions: Versions
+    outbox: Outbox
+    walks: ReplicationScans
+    queue: ReplicationQueue
+    revisions: Revisions
 
     async def announce(
         self,
@@ -40,19 +47,19 @@ class Announcements:
     ) -> None:
         is_old = is_removed_version(event, record)  # written long ago, so its generation is old
         if not is_old and REPLICATION in record.system:
-            await self._queue.enqueue(bucket, key, record)
+            await self.queue.enqueue(bucket, key, record)
         info = known
         if info is None or is_old or info.generation != record.bucket_generation:
-            deadline = self._clock.monotonic() + EVENTS_WRITE_S
+            deadline = self.cluster.clock.monotonic() + EVENTS_WRITE_S
             try:
-                info = await self._parts.buckets.get(
+                info = await self.buckets.get(
                     bucket, fresh=is_old, generation=record.bucket_generation, deadline=deadline
                 )
             except NoSuchBucket:
                 return  # deleted right after the write, and its notifications with it
         if NOTIFICATION in info.settings:
-            events = events_of(info, key, event, record, origin, self._clock.now())
-            await self._parts.outbox.add(tuple(events))
+            events = events_of(info, key, event, record, origin, self.cluster.clock.now())
+            await self.outbox.add(tuple(events))
 
     async def announce_all(
         self, bucket: str, written: Mapping[int, tuple[str, str, Record]], origin: RequestOrigin
@@ -60,36 +67,32 @@ class Announcements:
         """`announce` of many (key, event, record); -> what could not be kept, by its number."""
         if not written:
             return {}
-        deadline = self._clock.monotonic() + EVENTS_WRITE_S
+        deadline = self.cluster.clock.monotonic() + EVENTS_WRITE_S
         await asyncio.gather(
             *(
-                self._queue.enqueue(bucket, key, record)
+                self.queue.enqueue(bucket, key, record)
                 for key, event, record in written.values()
                 if not is_removed_version(event, record)
             )
         )
         try:
-            info = await self._parts.buckets.get(bucket, fresh=True, deadline=deadline)
+            info = await self.buckets.get(bucket, fresh=True, deadline=deadline)
             if NOTIFICATION not in info.settings:
                 return {}
         except NoSuchBucket:
             return {}
         except HoldfastError as error:
             return dict.fromkeys(written, error)
-        now_s = self._clock.now()
+        now_s = self.cluster.clock.now()
         kept = await asyncio.gather(
             *(
-                self._parts.outbox.add(tuple(events_of(info, *what, origin, now_s)))
+                self.outbox.add(tuple(events_of(info, *what, origin, now_s)))
                 for what in written.values()
             ),
             return_exceptions=True,
         )
         failed = {number: error for number, error in zip(written, kept, strict=True) if error}
         return {n: error for n, error in failed.items() if isinstance(error, HoldfastError)}
-
-    async def resync(self, bucket: str, *, deadline: float) -> ResyncScan:
-        await self._parts.buckets.get(bucket, fresh=True, deadline=deadline)
-        return await self._parts.walks.begin(bucket, everything=True, deadline=deadline)
 
     async def replicated(
         self,
@@ -103,11 +106,11 @@ class Announcements:
         """Notes in the record of a version or a delete marker how its replication went."""
 
         async def find() -> LookupResult:
-            home = Home(self._parts.cluster.view(bucket, key), bucket, key)
-            found = await self._parts.versions.find(home, version, inline=True, deadline=deadline)
+            home = Home(self.cluster.view(bucket, key), bucket, key)
+            found = await self.versions.find(home, version, inline=True, deadline=deadline)
             if found is None:
                 raise NoSuchVersion(key=key, VersionId=version)
             return found
 
         with suppress(NoSuchVersion):  # deleted since
-            await self._revisions.revise_found(bucket, key, find, note, deadline=deadline)
+            await self.revisions.revise_found(bucket, key, find, note, deadline=deadline)

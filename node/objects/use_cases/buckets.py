@@ -2,30 +2,36 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass
 
 from node.buckets.encryption import defaults_to_vault, require_vault_level
-from node.buckets.listing import Slots
+from node.buckets.listing import Lister, Slots
+from node.buckets.registry import BucketRegistry
+from node.buckets.usage import UsageReader
 from node.errors import HoldfastError, NoSuchBucket
-from node.model.buckets import NO_SETTINGS, BucketInfo
+from node.model.buckets import BucketInfo
 from node.model.encryption import DEFAULT_ENCRYPTION
-from node.objects.use_cases.parts import Parts
-from node.quorum.sets import SYSTEM_BUCKET
+from node.objects.upload_records import UploadRecords
+from node.quorum.sets import SYSTEM_BUCKET, Cluster
 
 
+@dataclass(frozen=True, slots=True)
 class BucketCases:
     """Buckets as such; what is in them is the business of others."""
 
-    def __init__(self, parts: Parts) -> None:
-        self._parts = parts
-        self.usage = parts.usages.of
+    cluster: Cluster
+    lister: Lister
+    buckets: BucketRegistry
+    uploads: UploadRecords
+    usages: UsageReader
 
     async def list_buckets(self, *, deadline: float) -> tuple[BucketInfo, ...]:
         names = []
         cursor = b""
         while True:
-            entries, end = await self._parts.lister.entries(
+            entries, end = await self.lister.entries(
                 SYSTEM_BUCKET, prefix=b"buckets/", after=cursor, limit=1000, deadline=deadline
             )
             names += [entry.key.decode().removeprefix("buckets/") for entry in entries]
@@ -35,23 +41,10 @@ class BucketCases:
         found = []
         for name in names:
             try:
-                found.append(await self._parts.buckets.get(name, deadline=deadline))
+                found.append(await self.buckets.get(name, deadline=deadline))
             except NoSuchBucket:
                 continue  # deleted since it was listed
         return tuple(found)
-
-    async def create_bucket(
-        self,
-        bucket: str,
-        owner: str,
-        *,
-        settings: Mapping[str, str] = NO_SETTINGS,
-        deadline: float,
-    ) -> BucketInfo:
-        return await self._parts.buckets.create(bucket, owner, settings, deadline=deadline)
-
-    async def head_bucket(self, bucket: str, *, deadline: float) -> BucketInfo:
-        return await self._parts.buckets.get(bucket, fresh=True, deadline=deadline)
 
     async def configure_bucket(
         self,
@@ -65,18 +58,14 @@ class BucketCases:
             before = settings.get(DEFAULT_ENCRYPTION)
             change(settings)
             if settings.get(DEFAULT_ENCRYPTION) != before and defaults_to_vault(settings):
-                require_vault_level(self._parts.cluster.supports)
+                require_vault_level(self.cluster.supports)
 
-        return await self._parts.buckets.configure(
-            bucket, checked, at_once=at_once, deadline=deadline
-        )
+        return await self.buckets.configure(bucket, checked, at_once=at_once, deadline=deadline)
 
     async def delete_bucket(self, bucket: str, *, deadline: float) -> None:
         async def is_empty(only: Slots | None) -> bool:
-            return not await self._parts.lister.any_key(
-                bucket, markers=True, only=only, deadline=deadline
-            )
+            return not await self.lister.any_key(bucket, markers=True, only=only, deadline=deadline)
 
-        generation = await self._parts.buckets.delete(bucket, is_empty, deadline=deadline)
+        generation = await self.buckets.delete(bucket, is_empty, deadline=deadline)
         with suppress(HoldfastError):  # node.objects.upload_sweep finds what is left
-            await self._parts.uploads.sweep_bucket(bucket, generation)
+            await self.uploads.sweep_bucket(bucket, generation)

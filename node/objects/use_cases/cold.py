@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 
 from node.errors import (
     ClientError,
@@ -18,29 +19,30 @@ from node.errors import (
 from node.limits import SYNC_BUDGET_S
 from node.model import cold
 from node.model.objects import ObjectReader
-from node.objects.use_cases.parts import Parts
+from node.objects.reader import Reader
 from node.objects.use_cases.revising import Revisions
-from node.objects.versions import Home
+from node.objects.versions import Home, Versions
 from node.protocol import record as records
 from node.protocol.record import Part, Record
 from node.quorum.lookup import LookupResult
-from node.quorum.sets import SetView
+from node.quorum.sets import Cluster, SetView
 from node.shards.bodies import ReadingBody
-from node.shards.body_writer import StoredBody
+from node.shards.body_writer import BodyWriter, StoredBody
 
 
+@dataclass(frozen=True, slots=True)
 class ColdCases:
     """`version`: an id, "null" for the version without one."""
 
-    def __init__(self, parts: Parts, revisions: Revisions) -> None:
-        self._parts = parts
-        self._cluster = parts.cluster
-        self._clock = parts.cluster.clock
-        self._revisions = revisions
+    cluster: Cluster
+    body_writer: BodyWriter
+    versions: Versions
+    reader: Reader
+    revisions: Revisions
 
     async def _find(self, bucket: str, key: str, version: str, deadline: float) -> LookupResult:
-        home = Home(self._cluster.view(bucket, key), bucket, key)
-        found = await self._parts.versions.find(home, version, inline=True, deadline=deadline)
+        home = Home(self.cluster.view(bucket, key), bucket, key)
+        found = await self.versions.find(home, version, inline=True, deadline=deadline)
         if found is None or found.record is None:
             raise NoSuchVersion(key=key, VersionId=version)
         return found
@@ -49,7 +51,7 @@ class ColdCases:
         """The data as it is stored: what is encrypted here leaves no other way. Its record is the version's."""
         found = await self._find(bucket, key, version, deadline)
         assert found.record is not None
-        return await self._parts.reader.stored(found, 0, found.record.size, deadline=deadline)
+        return await self.reader.stored(found, 0, found.record.size, deadline=deadline)
 
     async def reword(
         self,
@@ -62,7 +64,7 @@ class ColdCases:
         staged: frozenset[int] | None = None,
     ) -> Record:
         """`change` gives the new record out of the one that is there, or raises what goes to the caller."""
-        return await self._revisions.revise_found(
+        return await self.revisions.revise_found(
             bucket,
             key,
             lambda: self._find(bucket, key, version, deadline),
@@ -88,13 +90,13 @@ class ColdCases:
         if cold.is_remote_only(
             record
         ):  # what ends this node is made good by node.object_jobs.cold_storage
-            self._cluster.spawn(self._bring_back_now(bucket, key, version))
+            self.cluster.spawn(self._bring_back_now(bucket, key, version))
         return not cold.is_remote_only(record)
 
     async def _bring_back_now(self, bucket: str, key: str, version: str) -> None:
         with suppress(HoldfastError):
             await self.bring_back(
-                bucket, key, version, deadline=self._clock.monotonic() + SYNC_BUDGET_S
+                bucket, key, version, deadline=self.cluster.clock.monotonic() + SYNC_BUDGET_S
             )
 
     async def bring_back(self, bucket: str, key: str, version: str, *, deadline: float) -> None:
@@ -105,9 +107,9 @@ class ColdCases:
         place, until_s = cold.location_of(away), cold.restore_expiry(away)
         if place is None or until_s is None or not cold.is_remote_only(away):
             raise PreconditionFailed()
-        view = self._cluster.view(bucket, key)
+        view = self.cluster.view(bucket, key)
         geometry = view.geometry_for(bucket)
-        rotation = self._cluster.rotation(view, bucket, key)
+        rotation = self.cluster.rotation(view, bucket, key)
         stored: list[StoredBody] = []
         parts: list[Part] = []
         begin = 0
@@ -116,10 +118,10 @@ class ColdCases:
                 if not part.size:
                     parts.append(part)
                     continue
-                reading = await self._parts.reader.stored(
+                reading = await self.reader.stored(
                     found, begin, begin + part.size, deadline=deadline
                 )
-                one = await self._parts.body_writer.store(
+                one = await self.body_writer.store(
                     view,
                     geometry,
                     rotation,
@@ -152,7 +154,7 @@ class ColdCases:
                 version,
                 here,
                 staged=frozenset.intersection(*slots) if slots else None,
-                deadline=self._clock.monotonic() + SYNC_BUDGET_S,
+                deadline=self.cluster.clock.monotonic() + SYNC_BUDGET_S,
             )
         except (ClientError, LockContended, QuorumLost, Undecided):  # else a record may name them
             self._abandon(view, stored)
@@ -160,4 +162,4 @@ class ColdCases:
 
     def _abandon(self, view: SetView, stored: Sequence[StoredBody]) -> None:
         for one in stored:
-            self._parts.body_writer.abandon(view, one)
+            self.body_writer.abandon(view, one)

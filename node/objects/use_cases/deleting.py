@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Protocol
 
-from node.buckets.registry import renewed
+from node.buckets.registry import BucketRegistry, renewed
 from node.errors import HoldfastError, PreconditionFailed
 from node.model.buckets import NO_SETTINGS, BucketInfo
 from node.model.conditions import check_write, write_condition
@@ -13,11 +14,14 @@ from node.model.objects import NO_CONDITIONS, Conditions, DeleteResult, Deletion
 from node.model.protection import OBJECT_LOCK
 from node.model.replication import LOCAL_ONLY
 from node.model.versions import NULL, VERSIONING
+from node.objects.commits import Commits
+from node.objects.object_lock import ObjectLock
 from node.objects.removal import Removal
-from node.objects.use_cases.parts import Parts
-from node.objects.versions import Home
+from node.objects.removals import Removals
+from node.objects.versions import Home, Versions
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
+from node.quorum.sets import Cluster
 
 
 class Expiry(Protocol):
@@ -33,13 +37,16 @@ class Expiry(Protocol):
     def still(self) -> Callable[[Record, bool], bool]: ...
 
 
+@dataclass(frozen=True, slots=True)
 class Deletes:
     """Keys get a delete marker or a tombstone; versions go by their id."""
 
-    def __init__(self, parts: Parts) -> None:
-        self._parts = parts
-        self._cluster = parts.cluster
-        self._clock = parts.cluster.clock
+    cluster: Cluster
+    buckets: BucketRegistry
+    removals: Removals
+    versions: Versions
+    commits: Commits
+    object_lock: ObjectLock
 
     async def delete(
         self,
@@ -52,8 +59,8 @@ class Deletes:
         system: Mapping[str, str] = NO_SETTINGS,
         deadline: float,
     ) -> Record | None:
-        info = await self._parts.buckets.get(bucket, deadline=deadline)
-        view = self._cluster.view(bucket, key)
+        info = await self.buckets.get(bucket, deadline=deadline)
+        view = self.cluster.view(bucket, key)
         if version and (VERSIONING in info.settings or version != NULL):
             home = Home(view, bucket, key)
 
@@ -67,13 +74,13 @@ class Deletes:
             if gone is None:
                 check_write(None, conditions)
             return gone
-        now_ns = int(self._clock.now() * 1e9)
+        now_ns = int(self.cluster.clock.now() * 1e9)
 
         def make(epoch: bytes, base: bytes) -> Record:
             gone = records.tombstone(epoch, base, now_ns, info.generation)
             return records.replace(gone, system=dict(system)) if system else gone
 
-        return await self._parts.commits.commit(
+        return await self.commits.commit(
             view,
             info,
             key,
@@ -93,19 +100,19 @@ class Deletes:
         deadline: float,
     ) -> bool:
         """Deletes as a client would, but only what is `still(record, current)` to go. PreconditionFailed."""
-        info = await self._parts.buckets.get(bucket, deadline=deadline)
-        view = self._cluster.view(bucket, key)
+        info = await self.buckets.get(bucket, deadline=deadline)
+        view = self.cluster.view(bucket, key)
         if version:
             home = Home(view, bucket, key)
             gone = await self._delete_version(home, info, version, False, deadline, still)
             return gone is not None
-        now_ns = int(self._clock.now() * 1e9)
+        now_ns = int(self.cluster.clock.now() * 1e9)
 
         def condition(there: Record | None) -> None:
             if there is None or not still(there, True):
                 raise PreconditionFailed()
 
-        await self._parts.commits.commit(
+        await self.commits.commit(
             view,
             info,
             key,
@@ -120,7 +127,7 @@ class Deletes:
     async def delete_all(
         self, bucket: str, deletions: Sequence[Deletion], *, deadline: float
     ) -> list[DeleteResult]:
-        info = await self._parts.buckets.get(bucket, deadline=deadline)
+        info = await self.buckets.get(bucket, deadline=deadline)
 
         def removal(one: Deletion) -> Removal:
             def check(there: Record | None, _current: bool) -> None:
@@ -143,15 +150,13 @@ class Deletes:
                 bypass_governance=one.bypass_governance,
             )
 
-        return await self._parts.removals.all(
-            info, [removal(one) for one in deletions], deadline=deadline
-        )
+        return await self.removals.all(info, [removal(one) for one in deletions], deadline=deadline)
 
     async def expire_all(
         self, bucket: str, expiries: Sequence[Expiry], *, deadline: float
     ) -> list[HoldfastError | None]:
         """`expire` of each; -> why not."""
-        info = await self._parts.buckets.get(bucket, deadline=deadline)
+        info = await self.buckets.get(bucket, deadline=deadline)
 
         def removal(one: Expiry) -> Removal:
             def check(there: Record | None, current: bool) -> None:
@@ -169,7 +174,7 @@ class Deletes:
                 key=one.key, version=one.version, check=check, alone=alone, system=LOCAL_ONLY
             )
 
-        outcomes = await self._parts.removals.all(
+        outcomes = await self.removals.all(
             info, [removal(one) for one in expiries], deadline=deadline
         )
         return [one if isinstance(one, HoldfastError) else None for one in outcomes]
@@ -183,7 +188,7 @@ class Deletes:
         deadline: float,
         still: Callable[[Record, bool], bool] = lambda record, current: True,
     ) -> Record | None:
-        lock = self._parts.object_lock
+        lock = self.object_lock
 
         async def judge(record: Record, current: bool) -> None:
             if not still(record, current):
@@ -191,13 +196,11 @@ class Deletes:
             await lock.check_delete(home.bucket, home.key, record, bypass=bypass, deadline=deadline)
 
         gone = await renewed(
-            self._parts.buckets,
+            self.buckets,
             info,
-            lambda known: self._parts.versions.delete(
-                home, known, version, judge, deadline=deadline
-            ),
+            lambda known: self.versions.delete(home, known, version, judge, deadline=deadline),
             deadline=deadline,
         )
         if gone is not None and OBJECT_LOCK in info.settings:
-            self._cluster.spawn(lock.forget(home.bucket, home.key, gone, deadline=deadline))
+            self.cluster.spawn(lock.forget(home.bucket, home.key, gone, deadline=deadline))
         return gone

@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from node.model.cold import with_original_parts
 from node.model.conditions import check_read
-from node.model.listings import Listing, VersionListing
 from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, ObjectReader
 from node.model.versions import is_version
-from node.objects.reader import resolve_range
-from node.objects.use_cases.parts import Parts
-from node.objects.versions import Home
+from node.objects.reader import Reader, resolve_range
+from node.objects.versions import Home, Versions
 from node.protocol.record import Record
+from node.quorum.lookup import Lookup
+from node.quorum.sets import Cluster
 
 
+@dataclass(frozen=True, slots=True)
 class Reads:
     """Nothing here writes."""
 
-    def __init__(self, parts: Parts) -> None:
-        self._parts = parts
+    cluster: Cluster
+    lookup: Lookup
+    versions: Versions
+    reader: Reader
 
     async def head(
         self,
@@ -28,7 +33,7 @@ class Reads:
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
-        found = await self._parts.reader.find(bucket, key, version, inline=False, deadline=deadline)
+        found = await self.reader.find(bucket, key, version, inline=False, deadline=deadline)
         assert found.record is not None
         check_read(found.record, conditions)
         return with_original_parts(found.record)
@@ -45,7 +50,7 @@ class Reads:
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> ObjectReader:
-        found = await self._parts.reader.find(bucket, key, version, inline=True, deadline=deadline)
+        found = await self.reader.find(bucket, key, version, inline=True, deadline=deadline)
         record = found.record
         assert record is not None
         if conditions is not NO_CONDITIONS:
@@ -53,7 +58,7 @@ class Reads:
         start, end = 0, record.size
         if byte_range is not None or part_number is not None:
             start, end = resolve_range(with_original_parts(record), byte_range, part_number)
-        return await self._parts.reader.open(found, start, end, customer_key, deadline=deadline)
+        return await self.reader.open(found, start, end, customer_key, deadline=deadline)
 
     async def version(
         self, bucket: str, key: str, version: str, *, deadline: float
@@ -62,48 +67,11 @@ class Reads:
 
         None: there is none.
         """
-        home = Home(self._parts.cluster.view(bucket, key), bucket, key)
+        home = Home(self.cluster.view(bucket, key), bucket, key)
         if not version:
-            located = await self._parts.lookup.locate(
+            located = await self.lookup.locate(
                 home.view, home.catalog_key, home.former, deadline=deadline
             )
             return with_original_parts(located.record) if is_version(located.record) else None
-        found = await self._parts.versions.find(home, version, inline=False, deadline=deadline)
+        found = await self.versions.find(home, version, inline=False, deadline=deadline)
         return None if found is None or found.record is None else with_original_parts(found.record)
-
-    async def list_objects(
-        self,
-        bucket: str,
-        *,
-        prefix: str = "",
-        delimiter: str = "",
-        after: str = "",
-        limit: int = 1000,
-        deadline: float,
-    ) -> Listing:
-        await self._parts.buckets.get(bucket, deadline=deadline)
-        return await self._parts.lister.page(
-            bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit, deadline=deadline
-        )
-
-    async def list_versions(
-        self,
-        bucket: str,
-        *,
-        prefix: str = "",
-        delimiter: str = "",
-        after: str = "",
-        after_version: str = "",
-        limit: int = 1000,
-        deadline: float,
-    ) -> VersionListing:
-        await self._parts.buckets.get(bucket, deadline=deadline)
-        return await self._parts.version_lister.page(
-            bucket,
-            prefix=prefix,
-            delimiter=delimiter,
-            after=after,
-            after_version=after_version,
-            limit=limit,
-            deadline=deadline,
-        )

@@ -3,35 +3,44 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
+from dataclasses import dataclass
 
-from node.buckets.registry import write_renewed
+from node.buckets.registry import BucketRegistry, write_renewed
 from node.errors import LockContended
 from node.limits import COMMIT_ATTEMPTS
 from node.model.buckets import BucketInfo
+from node.model.cold import with_original_parts
 from node.model.conditions import ConcurrentWrite, unchanged
 from node.model.objects import Subresource
 from node.model.protection import Protection
 from node.model.replication_changes import differences, mark_changed
 from node.model.versions import public_id
-from node.objects.same_data import Shards
-from node.objects.use_cases.parts import Parts
-from node.objects.use_cases.reading import Reads
+from node.objects.object_lock import ObjectLock
+from node.objects.reader import Reader
+from node.objects.same_data import SameData, Shards
 from node.objects.use_cases.replicating import ReplicationQueue
-from node.objects.versions import Home, split_kept
+from node.objects.versions import Home, Versions, split_kept
 from node.protocol import record as records
 from node.protocol.record import Record
+from node.quorum.coordinator import Coordinator
 from node.quorum.lookup import LookupResult
+from node.quorum.sets import Cluster
+from node.repair.relocate import Relocator
 
 
+@dataclass(frozen=True, slots=True)
 class Revisions:
     """Records change, data stays."""
 
-    def __init__(self, parts: Parts, reads: Reads, queue: ReplicationQueue) -> None:
-        self._parts = parts
-        self._cluster = parts.cluster
-        self._reads = reads
-        self._queue = queue
-        self.protection = parts.object_lock.read
+    cluster: Cluster
+    writer: Coordinator
+    buckets: BucketRegistry
+    same_data: SameData
+    relocator: Relocator
+    versions: Versions
+    object_lock: ObjectLock
+    reader: Reader
+    queue: ReplicationQueue
 
     async def revise(
         self,
@@ -54,19 +63,17 @@ class Revisions:
         deadline: float,
     ) -> Record:
         """A client's change. `aspects`: what of it the record does not show."""
-        info = await self._parts.buckets.get(bucket, deadline=deadline)
+        info = await self.buckets.get(bucket, deadline=deadline)
 
         async def find() -> LookupResult:
-            return await self._parts.reader.find(
-                bucket, key, version, inline=True, deadline=deadline
-            )
+            return await self.reader.find(bucket, key, version, inline=True, deadline=deadline)
 
         def replicated(there: Record) -> Record:
             new = change(there)
             return mark_changed(new, differences(there, new) | set(aspects), info.settings)
 
         record = await self.revise_found(bucket, key, find, replicated, deadline=deadline)
-        await self._queue.enqueue(bucket, key, record)
+        await self.queue.enqueue(bucket, key, record)
         return record
 
     async def revise_found(
@@ -83,13 +90,13 @@ class Revisions:
 
         `staged`: the slots that have the shard files which the new record names, where these are new, too.
         """
-        info = await self._parts.buckets.get(bucket, deadline=deadline)
-        view = self._cluster.view(bucket, key)
+        info = await self.buckets.get(bucket, deadline=deadline)
+        view = self.cluster.view(bucket, key)
         for _attempt in range(COMMIT_ATTEMPTS):
             found = await find()
             name = records.split_catalog_key(found.key)
             if found.view.index != view.index:  # its data has to come along
-                await self._parts.relocator.migrate(
+                await self.relocator.migrate(
                     name, view, found.view, (bucket, key), deadline=deadline
                 )
                 continue
@@ -114,14 +121,14 @@ class Revisions:
         revised = change(read)
         if name[0] != info.name:
             bucket, key, _place = split_kept(name[1])
-            home = Home(self._cluster.view(bucket, key), bucket, key)
-            await self._parts.versions.stay(home, read, deadline=deadline)
-            info = await self._parts.buckets.get(name[0], deadline=deadline)
+            home = Home(self.cluster.view(bucket, key), bucket, key)
+            await self.versions.stay(home, read, deadline=deadline)
+            info = await self.buckets.get(name[0], deadline=deadline)
 
         async def commit(shards: Shards | None) -> Record:
             written = await write_renewed(
-                self._parts.writer,
-                self._parts.buckets,
+                self.writer,
+                self.buckets,
                 view,
                 info,
                 name[1],
@@ -134,7 +141,7 @@ class Revisions:
             assert written is not None
             return written
 
-        return await self._parts.same_data.commit(found, found.key, commit, deadline=deadline)
+        return await self.same_data.commit(found, found.key, commit, deadline=deadline)
 
     async def protect(
         self,
@@ -147,12 +154,12 @@ class Revisions:
         deadline: float,
     ) -> Protection:
         async def find() -> Record:
-            return await self._reads.head(bucket, key, version=version, deadline=deadline)
+            found = await self.reader.find(bucket, key, version, inline=False, deadline=deadline)
+            assert found.record is not None
+            return with_original_parts(found.record)
 
         async def touch(record: Record) -> None:
             known = public_id(record)
             await self._say(bucket, key, lambda there: there, {aspect}, known, deadline)
 
-        return await self._parts.object_lock.change(
-            bucket, key, find, touch, change, deadline=deadline
-        )
+        return await self.object_lock.change(bucket, key, find, touch, change, deadline=deadline)

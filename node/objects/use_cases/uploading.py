@@ -3,32 +3,41 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
+from node.buckets.quota import Quotas
+from node.buckets.registry import BucketRegistry
 from node.errors import CodedError, PreconditionFailed
 from node.model.conditions import check_source, write_condition
-from node.model.listings import CompletedPart, PartInfo, PartListing, UploadInfo, UploadListing
+from node.model.listings import CompletedPart, PartInfo, UploadInfo
 from node.model.objects import NO_CONDITIONS, Body, ByteRange, Conditions, NewObject
 from node.model.versions import VERSIONING, shown_id
-from node.objects.reader import resolve_range
-from node.objects.use_cases.parts import Parts
+from node.objects.commits import Commits
+from node.objects.multipart import Multipart
+from node.objects.reader import Reader, resolve_range
+from node.objects.upload_records import UploadRecords
 from node.protocol import epoch as ep
 from node.protocol.record import Record
 from node.quorum.sets import SetView
 from node.shards.bodies import ReadingBody
 
 
+@dataclass(frozen=True, slots=True)
 class Uploads:
     """Parts come in any order; completing writes the object."""
 
-    def __init__(self, parts: Parts) -> None:
-        self._parts = parts
+    buckets: BucketRegistry
+    multipart: Multipart
+    uploads: UploadRecords
+    commits: Commits
+    reader: Reader
+    quotas: Quotas
 
     async def create_upload(
         self, bucket: str, key: str, new: NewObject, *, deadline: float
     ) -> UploadInfo:
-        info = await self._parts.buckets.get(bucket, deadline=deadline)
-        return await self._parts.multipart.create(info, key, new, deadline=deadline)
+        info = await self.buckets.get(bucket, deadline=deadline)
+        return await self.multipart.create(info, key, new, deadline=deadline)
 
     async def upload_part(
         self,
@@ -41,9 +50,9 @@ class Uploads:
         customer_key: bytes = b"",
         deadline: float,
     ) -> PartInfo:
-        info = await self._parts.buckets.get(bucket, deadline=deadline)
-        await self._parts.quotas.admit(info, body.size, objects=0, deadline=deadline)
-        return await self._parts.multipart.upload_part(
+        info = await self.buckets.get(bucket, deadline=deadline)
+        await self.quotas.admit(info, body.size, objects=0, deadline=deadline)
+        return await self.multipart.upload_part(
             bucket, key, upload_id, number, body, customer_key, deadline=deadline
         )
 
@@ -63,7 +72,7 @@ class Uploads:
         source_conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> PartInfo:
-        found = await self._parts.reader.find(
+        found = await self.reader.find(
             source_bucket, source_key, source_version, inline=True, deadline=deadline
         )
         source = found.record
@@ -75,9 +84,7 @@ class Uploads:
                 f"Range specified is not valid for source object of size: {source.size}",
             )
         start, end = resolve_range(source, byte_range, None)
-        reading = await self._parts.reader.open(
-            found, start, end, source_customer_key, deadline=deadline
-        )
+        reading = await self.reader.open(found, start, end, source_customer_key, deadline=deadline)
         try:
             part = await self.upload_part(
                 bucket,
@@ -106,7 +113,7 @@ class Uploads:
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
-        info = await self._parts.buckets.get(bucket, deadline=deadline)
+        info = await self.buckets.get(bucket, deadline=deadline)
         wanted = write_condition(conditions)
 
         def once(there: Record | None) -> None:
@@ -120,8 +127,8 @@ class Uploads:
             view: SetView, make: Callable[[bytes, bytes], Record], deadline: float
         ) -> Record:
             counts = make(ep.ZERO, ep.ZERO).size  # parts count in the bucket from now on
-            await self._parts.quotas.admit(info, counts, deadline=deadline)
-            written = await self._parts.commits.commit(
+            await self.quotas.admit(info, counts, deadline=deadline)
+            written = await self.commits.commit(
                 view,
                 info,
                 key,
@@ -132,7 +139,7 @@ class Uploads:
             assert written is not None
             return written
 
-        return await self._parts.multipart.complete(
+        return await self.multipart.complete(
             info,
             key,
             upload_id,
@@ -142,51 +149,5 @@ class Uploads:
             kind=kind,
             size=size,
             customer_key=customer_key,
-            deadline=deadline,
-        )
-
-    async def abort_upload(self, bucket: str, key: str, upload_id: str, *, deadline: float) -> None:
-        await self._parts.buckets.get(bucket, deadline=deadline)
-        await self._parts.multipart.abort(bucket, key, upload_id, deadline=deadline)
-
-    async def list_parts(
-        self,
-        bucket: str,
-        key: str,
-        upload_id: str,
-        *,
-        after: int = 0,
-        limit: int = 1000,
-        deadline: float,
-    ) -> PartListing:
-        await self._parts.buckets.get(bucket, deadline=deadline)
-        return await self._parts.uploads.list_parts(
-            bucket,
-            key,
-            upload_id,
-            after=after,
-            limit=limit,
-            deadline=deadline,
-        )
-
-    async def list_uploads(
-        self,
-        bucket: str,
-        *,
-        prefix: str = "",
-        delimiter: str = "",
-        after_key: str = "",
-        after_upload_id: str = "",
-        limit: int = 1000,
-        deadline: float,
-    ) -> UploadListing:
-        await self._parts.buckets.get(bucket, deadline=deadline)
-        return await self._parts.uploads.list_uploads(
-            bucket,
-            prefix=prefix,
-            delimiter=delimiter,
-            after_key=after_key,
-            after_upload_id=after_upload_id,
-            limit=limit,
             deadline=deadline,
         )

@@ -3,10 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 
-from node.buckets.encryption import ObjectKey
-from node.buckets.quota import QUOTA
-from node.errors import ClientError, CodedError, HoldfastError, LockContended, QuorumLost, Undecided
+from node.buckets.encryption import Encrypter, ObjectKey
+from node.buckets.quota import QUOTA, Quotas
+from node.buckets.registry import BucketRegistry
+from node.errors import (
+    ClientError,
+    CodedError,
+    HoldfastError,
+    LockContended,
+    NoSuchBucket,
+    QuorumLost,
+    Undecided,
+)
 from node.limits import MAX_PUT_BYTES
 from node.model.buckets import BucketInfo
 from node.model.checksums import ALGORITHMS, DEFAULT
@@ -14,21 +24,29 @@ from node.model.cold import own_headers
 from node.model.conditions import check_source, write_condition
 from node.model.encryption import DEFAULT_ENCRYPTION, SEALS, Encryption
 from node.model.objects import NO_CONDITIONS, Body, Conditions, NewObject
-from node.objects.use_cases.parts import Parts
+from node.objects.commits import Commits
+from node.objects.reader import Reader
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
-from node.shards.bodies import ReadingBody
+from node.quorum.sets import Cluster
+from node.shards.bodies import BytesBody, ReadingBody
+from node.shards.body_writer import BodyWriter
 
+PLAIN_TEXT = NewObject(headers={"content-type": "text/plain"})
 _USUAL = frozenset({DEFAULT})  # checksums that every node knows
 
 
+@dataclass(frozen=True, slots=True)
 class Writes:
     """Whole objects come into being."""
 
-    def __init__(self, parts: Parts) -> None:
-        self._parts = parts
-        self._cluster = parts.cluster
-        self._clock = parts.cluster.clock
+    cluster: Cluster
+    body_writer: BodyWriter
+    buckets: BucketRegistry
+    encrypter: Encrypter
+    commits: Commits
+    reader: Reader
+    quotas: Quotas
 
     async def put(
         self,
@@ -41,14 +59,14 @@ class Writes:
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
-        budget_s = deadline - self._clock.monotonic()
+        budget_s = deadline - self.cluster.clock.monotonic()
         body.want(self._keepable(body.checksum))
-        info = known or await self._parts.buckets.get(bucket, deadline=deadline)
+        info = known or await self.buckets.get(bucket, deadline=deadline)
         if QUOTA in info.settings:
-            await self._parts.quotas.admit(info, body.size, deadline=deadline)
+            await self.quotas.admit(info, body.size, deadline=deadline)
         object_key = None
         if new.encryption or DEFAULT_ENCRYPTION in info.settings:
-            object_key = await self._parts.encrypter.new_key(info, new.encryption, provisional=True)
+            object_key = await self.encrypter.new_key(info, new.encryption, provisional=True)
         return await self._write(info, key, body, new, object_key, conditions, budget_s)
 
     async def copy(
@@ -66,9 +84,9 @@ class Writes:
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
-        budget_s = deadline - self._clock.monotonic()
-        info = await self._parts.buckets.get(bucket, deadline=deadline)
-        found = await self._parts.reader.find(
+        budget_s = deadline - self.cluster.clock.monotonic()
+        info = await self.buckets.get(bucket, deadline=deadline)
+        found = await self.reader.find(
             source_bucket, source_key, source_version, inline=True, deadline=deadline
         )
         assert found.record is not None
@@ -84,12 +102,12 @@ class Writes:
                 "The specified copy source is larger than the maximum allowable size for a copy source: "
                 f"{MAX_PUT_BYTES}",
             )
-        await self._parts.quotas.admit(info, source.size, deadline=deadline)
-        reading = await self._parts.reader.open(
+        await self.quotas.admit(info, source.size, deadline=deadline)
+        reading = await self.reader.open(
             found, 0, source.size, source_customer_key, deadline=deadline
         )
         try:
-            object_key = await self._parts.encrypter.new_key(info, encryption, provisional=True)
+            object_key = await self.encrypter.new_key(info, encryption, provisional=True)
             body = ReadingBody(reading)
             asked = new.checksum_algorithm
             for algorithm in (asked,) if asked else tuple(source.checksums) or ("",):
@@ -98,9 +116,24 @@ class Writes:
         finally:
             await reading.close()
 
+    async def deliver(
+        self,
+        owner: str,
+        bucket: str,
+        key: str,
+        data: bytes,
+        deadline: float,
+        new: NewObject = PLAIN_TEXT,
+    ) -> Record:
+        """Writes an access log or inventory file. Raises NoSuchBucket if another owner has recreated the bucket."""
+        info = await self.buckets.get(bucket, deadline=deadline)
+        if info.owner != owner:
+            raise NoSuchBucket(bucket=bucket)
+        return await self.put(bucket, key, BytesBody(data), new, known=info, deadline=deadline)
+
     def _keepable(self, algorithm: str) -> str:
         """The checksum that an object gets: the chosen one ("": none is), unless a node could not copy it then."""
-        known = bool(algorithm) and self._cluster.supports(ALGORITHMS[algorithm].level)
+        known = bool(algorithm) and self.cluster.supports(ALGORITHMS[algorithm].level)
         return algorithm if known else DEFAULT
 
     async def _write(
@@ -114,20 +147,20 @@ class Writes:
         budget_s: float,
     ) -> Record:
         """Stores the body, then commits its record."""
-        body_writer = self._parts.body_writer
-        view = self._cluster.view(info.name, key)
-        sealing = None if object_key is None else self._parts.encrypter.sealing(body, object_key)
+        body_writer = self.body_writer
+        view = self.cluster.view(info.name, key)
+        sealing = None if object_key is None else self.encrypter.sealing(body, object_key)
         stored = await body_writer.store(
             view,
             view.geometry_for(info.name),
-            self._cluster.rotation(view, info.name, key),
+            self.cluster.rotation(view, info.name, key),
             sealing or body,
             budget_s=budget_s,
         )
         system = new.system
         if sealing is not None and object_key is not None:
             try:
-                wrapped = await self._parts.encrypter.renewed(object_key.system)
+                wrapped = await self.encrypter.renewed(object_key.system)
             except HoldfastError:
                 body_writer.abandon(view, stored)
                 raise
@@ -136,7 +169,7 @@ class Writes:
         if new.checksums or checksums.keys() != _USUAL:
             found = {**new.checksums, **checksums}
             checksums = {name: found[name] for name in found if self._keepable(name) == name}
-        mtime_ns = int(self._clock.now() * 1e9)
+        mtime_ns = int(self.cluster.clock.now() * 1e9)
 
         def make(epoch: bytes, base: bytes) -> Record:
             return Record(
@@ -161,7 +194,7 @@ class Writes:
             )
 
         try:
-            written = await self._parts.commits.commit(
+            written = await self.commits.commit(
                 view,
                 info,
                 key,
@@ -170,7 +203,7 @@ class Writes:
                 staged=stored.staged,
                 condition=None if conditions is NO_CONDITIONS else write_condition(conditions),
                 # The body took its own time; what is left to do has the whole budget again.
-                deadline=self._clock.monotonic() + budget_s,
+                deadline=self.cluster.clock.monotonic() + budget_s,
             )
         except (ClientError, LockContended, QuorumLost, Undecided):
             # Nothing was sent, or every attempt was proved dead. After OutcomeUnknown it must stay.

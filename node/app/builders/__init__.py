@@ -1,0 +1,1 @@
+"""Functions that build the components of a node's engine, layer by layer."""

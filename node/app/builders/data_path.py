@@ -1,0 +1,123 @@
+"""Builds the data path: locks, quorum reads and writes, shard I/O and the bucket registry."""
+
+from __future__ import annotations
+
+import itertools
+from dataclasses import dataclass
+from functools import partial
+
+from locks.driver import LockService
+from locks.messages import Owner
+from locks.policy import LockPolicy
+from node.app.host import Host
+from node.app.workers.owners import LOCK_SERVICE_OWNERS, first_owner
+from node.buckets.documents import Documents
+from node.buckets.listing import Lister
+from node.buckets.registry import BucketRegistry
+from node.cluster.lock_server import LockServer
+from node.cluster.topology import Topology
+from node.limits import LOCK_ATTEMPT_S, LOCK_LATE_S, LOCK_LEASE_S, LOCK_REFRESH_S
+from node.observe.condition import Step
+from node.protocol.epoch import Attempts
+from node.quorum.coordinator import Coordinator
+from node.quorum.group_commit import GroupCommitter
+from node.quorum.key_locks import KeyLocks
+from node.quorum.local_member import LocalMember
+from node.quorum.lookup import Lookup
+from node.quorum.sets import Cluster, LocalState
+from node.repair.key_repair import KeyRepairer
+from node.repair.relocate import Relocator
+from node.shards.body_writer import BodyWriter
+from node.shards.streams import ShardSources
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DataPath:
+    """The components that the object store and the background jobs are built from."""
+
+    cluster: Cluster
+    lookup: Lookup
+    writer: Coordinator
+    together: GroupCommitter
+    sources: ShardSources
+    body_writer: BodyWriter
+    repairer: KeyRepairer
+    relocator: Relocator
+    lister: Lister
+    documents: Documents
+    buckets: BucketRegistry
+
+
+def build_lock_service(node: Host, topology: Topology, locks: LockServer) -> LockService:
+    owners = itertools.count(LOCK_SERVICE_OWNERS + first_owner(node.number) + 1)
+    return LockService(
+        locks.transport,
+        node.clock,
+        node.rng,
+        topology.lock_servers,
+        lambda: Owner(topology.me, node.incarnation, next(owners)),
+        node.metrics,
+        LockPolicy(
+            lease_s=LOCK_LEASE_S,
+            refresh_s=LOCK_REFRESH_S,
+            attempt_s=LOCK_ATTEMPT_S,
+            late_s=LOCK_LATE_S,
+        ),
+        # Not is_quiet: all nodes must agree on the order of servers, and a busy node looks quiet to only some.
+        doubtful=lambda server: server != topology.me and node.membership.is_suspect(server),
+    )
+
+
+def build_cluster(node: Host, topology: Topology, locks: LockServer) -> Cluster:
+    def avoided_drives() -> int:
+        step, drives = node.metrics.drive_step, node.gate.local_drives()
+        return sum(1 << d.index for d in drives if step(d.path) >= Step.AVOIDED_FOR_READS)
+
+    local = LocalState(
+        online_drives=node.gate.online,
+        rebuilding_drives=node.gate.filling,
+        avoided_drives=avoided_drives,
+        avoided_for_reads=partial(node.metrics.peers_from, Step.AVOIDED_FOR_READS),
+        avoided_for_writes=partial(node.metrics.peers_from, Step.AVOIDED_FOR_WRITES),
+        worker_revisions=node.worker_revisions,
+    )
+    member = LocalMember(node.gate, locks, node.epochs)
+    return Cluster(topology, member, node.peers, node.membership, node.clock, local)
+
+
+def build_data_path(node: Host, cluster: Cluster, lock_service: LockService) -> DataPath:
+    gate, arena, epochs = node.gate, node.arena, node.epochs
+    # A lookup completes interrupted writes through the repairer, which in turn needs lookups.
+    lookup: Lookup = Lookup(cluster, lambda: repairer, node.metrics.hedge)
+    sources = ShardSources(cluster, gate, arena)
+    repairer = KeyRepairer(cluster, lookup, sources, gate, arena)
+    key_locks = KeyLocks(
+        cluster,
+        lookup,
+        lock_service,
+        epochs,
+        node.incarnation,
+        node.metrics,
+        first_owner(node.number),
+    )
+    # Random, because an incarnation can repeat after the clock is set back.
+    attempts = Attempts(cluster.me, int.from_bytes(node.rng.bytes(6), "big"))
+    writer = Coordinator(cluster, lookup, key_locks, epochs, attempts, node.metrics)
+    body_writer = BodyWriter(cluster, gate, arena, node.cpu, node.rng)
+    documents = Documents(cluster, lookup, writer, node.rng)
+    buckets = BucketRegistry(
+        cluster, documents, node.settings.region, node.guard, node.metrics, node.tell_of_bucket
+    )
+    return DataPath(
+        cluster=cluster,
+        lookup=lookup,
+        writer=writer,
+        together=GroupCommitter(cluster, lookup, writer),
+        sources=sources,
+        body_writer=body_writer,
+        repairer=repairer,
+        relocator=Relocator(cluster, lookup, writer, body_writer, sources, buckets),
+        lister=Lister(cluster, lookup),
+        documents=documents,
+        buckets=buckets,
+    )

@@ -1,0 +1,112 @@
+"""Builds the components that maintain the cluster: repair, rebuild, rebalancing and pool changes."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator, Callable
+
+from locks.driver import LockService
+from locks.errors import LockError
+from locks.messages import LockMode
+from node.app.builders.data_path import DataPath
+from node.app.host import Host
+from node.buckets.repair_pause import PauseSwitch
+from node.buckets.throttle import Throttle
+from node.cluster.pools import PoolManager
+from node.errors import ClientError
+from node.object_jobs.rebalance import Rebalancer
+from node.observe.log import get_logger
+from node.quorum.sets import SetView
+from node.repair.completion_check import CompletionCheck
+from node.repair.queue import RepairQueue
+from node.repair.rebuild import DriveRebuilder
+from node.repair.redundancy_scan import RedundancyScanner
+from node.repair.renewal import RollbackRecovery
+
+_TOPOLOGY_LOCK = "cluster/shape"
+
+
+def build_repair(
+    node: Host, path: DataPath, pause: PauseSwitch, pace: Throttle
+) -> tuple[RepairQueue, RedundancyScanner, CompletionCheck]:
+    log = get_logger("holdfast.repair")
+    repairs = RepairQueue(
+        path.cluster,
+        node.gate,
+        path.repairer,
+        path.writer,
+        path.buckets,
+        node.metrics,
+        log,
+        pause,
+        pace,
+    )
+    census = RedundancyScanner(path.cluster, node.gate, pace)
+    return (
+        repairs,
+        census,
+        CompletionCheck(path.cluster, census, repairs, node.facts.filling, node.metrics, log),
+    )
+
+
+def build_rebuild(
+    node: Host, path: DataPath, pause: PauseSwitch, pace: Throttle
+) -> tuple[DriveRebuilder, RollbackRecovery]:
+    log = get_logger("holdfast.fill")
+    rebuilder = DriveRebuilder(path.cluster, node.gate, path.repairer, log, pause, pace)
+    return rebuilder, RollbackRecovery(
+        path.cluster,
+        node.gate,
+        lambda drive: node.facts.accept(drive, rebuild=True),
+        node.clock,
+        log,
+    )
+
+
+def build_rebalancer(node: Host, path: DataPath, pause: PauseSwitch, pace: Throttle) -> Rebalancer:
+    def expected_keys(view: SetView) -> int:
+        drives = (d for d in node.gate.local_drives() if d.drive_id in view.drive_of)
+        return max((d.usage.keys_estimate for d in drives if d.usage is not None), default=0)
+
+    return Rebalancer(
+        path.cluster,
+        path.lookup,
+        path.writer,
+        path.lister,
+        path.buckets,
+        path.relocator,
+        pause,
+        pace,
+        get_logger("holdfast.rebalance"),
+        expected_keys,
+        lambda revision: node.forming.end_of_move(revision),
+        lambda: node.forming.is_stored,
+    )
+
+
+def build_pools(node: Host, lock_service: LockService) -> PoolManager:
+    @contextlib.asynccontextmanager
+    async def topology_lock(deadline: float) -> AsyncIterator[Callable[[], None]]:
+        try:
+            held = await lock_service.acquire(
+                (_TOPOLOGY_LOCK,), LockMode.WRITE, deadline, lock_class="config"
+            )
+            async with held:
+                yield held.check
+        except LockError as error:
+            raise ClientError(f"another change of the cluster is in progress ({error})") from error
+
+    return PoolManager(
+        settings=node.settings,
+        forming=node.forming,
+        access=node.drives,
+        members=node.membership,
+        shake_hands=lambda peer, deadline: node.handshake.shake_hands(
+            peer, node.peers, deadline=deadline
+        ),
+        alone=topology_lock,
+        own=node.membership.published,
+        clock=node.clock,
+        rng=node.rng,
+        log=get_logger("holdfast.pools"),
+    )

@@ -1,0 +1,92 @@
+"""Builds the background jobs that bucket settings request: lifecycle, inventory, notifications, replication."""
+
+from __future__ import annotations
+
+from node.app.builders.data_path import DataPath
+from node.app.host import Host
+from node.buckets import outbox
+from node.buckets.throttle import Throttle
+from node.object_jobs.cold_storage import ColdStorage
+from node.object_jobs.delivery import Delivery
+from node.object_jobs.inventory import InventoryJob
+from node.object_jobs.lifecycle import Lifecycle
+from node.object_jobs.replicator import Replicator
+from node.object_jobs.resync import Resync
+from node.object_jobs.webhooks import Webhooks
+from node.objects.service import Objects
+from node.observe.log import get_logger
+from node.remote_s3.client import Endpoints
+
+
+def build_lifecycle(
+    node: Host, path: DataPath, objects: Objects, endpoints: Endpoints, pace: Throttle
+) -> tuple[ColdStorage, Lifecycle]:
+    cold = ColdStorage(
+        path.cluster,
+        objects,
+        path.documents,
+        path.lister,
+        endpoints,
+        node.settings.storage_classes,
+        pace,
+        node.rng,
+        get_logger("holdfast.lifecycle"),
+        node.settings.lifecycle_day_s,
+    )
+    return cold, Lifecycle(
+        path.cluster,
+        objects,
+        cold,
+        path.documents,
+        pace,
+        node.metrics,
+        get_logger("holdfast.lifecycle"),
+        node.settings.lifecycle_day_s,
+    )
+
+
+def build_inventories(node: Host, path: DataPath, objects: Objects, pace: Throttle) -> InventoryJob:
+    return InventoryJob(
+        path.cluster,
+        objects,
+        path.documents,
+        path.lister,
+        objects.cases.deletes.object_lock,
+        pace,
+        node.cpu,
+        node.rng,
+        node.metrics,
+        get_logger("holdfast.inventory"),
+        node.settings.lifecycle_day_s,
+    )
+
+
+def build_notifications(node: Host, path: DataPath) -> Delivery:
+    return Delivery(
+        path.cluster,
+        path.documents,
+        path.lister,
+        outbox.EVENTS,
+        Webhooks(
+            {name: address.value for name, address in node.settings.webhooks.items()},
+            node.machine.post,
+        ),
+        node.metrics.webhooks,
+        get_logger("holdfast.events"),
+    )
+
+
+def build_replication(
+    node: Host, path: DataPath, objects: Objects, replicator: Replicator, pace: Throttle
+) -> tuple[Delivery, Resync]:
+    log, walks = get_logger("holdfast.replication"), objects.cases.announcements.walks
+    replication = Delivery(
+        path.cluster,
+        path.documents,
+        path.lister,
+        outbox.REPLICATION,
+        replicator,
+        node.metrics.replication,
+        log,
+    )
+    return replication, Resync(path.cluster, objects, walks, path.lister, replication, pace, log)

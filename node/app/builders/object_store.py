@@ -1,0 +1,142 @@
+"""Builds the object store, its encryption keys and its connections to remote targets."""
+
+from __future__ import annotations
+
+from node.app.builders.data_path import DataPath
+from node.app.host import Host
+from node.buckets import outbox
+from node.buckets.access_log import AccessLog
+from node.buckets.encryption import Encrypter, KeyRing
+from node.buckets.outbox import Outbox
+from node.buckets.quota import Quotas
+from node.buckets.replication_scans import ReplicationScans
+from node.buckets.usage import UsageReader
+from node.buckets.version_listing import VersionLister
+from node.identity.kms.client import TransitClient
+from node.identity.kms.keys import VaultKeys
+from node.identity.kms.token import TokenRenewer
+from node.object_jobs.cold_transfer import ColdReads
+from node.objects.commits import Commits
+from node.objects.multipart import Multipart
+from node.objects.object_lock import ObjectLock
+from node.objects.reader import Reader
+from node.objects.removals import Removals
+from node.objects.same_data import SameData
+from node.objects.service import Objects, UseCases
+from node.objects.upload_records import UploadRecords
+from node.objects.use_cases.announcing import Announcements
+from node.objects.use_cases.buckets import BucketCases
+from node.objects.use_cases.cold import ColdCases
+from node.objects.use_cases.deleting import Deletes
+from node.objects.use_cases.reading import Reads
+from node.objects.use_cases.replicating import ReplicationQueue
+from node.objects.use_cases.revising import Revisions
+from node.objects.use_cases.uploading import Uploads
+from node.objects.use_cases.writing import Writes
+from node.objects.version_removals import VersionRemovals
+from node.objects.versions import Versions
+from node.observe.log import get_logger
+from node.quorum.sets import Cluster
+from node.remote_s3.client import Endpoints
+from node.remote_s3.target_file import TargetFile
+from node.repair.parts import PartRepairer
+
+
+def build_endpoints(node: Host) -> Endpoints:
+    file = node.settings.replication_targets_file
+    return Endpoints(
+        node.settings.replication_targets,
+        node.machine.request,
+        node.guard,
+        node.clock,
+        TargetFile(file, node.clock, get_logger("holdfast.replication")) if file else None,
+    )
+
+
+def build_vault(
+    node: Host, cluster: Cluster, own_keys: KeyRing
+) -> tuple[VaultKeys, TokenRenewer] | tuple[None, None]:
+    """Returns a key ring that adds Vault's keys to the cluster's own, and its token renewer, if Vault is configured."""
+    settings, clock, metrics = node.settings, node.clock, node.metrics
+    if settings.vault is None or settings.vault_token_file is None:
+        return None, None
+    request = node.machine.vault_request
+    client = TransitClient(
+        settings.vault, settings.vault_token_file, request, node.cpu, clock, metrics
+    )
+    token = TokenRenewer(client, clock, metrics, get_logger("holdfast.vault"))
+    return VaultKeys(own_keys, client, cluster.supports, clock, node.rng), token
+
+
+def build_object_store(node: Host, path: DataPath, keys: KeyRing, endpoints: Endpoints) -> Objects:
+    cluster, buckets = path.cluster, path.buckets
+    encrypter = Encrypter(keys, node.rng)
+    mender = PartRepairer(cluster, path.lookup, path.repairer)
+    same_data = SameData(path.lookup, mender)
+    uploads = UploadRecords(cluster, path.lookup, path.writer, path.lister, path.together)
+    multipart = Multipart(
+        cluster,
+        path.lookup,
+        path.writer,
+        path.body_writer,
+        uploads,
+        node.rng,
+        mender,
+        path.relocator,
+        encrypter,
+    )
+    versions = Versions(cluster, path.lookup, path.writer, path.lister, same_data, path.relocator)
+    removals = Removals(
+        cluster,
+        path.lookup,
+        path.writer,
+        path.together,
+        VersionRemovals(cluster, path.lookup, path.lister, buckets, path.together),
+    )
+    reader = Reader(
+        cluster,
+        path.lookup,
+        buckets,
+        versions,
+        encrypter,
+        path.sources,
+        ColdReads(endpoints),
+        node.metrics,
+    )
+    object_lock = ObjectLock(node.clock, path.documents)
+    commits = Commits(buckets, path.writer, versions)
+    usages = UsageReader(cluster)
+    quotas = Quotas(usages, node.clock)
+    events = Outbox(cluster, path.documents, node.rng)
+    queue = ReplicationQueue(cluster, Outbox(cluster, path.documents, node.rng, outbox.REPLICATION))
+    writes = Writes(cluster, path.body_writer, buckets, encrypter, commits, reader, quotas)
+    revisions = Revisions(
+        cluster,
+        path.writer,
+        buckets,
+        same_data,
+        path.relocator,
+        versions,
+        object_lock,
+        reader,
+        queue,
+    )
+    scans = ReplicationScans(path.documents, node.clock)
+    log = get_logger("holdfast.access_log")
+    return Objects(
+        UseCases(
+            buckets=BucketCases(cluster, path.lister, buckets, uploads, usages),
+            lister=path.lister,
+            version_lister=VersionLister(path.lister),
+            reads=Reads(cluster, path.lookup, versions, reader),
+            writes=writes,
+            uploads=Uploads(buckets, multipart, uploads, commits, reader, quotas),
+            deletes=Deletes(cluster, buckets, removals, versions, commits, object_lock),
+            revisions=revisions,
+            cold=ColdCases(cluster, path.body_writer, versions, reader, revisions),
+            announcements=Announcements(
+                cluster, buckets, versions, events, scans, queue, revisions
+            ),
+            access_log=AccessLog(writes.deliver, node.clock, node.rng, node.metrics, log),
+        )
+    )
