@@ -21,7 +21,7 @@ from node.limits import MIB
 from node.migration.source import Source
 from node.model.encryption import DEFAULT_ENCRYPTION
 from node.model.protection import OBJECT_LOCK
-from node.objects.api import ObjectStore
+from node.objects.store import ObjectStore
 from node.remote_s3.client import refusal
 from node.runtime.http import HttpResponse
 from node.s3 import foreign_settings as foreign

@@ -10,7 +10,7 @@ from node.limits import MIGRATION_DEADLINE_S
 from node.migration.job import MIGRATION, Job
 from node.migration.job_store import JobStore
 from node.model.versions import VERSIONING
-from node.objects.service import Objects
+from node.objects.service import ObjectStore
 from node.protocol.record import Kind, Record
 from node.runtime.ports import Clock
 
@@ -22,7 +22,9 @@ def _clear_migration_setting(settings: dict[str, str]) -> None:
 class Cleanup:
     """Again is harmless."""
 
-    def __init__(self, objects: Objects, job_store: JobStore, lister: Lister, clock: Clock) -> None:
+    def __init__(
+        self, objects: ObjectStore, job_store: JobStore, lister: Lister, clock: Clock
+    ) -> None:
         self._objects = objects
         self._job_store = job_store
         self._lister = lister
@@ -56,7 +58,7 @@ class Cleanup:
                     await drop_marker(self._objects, bucket, entry.key.decode(), self._deadline())
 
 
-async def drop_marker(objects: Objects, bucket: str, key: str, deadline: float) -> None:
+async def drop_marker(objects: ObjectStore, bucket: str, key: str, deadline: float) -> None:
     """Of a key that a client deleted in a bucket without versions. What he has written since stays."""
 
     def is_marker(record: Record, _current: bool) -> bool:

@@ -27,7 +27,7 @@ from node.migration.key_diff import marks_of
 from node.migration.source_versions import SourceVersion, with_sort_keys
 from node.model.listings import ListedVersion
 from node.model.versions import NULL
-from node.objects.service import Objects
+from node.objects.service import ObjectStore
 from node.remote_s3.client import RemoteBucket
 from node.runtime.ports import Clock
 from node.s3.foreign_settings import parse
@@ -96,7 +96,7 @@ class _Classification(NamedTuple):
 
 
 class CrossCheck:
-    def __init__(self, objects: Objects, job_store: JobStore, clock: Clock) -> None:
+    def __init__(self, objects: ObjectStore, job_store: JobStore, clock: Clock) -> None:
         self._objects = objects
         self._job_store = job_store
         self._clock = clock

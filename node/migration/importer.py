@@ -32,7 +32,7 @@ from node.model.versions import (
     sort_key_of,
 )
 from node.objects.commits import Commits
-from node.objects.service import Objects, UseCases
+from node.objects.service import ObjectStore, UseCases
 from node.objects.versions import Home
 from node.protocol import epoch as ep
 from node.protocol import record as records
@@ -210,7 +210,7 @@ class _NoQuotas(Quotas):
         """Whatever comes."""
 
 
-class Importer(Objects):
+class Importer(ObjectStore):
     """The use cases of writing, for versions that are copied."""
 
     def __init__(self, cases: UseCases, commits: Commits | None = None) -> None:

@@ -14,7 +14,7 @@ from node.migration.key_diff import KeyDiff
 from node.migration.source import Source
 from node.migration.source_versions import SourceVersion
 from node.model.listings import ListedVersion
-from node.objects.service import Objects
+from node.objects.service import ObjectStore
 from node.runtime.ports import Clock
 
 _PAGE = 1000
@@ -31,7 +31,7 @@ class Batch:
 class KeyScanner:
     """Of buckets that migrate."""
 
-    def __init__(self, objects: Objects, job_store: JobStore, clock: Clock) -> None:
+    def __init__(self, objects: ObjectStore, job_store: JobStore, clock: Clock) -> None:
         self._objects = objects
         self._job_store = job_store
         self._clock = clock
@@ -113,7 +113,7 @@ class KeyScanner:
 
 
 async def local_versions(
-    objects: Objects, bucket: str, key: str, deadline: float
+    objects: ObjectStore, bucket: str, key: str, deadline: float
 ) -> tuple[ListedVersion, ...]:
     """Returns all versions that one key has here, the newest first."""
     found: list[ListedVersion] = []

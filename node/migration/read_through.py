@@ -1,4 +1,4 @@
-"""What clients see of a bucket that migrates: as if all of it were here (node.objects.api.ObjectStore).
+"""What clients see of a bucket that migrates: as if all of it were here (node.objects.store.ObjectStore).
 
 Theory of operation. Everything is first asked of this cluster. Where it has no such key or version, and the bucket
 migrates, the version is copied from the source and the question is asked again; a large one is passed on to who asks
@@ -51,7 +51,7 @@ from node.model.objects import (
 from node.model.protection import Protection
 from node.model.versions import NULL, VERSIONING
 from node.objects.reader import resolve_range
-from node.objects.service import Objects
+from node.objects.service import ObjectStore
 from node.protocol import record as records
 from node.protocol.record import Part, Record
 
@@ -60,11 +60,11 @@ T = TypeVar("T")
 PassOn = Callable[[FetchRequest], Awaitable[T]]
 
 
-class ReadThrough(Objects):
+class ReadThrough(ObjectStore):
     """The object store that clients use. It overrides the operations that a migration affects."""
 
     def __init__(
-        self, local: Objects, job_store: JobStore, importer: Importer, fetcher: Fetcher
+        self, local: ObjectStore, job_store: JobStore, importer: Importer, fetcher: Fetcher
     ) -> None:
         super().__init__(local.cases)
         self._job_store = job_store

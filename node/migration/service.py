@@ -17,7 +17,7 @@ from node.migration.source import Sources
 from node.migration.tasks import TaskRunner
 from node.migration.verifier import Verifier
 from node.migration.worker import MigrationWorker
-from node.objects.service import Objects
+from node.objects.service import ObjectStore
 from node.observe.log import Log
 from node.remote_s3.client import Endpoints
 
@@ -27,7 +27,7 @@ class MigrationService:
 
     def __init__(
         self,
-        objects: Objects,
+        objects: ObjectStore,
         documents: Documents,
         write_back: WriteBack,
         endpoints: Endpoints,

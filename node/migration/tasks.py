@@ -22,7 +22,7 @@ from node.migration.verifier import Verifier, is_copy, stored_differences
 from node.model.objects import Subresource
 from node.model.protection import Protection, initial_protection
 from node.model.versions import NULL, SOURCE_ID, VERSIONING, public_id
-from node.objects.service import Objects
+from node.objects.service import ObjectStore
 from node.protocol import record as records
 from node.protocol.record import Record
 from node.runtime.ports import Clock
@@ -35,7 +35,7 @@ class TaskRunner:
 
     def __init__(
         self,
-        objects: Objects,
+        objects: ObjectStore,
         copier: Copier,
         verifier: Verifier,
         copy_back: CopyBack,

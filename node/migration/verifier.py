@@ -20,7 +20,7 @@ from node.model import cold
 from node.model.objects import ObjectReader
 from node.model.protection import initial_protection
 from node.model.versions import public_id
-from node.objects.service import Objects
+from node.objects.service import ObjectStore
 from node.protocol.record import Kind, Record
 from node.runtime.ports import Clock
 
@@ -28,7 +28,7 @@ _SETTLED = (VersionState.PRESENT, VersionState.SUPERSEDED)
 
 
 class Verifier:
-    def __init__(self, objects: Objects, job_store: JobStore, clock: Clock) -> None:
+    def __init__(self, objects: ObjectStore, job_store: JobStore, clock: Clock) -> None:
         self._objects = objects
         self._job_store = job_store
         self._clock = clock

@@ -33,7 +33,7 @@ from node.migration.key_scanner import KeyScanner
 from node.migration.source import Source, Sources
 from node.migration.tasks import TaskRunner, reason_of
 from node.model.versions import VERSIONING
-from node.objects.service import Objects
+from node.objects.service import ObjectStore
 from node.observe.log import Log
 from node.quorum.sets import Cluster
 
@@ -66,7 +66,7 @@ class MigrationWorker:
     def __init__(
         self,
         cluster: Cluster,
-        objects: Objects,
+        objects: ObjectStore,
         job_store: JobStore,
         sources: Sources,
         scanner: KeyScanner,

@@ -25,7 +25,7 @@ from node.errors import (
 from node.limits import MAX_LIST_KEYS
 from node.model.conditions import ConcurrentWrite
 from node.model.encryption import KEY_ID, WRAPPED
-from node.objects.service import Objects
+from node.objects.service import ObjectStore
 from node.protocol import record as records
 from node.protocol.record import Record
 from node.quorum.sets import SYSTEM_BUCKET
@@ -74,7 +74,7 @@ _Entry = tuple[Position, Mapping[str, str]]  # with the annotations of its recor
 
 
 class Rewrapper:
-    def __init__(self, objects: Objects, keys: KeyVersions) -> None:
+    def __init__(self, objects: ObjectStore, keys: KeyVersions) -> None:
         self._cases = objects.cases
         self._uploads = objects.cases.uploads.uploads
         self._objects = objects

@@ -65,7 +65,7 @@ class UseCases:
     access_log: AccessLog
 
 
-class Objects:
+class ObjectStore:
     """Serves the buckets and objects that this cluster stores. Clients use the subclass ReadThrough.
 
     `deadline` is a time on the node's monotonic clock. `known` is the bucket, if the caller has already read it.

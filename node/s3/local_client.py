@@ -24,7 +24,7 @@ from node.model.encryption import key_name
 from node.model.listings import Listing
 from node.model.names import check_bucket_name, check_key
 from node.model.objects import MetadataEdit, ObjectReader
-from node.objects.api import ObjectStore
+from node.objects.store import ObjectStore
 from node.observe.log import request_id as request_ids
 from node.s3 import errors
 from node.s3.access_log import line_of

@@ -12,7 +12,7 @@ from node.guard.bulkhead import Bulkhead
 from node.http.asgi import Receive, ReceiveInto
 from node.model.buckets import BucketInfo
 from node.model.objects import ObjectReader
-from node.objects.api import ObjectStore
+from node.objects.store import ObjectStore
 from node.runtime.ports import Clock, Rng
 from node.s3.bucket_rules import BucketRules
 from node.s3.ports import Authenticated, Caller, Identity

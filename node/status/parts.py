@@ -25,7 +25,7 @@ from node.object_jobs.delivery import Delivery
 from node.object_jobs.inventory import InventoryJob
 from node.object_jobs.lifecycle import Lifecycle
 from node.object_jobs.rebalance import Rebalancer
-from node.objects.service import Objects
+from node.objects.service import ObjectStore
 from node.observe.alerts import Alerts
 from node.observe.health import Health
 from node.observe.history import History
@@ -61,7 +61,7 @@ class Engine(Protocol):
     lock_service: LockService
     rollback_check: RollbackCheck
     pools: PoolManager
-    objects: Objects
+    objects: ObjectStore
     vault_keys: VaultKeys | None
     vault_token: TokenRenewer | None
     pause: PauseSwitch

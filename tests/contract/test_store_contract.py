@@ -28,7 +28,7 @@ from node.errors import (
 from node.limits import MIN_PART_BYTES
 from node.model.listings import CompletedPart
 from node.model.objects import BodyResult, ByteRange, Conditions, NewObject, ObjectReader
-from node.objects.api import ObjectStore
+from node.objects.store import ObjectStore
 from node.protocol.record import Record
 from node.shards.bodies import BytesBody
 from tests.fakes.cluster_world import simulate

@@ -42,7 +42,7 @@ from node.limits import (
     SUSPECT_AFTER_S,
 )
 from node.model.objects import NewObject
-from node.objects.service import Objects
+from node.objects.service import ObjectStore
 from node.observe.condition import Step
 from node.peer_api.inbound import PeerContext
 from node.quorum.epoch_cache import EpochCache
@@ -443,7 +443,7 @@ class FakeNode:
         self.membership.publish(VIEW, self.engine.cluster.view_number)
 
     @property
-    def objects(self) -> Objects:
+    def objects(self) -> ObjectStore:
         return self.engine.objects
 
 
@@ -613,7 +613,7 @@ class ClusterWorld:
         context.run(_life.set, life)
         context.run(work)
 
-    async def on(self, number: int, work: Callable[[Objects, float], Awaitable[T]]) -> T:
+    async def on(self, number: int, work: Callable[[ObjectStore, float], Awaitable[T]]) -> T:
         """A request at a node; Dark when the node loses power over it."""
         node = self.node(number)
         deadline = self.clock.monotonic() + TICKET_S
@@ -795,7 +795,7 @@ class ClusterWorld:
         return record.etag
 
     async def get(self, key: str, *, at: int = 1, bucket: str = "bucket") -> bytes:
-        async def read(objects: Objects, deadline: float) -> bytes:
+        async def read(objects: ObjectStore, deadline: float) -> bytes:
             reading = await objects.get(bucket, key, deadline=deadline)
             try:
                 return b"".join([bytes(chunk) async for chunk in reading.chunks()])

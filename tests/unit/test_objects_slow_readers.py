@@ -20,7 +20,7 @@ from node.limits import (
     SHARD_KEEP_INTERVAL_S,
     SLOW_ROW_S,
 )
-from node.objects.service import Objects
+from node.objects.service import ObjectStore
 from node.s3.admission import Admission, Traffic
 from node.shards import reader as reading
 from tests.fakes.cluster_world import ClusterWorld, Notes, simulate
@@ -45,7 +45,7 @@ class Port:
     async def download(self, row_s: float, number: int = 0, *, pause_after: int = 0) -> float:
         """-> how long it took. After `pause_after` bytes the client takes a minute off."""
 
-        async def read(objects: Objects, deadline: float) -> float:
+        async def read(objects: ObjectStore, deadline: float) -> float:
             time = asyncio.get_running_loop().time
             began = time()
             client = await self.admission.enter(Traffic.READ, REQUEST_BYTES, 0)

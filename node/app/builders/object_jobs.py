@@ -13,13 +13,13 @@ from node.object_jobs.lifecycle import Lifecycle
 from node.object_jobs.replicator import Replicator
 from node.object_jobs.resync import Resync
 from node.object_jobs.webhooks import Webhooks
-from node.objects.service import Objects
+from node.objects.service import ObjectStore
 from node.observe.log import get_logger
 from node.remote_s3.client import Endpoints
 
 
 def build_lifecycle(
-    node: Host, path: DataPath, objects: Objects, endpoints: Endpoints, pace: Throttle
+    node: Host, path: DataPath, objects: ObjectStore, endpoints: Endpoints, pace: Throttle
 ) -> tuple[ColdStorage, Lifecycle]:
     cold = ColdStorage(
         path.cluster,
@@ -45,7 +45,9 @@ def build_lifecycle(
     )
 
 
-def build_inventories(node: Host, path: DataPath, objects: Objects, pace: Throttle) -> InventoryJob:
+def build_inventories(
+    node: Host, path: DataPath, objects: ObjectStore, pace: Throttle
+) -> InventoryJob:
     return InventoryJob(
         path.cluster,
         objects,
@@ -77,7 +79,7 @@ def build_notifications(node: Host, path: DataPath) -> Delivery:
 
 
 def build_replication(
-    node: Host, path: DataPath, objects: Objects, replicator: Replicator, pace: Throttle
+    node: Host, path: DataPath, objects: ObjectStore, replicator: Replicator, pace: Throttle
 ) -> tuple[Delivery, Resync]:
     log, walks = get_logger("holdfast.replication"), objects.cases.announcements.walks
     replication = Delivery(

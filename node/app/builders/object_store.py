@@ -22,7 +22,7 @@ from node.objects.object_lock import ObjectLock
 from node.objects.reader import Reader
 from node.objects.removals import Removals
 from node.objects.same_data import SameData
-from node.objects.service import Objects, UseCases
+from node.objects.service import ObjectStore, UseCases
 from node.objects.upload_records import UploadRecords
 from node.objects.use_cases.announcing import Announcements
 from node.objects.use_cases.buckets import BucketCases
@@ -68,7 +68,9 @@ def build_vault(
     return VaultKeys(own_keys, client, cluster.supports, clock, node.rng), token
 
 
-def build_object_store(node: Host, path: DataPath, keys: KeyRing, endpoints: Endpoints) -> Objects:
+def build_object_store(
+    node: Host, path: DataPath, keys: KeyRing, endpoints: Endpoints
+) -> ObjectStore:
     cluster, buckets = path.cluster, path.buckets
     encrypter = Encrypter(keys, node.rng)
     mender = PartRepairer(cluster, path.lookup, path.repairer)
@@ -123,7 +125,7 @@ def build_object_store(node: Host, path: DataPath, keys: KeyRing, endpoints: End
     )
     scans = ReplicationScans(path.documents, node.clock)
     log = get_logger("holdfast.access_log")
-    return Objects(
+    return ObjectStore(
         UseCases(
             buckets=BucketCases(cluster, path.lister, buckets, uploads, usages),
             lister=path.lister,
