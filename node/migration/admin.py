@@ -40,7 +40,7 @@ from node.migration.source import Source, Sources
 from node.migration.source_listing import document
 from node.model.names import check_bucket_name
 from node.model.versions import VERSIONING
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.remote_s3.client import refusal
 from node.runtime.ports import Clock
 from node.s3.foreign_settings import CRITICAL, LOSS_NAMES, Loss

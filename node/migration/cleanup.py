@@ -10,7 +10,7 @@ from node.limits import MIGRATION_DEADLINE_S
 from node.migration.job import MIGRATION, Job
 from node.migration.job_store import JobStore
 from node.model.versions import VERSIONING
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.protocol.record import Kind, Record
 from node.runtime.ports import Clock
 

@@ -26,7 +26,7 @@ from node.model.listings import CompletedPart
 from node.model.objects import BodyResult, NewObject
 from node.model.replication import Replica, replica_annotations, replica_of
 from node.model.versions import ORIGIN, public_id
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.objects.upload_records import UploadRecords
 from node.protocol.record import Part, Record
 from node.runtime.ports import Clock

@@ -22,7 +22,7 @@ from node.model.grants import ACL
 from node.model.objects import Subresource
 from node.model.protection import Protection, initial_protection
 from node.model.versions import public_id
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.protocol.record import CLASS_HEADER, Kind, Record
 from node.remote_s3.client import AmbiguousRefusal, RemoteBucket
 from node.remote_s3.object_metadata import RemoteMetadata, unexpired

@@ -27,7 +27,7 @@ from node.migration.key_diff import marks_of
 from node.migration.source_versions import SourceVersion, with_sort_keys
 from node.model.listings import ListedVersion
 from node.model.versions import NULL
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.remote_s3.client import RemoteBucket
 from node.runtime.ports import Clock
 from node.s3.foreign_settings import parse

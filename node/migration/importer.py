@@ -32,7 +32,7 @@ from node.model.versions import (
     sort_key_of,
 )
 from node.objects.commits import Commits
-from node.objects.service import ObjectStore, UseCases
+from node.objects.store import ObjectStore, UseCases
 from node.objects.versions import Home
 from node.protocol import epoch as ep
 from node.protocol import record as records

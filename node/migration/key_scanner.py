@@ -14,7 +14,7 @@ from node.migration.key_diff import KeyDiff
 from node.migration.source import Source
 from node.migration.source_versions import SourceVersion
 from node.model.listings import ListedVersion
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.runtime.ports import Clock
 
 _PAGE = 1000

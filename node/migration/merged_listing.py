@@ -18,7 +18,7 @@ from node.migration.source_description import REDUCED
 from node.migration.source_versions import SourceVersion
 from node.model.listings import ListedObject, ListedVersion, Listing, VersionListing
 from node.model.versions import NULL, NULL_SORT_KEY, NULL_SUFFIX, sort_key_of
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.protocol import epoch as ep
 from node.protocol.record import CLASS_HEADER, Kind, Record, storage_class_of
 

@@ -51,7 +51,7 @@ from node.model.objects import (
 from node.model.protection import Protection
 from node.model.versions import NULL, VERSIONING
 from node.objects.reader import resolve_range
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.protocol import record as records
 from node.protocol.record import Part, Record
 

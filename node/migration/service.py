@@ -17,7 +17,7 @@ from node.migration.source import Sources
 from node.migration.tasks import TaskRunner
 from node.migration.verifier import Verifier
 from node.migration.worker import MigrationWorker
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.observe.log import Log
 from node.remote_s3.client import Endpoints
 

@@ -22,7 +22,7 @@ from node.migration.verifier import Verifier, is_copy, stored_differences
 from node.model.objects import Subresource
 from node.model.protection import Protection, initial_protection
 from node.model.versions import NULL, SOURCE_ID, VERSIONING, public_id
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.protocol import record as records
 from node.protocol.record import Record
 from node.runtime.ports import Clock

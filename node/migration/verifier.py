@@ -20,7 +20,7 @@ from node.model import cold
 from node.model.objects import ObjectReader
 from node.model.protection import initial_protection
 from node.model.versions import public_id
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.protocol.record import Kind, Record
 from node.runtime.ports import Clock
 

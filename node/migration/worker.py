@@ -33,7 +33,7 @@ from node.migration.key_scanner import KeyScanner
 from node.migration.source import Source, Sources
 from node.migration.tasks import TaskRunner, reason_of
 from node.model.versions import VERSIONING
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.observe.log import Log
 from node.quorum.sets import Cluster
 

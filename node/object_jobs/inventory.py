@@ -47,7 +47,7 @@ from node.model.objects import NewObject
 from node.model.protection import OBJECT_LOCK, Protection, initial_protection
 from node.model.versions import public_id
 from node.objects.object_lock import ObjectLock
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.observe.log import Log
 from node.protocol.record import Record
 from node.quorum.sets import SYSTEM_BUCKET, Cluster

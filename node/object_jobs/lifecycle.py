@@ -36,7 +36,7 @@ from node.model.listings import ListedVersion, UploadInfo
 from node.model.protection import ObjectLocked
 from node.model.replication_changes import is_unreplicated
 from node.object_jobs.cold_storage import ColdStorage
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.observe.log import Log
 from node.protocol.record import Kind, Record
 from node.quorum.sets import Cluster

@@ -43,7 +43,7 @@ from node.model.replication import (
 from node.model.replication_changes import changes_of, mark_behind, mark_delivered
 from node.model.versions import public_id, sort_key_of
 from node.object_jobs.delivery import Failure
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.protocol.record import Kind, Part, Record
 from node.remote_s3.client import AmbiguousRefusal, Endpoints, RemoteBucket, UnknownEndpoint
 from node.remote_s3.object_metadata import Canned, RemoteMetadata, digests, headers_of, unexpired

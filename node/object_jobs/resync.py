@@ -33,7 +33,7 @@ from node.model.replication import (
     with_states,
 )
 from node.object_jobs.delivery import Delivery
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.observe.log import Log
 from node.quorum.sets import SYSTEM_BUCKET, Cluster
 

@@ -25,7 +25,7 @@ from node.errors import (
 from node.limits import MAX_LIST_KEYS
 from node.model.conditions import ConcurrentWrite
 from node.model.encryption import KEY_ID, WRAPPED
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.protocol import record as records
 from node.protocol.record import Record
 from node.quorum.sets import SYSTEM_BUCKET

@@ -25,7 +25,7 @@ from node.object_jobs.delivery import Delivery
 from node.object_jobs.inventory import InventoryJob
 from node.object_jobs.lifecycle import Lifecycle
 from node.object_jobs.rebalance import Rebalancer
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.observe.alerts import Alerts
 from node.observe.health import Health
 from node.observe.history import History

@@ -42,7 +42,7 @@ from node.limits import (
     SUSPECT_AFTER_S,
 )
 from node.model.objects import NewObject
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.observe.condition import Step
 from node.peer_api.inbound import PeerContext
 from node.quorum.epoch_cache import EpochCache

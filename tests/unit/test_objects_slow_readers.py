@@ -20,7 +20,7 @@ from node.limits import (
     SHARD_KEEP_INTERVAL_S,
     SLOW_ROW_S,
 )
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.s3.admission import Admission, Traffic
 from node.shards import reader as reading
 from tests.fakes.cluster_world import ClusterWorld, Notes, simulate

@@ -13,7 +13,7 @@ from node.object_jobs.lifecycle import Lifecycle
 from node.object_jobs.replicator import Replicator
 from node.object_jobs.resync import Resync
 from node.object_jobs.webhooks import Webhooks
-from node.objects.service import ObjectStore
+from node.objects.store import ObjectStore
 from node.observe.log import get_logger
 from node.remote_s3.client import Endpoints
 

@@ -22,7 +22,7 @@ from node.objects.object_lock import ObjectLock
 from node.objects.reader import Reader
 from node.objects.removals import Removals
 from node.objects.same_data import SameData
-from node.objects.service import ObjectStore, UseCases
+from node.objects.store import ObjectStore, UseCases
 from node.objects.upload_records import UploadRecords
 from node.objects.use_cases.announcing import Announcements
 from node.objects.use_cases.buckets import BucketCases
