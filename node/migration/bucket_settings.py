@@ -25,7 +25,6 @@ from node.objects.store import ObjectStore
 from node.remote_s3.client import refusal
 from node.runtime.http import HttpResponse
 from node.s3 import foreign_settings as foreign
-from node.s3.authorization.access import Access
 from node.s3.bucket_imports import DraftStore, quota_in
 from node.s3.foreign_settings import SETTINGS, Loss, Setting
 from node.s3.local_client import LocalS3Client
@@ -71,7 +70,7 @@ async def draft_settings(
     answers = await asyncio.gather(*(_get_setting(source, setting) for setting in SETTINGS))
     draft = DraftStore(services.store)
     store = cast(ObjectStore, draft)
-    client = LocalS3Client(replace(services, store=store, access=Access(store, services.identity)))
+    client = LocalS3Client(replace(services, get_store=lambda: store))
     await client.create_bucket(scope, caller, bucket, deadline=deadline)
 
     async def put(operation: str, document: bytes) -> None:

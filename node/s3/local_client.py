@@ -29,7 +29,6 @@ from node.observe.log import request_id as request_ids
 from node.s3 import errors
 from node.s3.access_log import line_of
 from node.s3.authorization import acl
-from node.s3.authorization.access import Access
 from node.s3.bucket_imports import BucketImporter, DraftStore, ImportResult
 from node.s3.handlers import objects, rewriting
 from node.s3.handlers.buckets import delete as delete_bucket
@@ -190,9 +189,7 @@ class LocalS3Client:
         services = self._services
         draft = DraftStore(services.store)
         store = cast(ObjectStore, draft)
-        client = LocalS3Client(
-            replace(services, store=store, access=Access(store, services.identity))
-        )
+        client = LocalS3Client(replace(services, get_store=lambda: store))
         importer = BucketImporter(draft, client, scope, caller, options, deadline)
         await importer.stage(archive)
         if not dry_run:
@@ -371,6 +368,7 @@ class LocalS3Client:
             client_ip=client_ip,
             scheme=scheme,
         )
+        request.store = request.services.store
         given = header_map(scope["headers"])
         request.headers = {header: given[header] for header in _SAME_HEADERS if header in given}
         request.bucket, request.key = bucket, key

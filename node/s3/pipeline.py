@@ -215,6 +215,7 @@ class S3Pipeline:
         return request.deadline
 
     async def _serve(self, request: Request, operation: Operation) -> Reply:
+        request.store = self._services.store
         if operation.method == "OPTIONS":
             return await operation.handler(request)
         if "origin" in request.headers and request.bucket:
@@ -382,7 +383,7 @@ class S3Pipeline:
         first = responder.first_byte_at
         if request.bucket and (request.known is None or request.known.settings):
             with suppress(HoldfastError):  # a node that waits for its cluster has no logs
-                request.store.log_access(
+                self._services.store.log_access(
                     request.bucket,
                     lambda info: line_of(
                         request,

@@ -51,13 +51,12 @@ class Access(Protocol):
     async def cors_headers(self, request: Request) -> list[tuple[bytes, bytes]]: ...
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class Services:
-    """What handlers work with."""
+    """The dependencies of handlers. `store`, `identity` and `access` raise Unavailable until the node is ready."""
 
-    store: ObjectStore
-    identity: Identity
-    access: Access
+    get_store: Callable[[], ObjectStore]
+    get_identity: Callable[[], Identity]
     forms: Bulkhead
     clock: Clock
     rng: Rng
@@ -70,6 +69,18 @@ class Services:
     lifecycle_day_s: float
     host_id: str
     trusted_proxies: tuple[str, ...]
+
+    @cached_property
+    def store(self) -> ObjectStore:
+        return self.get_store()
+
+    @cached_property
+    def identity(self) -> Identity:
+        return self.get_identity()
+
+    @cached_property
+    def access(self) -> Access:
+        return Access(self.store, self.identity)
 
 
 class Request:
@@ -128,7 +139,7 @@ class Request:
         self.receive = receive
         self.receive_into = receive_into
         self.services = services
-        self.store = services.store
+        self.store: ObjectStore  # set after routing, because a node that is not ready has none
         self.request_id = request_id
         self.client_ip = client_ip
         self.scheme = scheme

@@ -16,7 +16,6 @@ from botocore.exceptions import ClientError
 
 from iam import directory, policies
 from iam.model import Directory
-from node.app.later import Later
 from node.runtime.system import SystemClock
 from tests.fakes.cluster_world import ClusterWorld
 from tests.fakes.s3_world import World, client_of, listening
@@ -107,11 +106,12 @@ def running(kind: type[ClusterWorld] = ClusterWorld) -> Iterator[OneNode]:
     cluster = kind(nodes=1, clock=clock)
     identities = identity_world.World(nodes=1, clock=clock)
     face = World(
-        store=lambda _: Later(lambda: cluster.node(1).engine.migration.store),
+        store=lambda _: None,
         identity=identities.identity(),
     )
     with listening(face):
         face.in_loop(cluster.__aenter__())
+        face.store = cluster.node(1).engine.migration.store
         keeper = cluster.node(1).engine.identity = identities.identity()  # of the master keys
         face.in_loop(keeper.changes.create_master_key(MASTER_KEY, deadline=identities.by(10.0)))
         try:

@@ -339,8 +339,8 @@ class Console:
         identity, proxies = self.identities.identity(number), FakeSettings.trusted_proxies
         issuers = TokenVerifier(fetch, self.guard, self.clock)
         self.s3 = create_app(
-            self.store,
-            identity,
+            lambda: self.store,
+            lambda: identity,
             FakeMetrics(),
             self.clock,
             SeededRng(number),
@@ -349,13 +349,13 @@ class Console:
             self.guard,
         )
         self.app = create_console(
-            self.store,
-            identity,
+            lambda: self.store,
+            lambda: identity,
             self.s3.inside,
-            LocalIamClient(identity, issuers, self.clock, proxies),
-            self.identities.store,
+            LocalIamClient(lambda: identity, issuers, self.clock, proxies),
+            lambda: self.identities.store,
             self.view,
-            self.migrations,
+            lambda: self.migrations,
             self.metrics,
             self.clock,
             SeededRng(number),

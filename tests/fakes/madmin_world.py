@@ -50,13 +50,13 @@ class Madmin(Console):
         identity = self.identities.identity(1)
         guard = Guard(self.clock, SeededRng())
         judge = LocalIamClient(
-            identity,
+            lambda: identity,
             TokenVerifier(fetch, guard, self.clock),
             self.clock,
             FakeSettings.trusted_proxies,
         )
         services = Services(
-            store=self.store,
+            get_store=lambda: self.store,
             judge=judge,
             view=self.view,
             restarts=self.restarts,
@@ -65,7 +65,13 @@ class Madmin(Console):
         )
         rng = SeededRng()
         api = MinioAdminApi(
-            services, identity, BodyCipher(AtOnce(), rng), guard, FakeMetrics(), self.clock, rng
+            services,
+            lambda: identity,
+            BodyCipher(AtOnce(), rng),
+            guard,
+            FakeMetrics(),
+            self.clock,
+            rng,
         )
         self.s3.madmin = MinioAdminDispatcher(api)
 

@@ -63,7 +63,7 @@ class QueryWorld(World):
         super().__init__(settings, identity=self.identities)
         self.shifted = clock
         self.app.query = QueryApi(
-            self.identities,
+            lambda: self.identities,
             TokenVerifier(fetch, guard, clock),
             guard,
             self.metrics,

@@ -250,8 +250,8 @@ class World:
         self.log = structlog.wrap_logger(None, processors=[self._keep])
         self.trace: Ring[TracedRequest] = Ring(100)
         self.app: S3App = create_app(
-            self.store,
-            self.identity,
+            lambda: self.store,
+            lambda: self.identity,
             self.metrics,
             self.clock,
             self.rng,

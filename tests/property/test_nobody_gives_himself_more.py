@@ -257,7 +257,7 @@ async def story(having: tuple[set[int], ...], bounded: bool, steps: list[Step]) 
     await world.node(1).replica.change(lambda _: directory, deadline=world.by(5))
     guard = Guard(world.clock, rng)
     issuers = TokenVerifier(fetch, guard, world.clock)
-    face = QueryApi(identity, issuers, guard, FakeMetrics(), world.clock, rng)
+    face = QueryApi(lambda: identity, issuers, guard, FakeMetrics(), world.clock, rng)
     for who, call in steps:
         before = await identity.directory(deadline=world.by(5))
         could = abilities(before, shared)

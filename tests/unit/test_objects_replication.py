@@ -83,8 +83,8 @@ class Mirrored(AnnouncingWorld):
         node = self.up()[-1]
         if node not in self.apps:
             self.apps[node] = create_app(
-                node.objects,
-                FakeIdentity(now_s=self.clock.now),  # type: ignore[arg-type]
+                lambda node=node: node.objects,
+                lambda: FakeIdentity(now_s=self.clock.now),  # type: ignore[arg-type]
                 FakeMetrics(),
                 self.clock,
                 node.rng,

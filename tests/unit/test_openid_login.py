@@ -41,12 +41,13 @@ async def console(issuer: Issuer) -> Console:
     logins = BY_NAME["openid_logins"].parse(f"work=http://ci@{name}?role=staff")
     flow = CodeFlow(logins, issuers, HttpClient().send, found.guard, found.clock, SeededRng(7))
     found.app = create_console(
-        found.store, identity, found.s3.inside,
-        LocalIamClient(identity, issuers, found.clock, proxies, flow), found.identities.store,
-        found.view, found.migrations, found.metrics, found.clock, SeededRng(8), settings, found.guard,
+        lambda: found.store, lambda: identity, found.s3.inside,
+        LocalIamClient(lambda: identity, issuers, found.clock, proxies, flow), lambda: found.identities.store,
+        found.view, lambda: found.migrations,
+        found.metrics, found.clock, SeededRng(8), settings, found.guard,
     )  # fmt: skip
     root = await found.logged_in()
-    inside = LocalIamClient(identity, issuers, found.clock, proxies)
+    inside = LocalIamClient(lambda: identity, issuers, found.clock, proxies)
     caller = (await identity.credential("root-user", deadline=found.identities.by(5))).caller
     scope: Any = {"headers": [], "client": ("127.0.0.1", 1), "scheme": "http"}
     await inside.perform(
