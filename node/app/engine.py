@@ -302,7 +302,7 @@ class Engine:
         )
 
     async def _on_identity(self, _context: object, payload: bytes) -> bytes:
-        answer = await self.identity.handle_spread(payload)
+        answer = await self.identity.handle_announcement(payload)
         if self._node.tell_of_identities is not None:
             deadline = self._node.clock.monotonic() + IDENTITY_CATCH_UP_TIMEOUT_S
             await self._node.tell_of_identities(payload, deadline)

@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 import typer
 
-from iam.actions import doubts_of
+from iam.actions import text_warnings
 from node.cli.admin_requests import (
     AsJson,
     ConsoleOption,
@@ -197,7 +197,7 @@ def _policy_put(
     body = {"name": name, "document": content}
     call_api("POST", "/policies", body, endpoint=endpoint, console=console)
     typer.echo(f"saved policy {name}")
-    for warning in doubts_of(json.dumps(content)):
+    for warning in text_warnings(json.dumps(content)):
         typer.echo(f"warning: {warning}", err=True)
 
 

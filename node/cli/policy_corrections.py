@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from iam.errors import MalformedPolicy
-from iam.foreign_policies import bucket_policy, says_the_same
+from iam.foreign_policies import bucket_policy, equivalent
 from node.cli.client import ClientConfig
 from node.cli.declare.bucket_settings import BucketClient
 from node.errors import ConfigError
@@ -41,9 +41,9 @@ def correct_bucket_policies(
             found["differences"].append(f"{what}: {error}")
             continue
         here = json.dumps(stored) if stored else ""
-        if says_the_same(here, text):
+        if equivalent(here, text):
             continue
-        if not says_the_same(here, policies[bucket]):
+        if not equivalent(here, policies[bucket]):
             found["conflicts"].append(what)
             continue
         if not dry_run:

@@ -29,7 +29,7 @@ class ServiceRoles:
             raise AuthError("AccessDenied", f"The role {arn} does not trust {S3}")
         return identifier
 
-    async def take_on(self, identifier: str, *, deadline: float) -> Caller | None:
+    async def assume(self, identifier: str, *, deadline: float) -> Caller | None:
         """Returns a caller for S3 in the role, or None if the role was deleted or no longer trusts S3."""
         known = await self._replica.current(deadline=deadline)
         principal = _service_principal(known.directory, identifier)

@@ -7,7 +7,7 @@ from typing import Any, Protocol
 
 from iam.document import Document
 from iam.evaluate import CompiledPolicy, Decision
-from iam.ids import Named
+from iam.ids import ResolvedPrincipals
 from iam.model import Ids, Principal
 from iam.post_policy import PostPolicy
 from iam.sigv4 import Authentication, RequestParts, Verified
@@ -55,7 +55,7 @@ class ServiceRoles(Protocol):
         """The id of the role with this ARN, "" for none. AccessDenied where it does not let S3 take it on."""
         ...
 
-    async def take_on(self, identifier: str, *, deadline: float) -> Any:
+    async def assume(self, identifier: str, *, deadline: float) -> Any:
         """S3 in that role, as a caller; None when that is over."""
         ...
 
@@ -100,7 +100,7 @@ class Identity(Protocol):
         """The id of the account that an owner belongs to."""
         ...
 
-    async def principals_of(self, document: Document, *, deadline: float) -> Named:
+    async def principals_of(self, document: Document, *, deadline: float) -> ResolvedPrincipals:
         """Whom a policy names."""
         ...
 

@@ -23,10 +23,10 @@ from botocore.exceptions import ClientError
 from iam import decide
 from iam.condition_keys import CONDITION_KEYS, SetBy
 from iam.document import PolicyKind
-from iam.effects import parse_new
 from iam.errors import MalformedPolicy
 from iam.evaluate import Decision
 from iam.evaluate import Request as Asked
+from iam.new_policies import parse_new
 from iam.patterns import normal_key
 from node.runtime.tls import Certificates
 from tests.contract.test_iam_botocore import code_of

@@ -21,7 +21,7 @@ from iam import sigv4
 from iam.document import Document
 from iam.errors import AuthError
 from iam.evaluate import CompiledPolicy, Decision, Request, evaluate, load
-from iam.ids import Named
+from iam.ids import ResolvedPrincipals
 from iam.model import Ids, canonical_id
 from node.guard.guard import Guard
 from node.http.server import HttpServer
@@ -65,7 +65,7 @@ class FakeServiceRoles:
     async def find(self, arn: str, *, deadline: float) -> str:
         return ""
 
-    async def take_on(self, identifier: str, *, deadline: float) -> Any:
+    async def assume(self, identifier: str, *, deadline: float) -> Any:
         return None
 
 
@@ -142,8 +142,8 @@ class FakeIdentity:
     def service_roles(self) -> FakeServiceRoles:
         return FakeServiceRoles()
 
-    async def principals_of(self, document: Document, *, deadline: float) -> Named:
-        return Named((), ())
+    async def principals_of(self, document: Document, *, deadline: float) -> ResolvedPrincipals:
+        return ResolvedPrincipals((), ())
 
     def has_minio_policy(self, caller: Any) -> bool:
         return False

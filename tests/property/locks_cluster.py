@@ -15,6 +15,7 @@ from functools import partial
 from locks.lease import LeaseKeeper
 from locks.messages import (
     Acquire,
+    GetTable,
     LockMode,
     Locks,
     Owner,
@@ -23,7 +24,6 @@ from locks.messages import (
     Release,
     Reply,
     Request,
-    TellTable,
 )
 from locks.round import Round, RoundState
 from locks.server import LockServer
@@ -269,7 +269,7 @@ class Cluster:
 
         for peer in self.names:
             if peer != server.name:
-                message = TellTable(server.name, server.incarnation)
+                message = GetTable(server.name, server.incarnation)
                 self.send(peer, message, partial(told, peer))
         if table.recovering and server.front.table is table:
             self.after(0.5, lambda: self._learn(server, table))

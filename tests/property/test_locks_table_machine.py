@@ -7,7 +7,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from locks.entries import Late, Queued
+from locks.entries import Queued, WaitResult
 from locks.messages import (
     Acquire,
     ForceRelease,
@@ -41,7 +41,7 @@ class TableMachine(RuleBasedStateMachine):
         self.in_line: dict[int, Acquire] = {}
         self.deadlines: dict[int, float] = {}
 
-    def _late(self, late: list[Late]) -> None:
+    def _late(self, late: list[WaitResult]) -> None:
         granted: dict[str, int] = {}
         for result in late:
             asked = self.in_line.pop(result.ticket)  # a KeyError here: answered twice
@@ -125,7 +125,7 @@ class TableMachine(RuleBasedStateMachine):
     def suspicion(self, node: str, suspected: bool) -> None:
         self._late_in_any_order(self.table.suspected(node, suspected, self.now_s))
 
-    def _late_in_any_order(self, late: list[Late]) -> None:
+    def _late_in_any_order(self, late: list[WaitResult]) -> None:
         for result in late:
             self.in_line.pop(result.ticket)
 

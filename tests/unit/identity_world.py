@@ -144,7 +144,7 @@ class Node:
             if node is self or node.name in self.away or node.name in self.world.deaf:
                 continue
             try:
-                answer = await node.identity.handle_spread(announcement(version))
+                answer = await node.identity.handle_announcement(announcement(version))
             except HoldfastError:
                 continue
             done += applied(answer, version)

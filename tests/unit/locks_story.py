@@ -11,7 +11,7 @@ lines and writes them anew.
 
 from __future__ import annotations
 
-from locks.entries import Late, Queued
+from locks.entries import Queued, WaitResult
 from locks.messages import (
     Acquire,
     ForceRelease,
@@ -131,5 +131,5 @@ def _reply(reply: Granted | Refused | Queued) -> str:
     return f"{reason} by {_name(reply.holder)}, {reply.age_s:g} s" if reply.holder else reason
 
 
-def _late(late: Late) -> str:
+def _late(late: WaitResult) -> str:
     return f"-> {_name(late.owner)} (ticket {late.ticket}): {_reply(late.reply)}"

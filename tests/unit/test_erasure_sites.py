@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from erasure.geometry import Geometry, layout, tolerance
-from erasure.sites import dealt, losses, pool_parity, site_drives
+from erasure.sites import interleave_sites, losses, pool_parity, site_drives
 
 
 def equal(nodes: int, sites: int) -> tuple[str, ...]:
@@ -18,12 +18,12 @@ def equal(nodes: int, sites: int) -> tuple[str, ...]:
 def test_without_sites_everything_is_as_it_was() -> None:
     for nodes, drives in itertools.product((1, 2, 3, 4, 6, 8, 16, 20, 32), (1, 2, 4)):
         if nodes * drives > 1:
-            assert dealt(range(nodes), ()) == tuple(range(nodes))
+            assert interleave_sites(range(nodes), ()) == tuple(range(nodes))
             assert pool_parity(nodes, drives) == tolerance(nodes, drives).geometry.m
 
 
 def test_sets_that_span_all_nodes_keep_their_order() -> None:
-    assert dealt("abcd", ["x", "y", "x", "y"]) == tuple("abcd")
+    assert interleave_sites("abcd", ["x", "y", "x", "y"]) == tuple("abcd")
 
 
 @pytest.mark.parametrize(
@@ -32,7 +32,7 @@ def test_sets_that_span_all_nodes_keep_their_order() -> None:
 def test_every_set_of_a_large_cluster_has_an_even_share_of_each_site(
     sites: tuple[str, ...],
 ) -> None:
-    order = dealt(range(len(sites)), sites)
+    order = interleave_sites(range(len(sites)), sites)
     assert sorted(order) == list(range(len(sites)))
     assert order[0] == 0  # the first listed node has the first slot, as ever
     sets = layout([1] * len(sites))

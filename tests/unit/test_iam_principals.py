@@ -154,14 +154,14 @@ def test_new_trust_policies_name_nobody_who_is_not_there() -> None:
 def test_who_is_made_anew_owns_nothing_of_the_one_before() -> None:
     stored_before = with_users("ann", "bob")  # users of the version before own by their names
     moved = ops.move_user(stored_before, "ann", "/staff/")
-    assert ids.owners_apart(stored_before, moved) == moved
+    assert ids.assign_owner_names(stored_before, moved) == moved
     owners = {who(stored_before, "ann").owner}
     directory = stored_before
     for now_s in (2.0, 3.0):
-        gone = ids.owners_apart(directory, ops.remove_user(directory, "ann"))
-        made = ids.owners_apart(gone, ops.add_user(gone, "ann", now_s=now_s))
+        gone = ids.assign_owner_names(directory, ops.remove_user(directory, "ann"))
+        made = ids.assign_owner_names(gone, ops.add_user(gone, "ann", now_s=now_s))
         key = AccessKey(id="HFann", secret="s" * 40, created_s=now_s)
-        directory = ids.owners_apart(made, ops.add_access_key(made, "ann", key))
+        directory = ids.assign_owner_names(made, ops.add_access_key(made, "ann", key))
         owner = who(directory, "ann").owner
         assert owner not in owners and owner_shown(owner) == "ann"
         assert directory.account_of(owner) == ACCOUNT_ID
@@ -173,16 +173,16 @@ def test_who_is_made_anew_owns_nothing_of_the_one_before() -> None:
 
 def test_an_owner_stays_the_same_through_renames_and_storage() -> None:
     old = with_users("bob")
-    directory = ids.owners_apart(old, ops.add_user(old, "ann", now_s=2.0))
+    directory = ids.assign_owner_names(old, ops.add_user(old, "ann", now_s=2.0))
     owner = directory.user_index["ann"].first_name
     for name, new in (("ann", "eve"), ("eve", "ann")):
-        renamed = ids.owners_apart(directory, ops.rename_user(directory, name, new))
+        renamed = ids.assign_owner_names(directory, ops.rename_user(directory, name, new))
         directory = stored.decode(stored.encode(renamed))
         assert directory.user_index[new].first_name == owner
         assert directory.canonical_index[canonical_id(owner)] == new
     # The name of who was renamed is free, and what he made is still his.
     renamed = ops.rename_user(directory, "ann", "eve")
-    again = ids.owners_apart(renamed, ops.add_user(renamed, "ann", now_s=3.0))
+    again = ids.assign_owner_names(renamed, ops.add_user(renamed, "ann", now_s=3.0))
     assert again.user_index["eve"].first_name == owner != again.user_index["ann"].first_name
 
 

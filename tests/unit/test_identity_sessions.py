@@ -157,7 +157,7 @@ def test_a_code_is_taken_once_in_the_whole_cluster() -> None:
         async def prove(number: int, given: str) -> object:
             factors = world.identity(number).second_factors
             try:
-                return await factors.prove(ACCOUNT_ID, "ann", "phone", given, deadline=world.by(5))
+                return await factors.verify(ACCOUNT_ID, "ann", "phone", given, deadline=world.by(5))
             except (WrongCode, Unavailable) as error:
                 return type(error)
 

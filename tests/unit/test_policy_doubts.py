@@ -11,7 +11,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from iam import aliases
-from iam.actions import KNOWN, doubts_of, new_doubts
+from iam.actions import KNOWN, new_policy_warnings, text_warnings
 from iam.model import Directory
 from iam.policies import put_policy
 from node.iam_api.actions import ACTIONS
@@ -44,15 +44,17 @@ def policy(*actions: str) -> str:
     ],
 )
 def test_a_misspelt_action_names_the_nearest(action: str, meant: str) -> None:
-    (doubt,) = doubts_of(policy("s3:PutObject", action))
+    (doubt,) = text_warnings(policy("s3:PutObject", action))
     assert doubt == f"no request asks for the action {action}: did you mean {meant}?"
 
 
 def test_nothing_is_said_of_actions_that_exist() -> None:
     fine = ("*", "s3:*", "s3:Get*", "S3:GETOBJECT", "s3:?etObject", "ec2:RunInstances", "*:*")
-    assert doubts_of(policy(*fine)) == ()
-    assert doubts_of("no policy") == ()
-    assert doubts_of(policy("s3:Frobnicate")) == ("no request asks for the action s3:Frobnicate",)
+    assert text_warnings(policy(*fine)) == ()
+    assert text_warnings("no policy") == ()
+    assert text_warnings(policy("s3:Frobnicate")) == (
+        "no request asks for the action s3:Frobnicate",
+    )
 
 
 def test_every_action_that_is_asked_for_is_known() -> None:
@@ -70,8 +72,8 @@ def test_every_action_that_is_asked_for_is_known() -> None:
 def test_only_what_is_new_is_told_of() -> None:
     before = put_policy(Directory(), "old", policy("s3:GetObjekt"))
     after = put_policy(before, "new", policy("s3:PutObjekt"))
-    assert new_doubts(before, after).keys() == {"new"}
-    assert new_doubts(after, after) == {}
+    assert new_policy_warnings(before, after).keys() == {"new"}
+    assert new_policy_warnings(after, after) == {}
 
 
 def test_the_node_that_stores_it_logs_it() -> None:

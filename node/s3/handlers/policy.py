@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from iam.actions import doubts
+from iam.actions import policy_warnings
 from iam.document import PolicyKind
-from iam.effects import parse_new
 from iam.errors import AuthError, MalformedPolicy, NodesTooOld
 from iam.ids import invalid_principal
+from iam.new_policies import parse_new
 from iam.public import is_public
 from node.errors import CodedError
 from node.observe.log import get_logger
@@ -54,7 +54,7 @@ async def put(request: Request) -> Reply:
         principals.store_policy(settings, document, named.ids)
 
     await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
-    if said := doubts(document):
+    if said := policy_warnings(document):
         _log.warning("a policy may not do what it says", bucket=request.bucket, doubts=said)
     return Reply(status=204)
 

@@ -1,8 +1,8 @@
-"""Who waits for whom at one server, to find circles of waiters that would wait for ever.
+"""Deadlock detection for one lock server, using a wait-for graph.
 
-Only an owner that holds one set of resources while it asks for another (nested locks) can be part of a
-circle. So the search runs only for an owner whose grants somebody waits for; that is looked up in
-constant time, and nothing of this costs a request that meets no line anything.
+Only an owner that holds some resources while requesting others (nested locks) can be part of a cycle. The search
+therefore runs only for an owner that another is waiting for, which is a constant-time check. Uncontended requests
+pay nothing.
 """
 
 from __future__ import annotations
@@ -14,17 +14,17 @@ from locks.messages import LockMode, Owner
 
 
 class WaitGraph:
-    """The edges are read from the table's entries; this keeps only where to begin."""
+    """The wait-for graph. Edges are read from the table's entries; only the starting points are stored here."""
 
     __slots__ = ("_entries", "_waiting", "waited_for")
 
     def __init__(self, entries: Mapping[str, Entry]) -> None:
         self._entries = entries
         self._waiting: dict[Owner, dict[Waiter, None]] = {}
-        self.waited_for: dict[Owner, int] = {}  # how many of its grants somebody waits for
+        self.waited_for: dict[Owner, int] = {}  # number of each owner's grants that have waiters
 
     def add(self, waiter: Waiter) -> None:
-        """The waiter has joined its lines."""
+        """Registers a waiter that has joined its queues."""
         self._waiting.setdefault(waiter.owner, {})[waiter] = None
         for resource in waiter.resources:
             self.mark(self._entries[resource])
@@ -36,7 +36,7 @@ class WaitGraph:
             del self._waiting[waiter.owner]
 
     def mark(self, entry: Entry) -> None:
-        """Somebody may wait in the queue behind the holders of this entry."""
+        """Marks the entry's holders as waited for if it has a queue."""
         if not entry.line:
             return
         for grant in entry.holders:
@@ -45,7 +45,7 @@ class WaitGraph:
                 self.waited_for[grant.owner] = self.waited_for.get(grant.owner, 0) + 1
 
     def unmark(self, grant: Grant) -> None:
-        """The grant is over."""
+        """Removes the mark of a grant that has ended."""
         grant.waited_for = False
         left = self.waited_for[grant.owner] - 1
         if left:
@@ -54,9 +54,9 @@ class WaitGraph:
             del self.waited_for[grant.owner]
 
     def closes_circle(self, owner: Owner, mode: LockMode, resources: tuple[str, ...]) -> bool:
-        """Whether somebody this request would wait for waits, in the end, for `owner`.
+        """Returns whether queuing this request would create a cycle that leads back to `owner`.
 
-        A circle is closed by the last to wait, so to refuse the newcomer is to refuse the youngest.
+        The last waiter closes a cycle, so refusing the new request always aborts the youngest.
         """
         if owner not in self.waited_for:
             return False
@@ -77,7 +77,7 @@ class WaitGraph:
     def _ahead(
         self, resource: str, owner: Owner, mode: LockMode, until: Waiter | None
     ) -> list[Owner]:
-        """Whom a request waits for at one resource: holders in the way, and those before it in the queue."""
+        """Returns the owners that a request waits for at one resource: conflicting holders and earlier waiters."""
         entry = self._entries.get(resource)
         if entry is None:
             return []

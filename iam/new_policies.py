@@ -1,6 +1,6 @@
-"""New policies have an effect: what nobody could carry out is refused by its name.
+"""Extra validation for new policies: rejects a Deny whose condition can never be true here.
 
-Only new ones. What is stored already keeps opening, and means what it meant.
+Policies that are already stored still load and keep their meaning.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from .document import Condition, Document, Effect, PolicyKind, Statement, parse
 from .errors import MalformedPolicy
 from .patterns import Context
 
-_SERVICES = ("s3", "iam", "sts", "admin", "*")  # that there are here
-_OF_OTHERS = {
+_SERVICES = ("s3", "iam", "sts", "admin", "*")  # the services that Holdfast implements
+_INAPPLICABLE_SETTERS = {
     PolicyKind.RESOURCE: (SetBy.QUERY, SetBy.STS),
     PolicyKind.TRUST: (SetBy.S3,),
     PolicyKind.IDENTITY: (),
@@ -22,27 +22,27 @@ _OF_OTHERS = {
 def parse_new(
     source: bytes | str, kind: PolicyKind = PolicyKind.IDENTITY, *, bucket: str = ""
 ) -> Document:
-    """As ``iam.document.parse``, for a policy that somebody hands in now."""
+    """Like ``iam.document.parse``, with the extra checks for a policy that is being submitted."""
     document = parse(source, kind, bucket=bucket)
     if document.minio:  # a Deny that never applies here never applied at MinIO either
         return document
     for number, statement in enumerate(document.statements):
-        if statement.effect is Effect.DENY and _concerns_us(statement):
+        if statement.effect is Effect.DENY and _covers_known_service(statement):
             for condition in statement.conditions:
                 _check(condition, document, f"Statement[{number}].Condition")
     return document
 
 
-def _concerns_us(statement: Statement) -> bool:
-    """Policies may speak of services that are not here; that has no effect, and does no harm."""
+def _covers_known_service(statement: Statement) -> bool:
+    """Returns whether the statement covers a service that exists here. Others are harmless and are accepted."""
     services = {action.partition(":")[0].lower() for action in statement.actions}
     return statement.not_action or not services.isdisjoint(_SERVICES)
 
 
 def _check(condition: Condition, document: Document, where: str) -> None:
-    """A Deny that waits for a key which no request has would protect nothing."""
+    """Rejects a Deny that needs a condition key which no request has, because it would protect nothing."""
     setter = setter_of(condition.key)
-    if setter is not SetBy.NOBODY and setter not in _OF_OTHERS[document.kind]:
+    if setter is not SetBy.NOBODY and setter not in _INAPPLICABLE_SETTERS[document.kind]:
         return
     compiled = compile_condition(
         condition.operator, condition.key, condition.values, variables=document.variables
