@@ -63,7 +63,7 @@ class Trust:
             self._log.warning("a changed certificate cannot be used", reason=str(error))
         except OSError as error:
             self._log.warning("peers are not shown the renewed certificate yet", reason=str(error))
-        self._metrics.certificate(self._certificates.material.expires_s)
+        self._metrics.process.certificate(self._certificates.material.expires_s)
 
     async def _judge(self) -> None:
         """This node's own certificate, and the way to each peer that is not linked."""

@@ -127,15 +127,19 @@ class Engine:
         self.repairs, self.census, self.proof = build_repair(node, path, pause, throttle)
         self.rebuilder, self.renewer = build_rebuild(node, path, pause, throttle)
         self.mover = build_rebalancer(node, path, pause, throttle)
-        self.resolver = Resolver(cluster, node.gate, path.repairer, node.metrics)
+        self.resolver = Resolver(cluster, node.gate, path.repairer, node.metrics.repair)
         self.collector = TombstoneCollector(
-            cluster, node.gate, path.repairer, node.metrics, lambda: self.repairs.status.queue > 0
+            cluster,
+            node.gate,
+            path.repairer,
+            node.metrics.repair,
+            lambda: self.repairs.status.queue > 0,
         )
         self.scrubber = Scrubber(
-            cluster, node.gate, throttle, node.metrics, get_logger("holdfast.scrub")
+            cluster, node.gate, throttle, node.metrics.integrity, get_logger("holdfast.scrub")
         )
         self.recounter = Recounter(
-            cluster, node.gate, throttle, node.metrics, get_logger("holdfast.usage")
+            cluster, node.gate, throttle, node.metrics.buckets, get_logger("holdfast.usage")
         )
         self.upload_sweep = UploadSweep(
             cluster, path.lookup, path.lister, path.buckets, objects.cases.uploads.uploads
@@ -175,7 +179,7 @@ class Engine:
             clock=node.clock,
             rng=node.rng,
             cpu=node.cpu,
-            metrics=node.metrics,
+            metrics=node.metrics.identity,
             publish=node.membership.publish,
             highest_seen=self._newest_identities,
             below=self.pools.below,
@@ -279,7 +283,7 @@ class Engine:
 
     def _bind(self, topology: Topology) -> None:
         # A write should survive the loss of a node, or of a drive if there is only one node, as far as parity allows.
-        self._node.metrics.margin_wanted(
+        self._node.metrics.quorum.margin_wanted(
             {
                 view.index: min(
                     view.drives_per_node if len(view.members) > 1 else 1, view.n - view.geometry.k
@@ -329,13 +333,13 @@ class Engine:
             self._node.membership.publish(name, revision)
         self._node.membership.publish(DRIVES_ONLINE, self._node.gate.online())
         self._node.membership.publish(DRIVES_AVOIDED, self.cluster.own_avoided())
-        metrics.locks_held(self.locks.table.size)
-        metrics.locks_broken(self.locks.table.broken)
-        self.cluster.latencies.evaluate(metrics)
+        metrics.locks.locks_held(self.locks.table.size)
+        metrics.locks.locks_broken(self.locks.table.broken)
+        self.cluster.latencies.evaluate(metrics.quorum)
         for view in self.cluster.views:
             online = self.cluster.online(view)
             rebuilt = len(online - self.cluster.filling(view))
             geometry = view.geometry
-            metrics.set_health(
+            metrics.quorum.set_health(
                 view.index, len(online), rebuilt - geometry.k, rebuilt - geometry.write_quorum
             )

@@ -64,7 +64,7 @@ def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[J
         total = await engine.usages.refresh(deadline=deadline)
         if total is not None:
             objects = total.objects + total.older_versions
-            node.metrics.holds(objects, total.size_bytes + total.older_bytes)
+            node.metrics.buckets.set_usage(objects, total.size_bytes + total.older_bytes)
         await engine.recounter.run_once()
 
     async def smart() -> None:
@@ -72,7 +72,7 @@ def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[J
             if drive.state is DriveState.ONLINE:
                 fails = await node.machine.smart(drive.path)
                 if fails is not None:
-                    node.metrics.drives_condition.set_warned(drive.path, fails)
+                    node.metrics.condition.drives.set_warned(drive.path, fails)
 
     has_served = False
 

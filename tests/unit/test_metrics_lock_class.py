@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
+from node.observe.metrics.locks import LOCK_CLASSES
 
 from node.identity.directory_encryption import DOCUMENT
-from node.observe.catalog import LOCK_CLASSES
 from node.quorum.key_locks import lock_class
 from node.quorum.sets import SYSTEM_BUCKET
 

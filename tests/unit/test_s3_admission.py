@@ -7,13 +7,13 @@ from collections import Counter
 from typing import Any
 
 import pytest
+from node.observe.metrics.requests import S3_CLASSES
 
 from node import limits
 from node.errors import Shed
 from node.guard.bulkhead import Bulkhead
 from node.guard.memory import divide
 from node.guard.policy import S3_LANES
-from node.observe.catalog import S3_CLASSES
 from node.s3.admission import Admission, Permit, Traffic, classify
 from node.s3.operations.table import OPERATIONS
 from tests.fakes.virtual_time import LoopClock, run_virtual

@@ -56,7 +56,7 @@ def build_lock_service(node: Host, topology: Topology, locks: LockServer) -> Loc
         node.rng,
         topology.lock_servers,
         lambda: Owner(topology.me, node.incarnation, next(owners)),
-        node.metrics,
+        node.metrics.locks,
         LockPolicy(
             lease_s=LOCK_LEASE_S,
             refresh_s=LOCK_REFRESH_S,
@@ -70,15 +70,15 @@ def build_lock_service(node: Host, topology: Topology, locks: LockServer) -> Loc
 
 def build_cluster(node: Host, topology: Topology, locks: LockServer) -> Cluster:
     def avoided_drives() -> int:
-        step, drives = node.metrics.drive_step, node.gate.local_drives()
+        step, drives = node.metrics.condition.drive_step, node.gate.local_drives()
         return sum(1 << d.index for d in drives if step(d.path) >= Step.AVOIDED_FOR_READS)
 
     local = LocalState(
         online_drives=node.gate.online,
         rebuilding_drives=node.gate.filling,
         avoided_drives=avoided_drives,
-        avoided_for_reads=partial(node.metrics.peers_from, Step.AVOIDED_FOR_READS),
-        avoided_for_writes=partial(node.metrics.peers_from, Step.AVOIDED_FOR_WRITES),
+        avoided_for_reads=partial(node.metrics.condition.peers_from, Step.AVOIDED_FOR_READS),
+        avoided_for_writes=partial(node.metrics.condition.peers_from, Step.AVOIDED_FOR_WRITES),
         worker_revisions=node.worker_revisions,
     )
     member = LocalMember(node.gate, locks, node.epochs)
@@ -88,7 +88,7 @@ def build_cluster(node: Host, topology: Topology, locks: LockServer) -> Cluster:
 def build_data_path(node: Host, cluster: Cluster, lock_service: LockService) -> DataPath:
     gate, arena, epochs = node.gate, node.arena, node.epochs
     # A lookup completes interrupted writes through the repairer, which in turn needs lookups.
-    lookup: Lookup = Lookup(cluster, lambda: repairer, node.metrics.hedge)
+    lookup: Lookup = Lookup(cluster, lambda: repairer, node.metrics.quorum.hedge)
     sources = ShardSources(cluster, gate, arena)
     repairer = KeyRepairer(cluster, lookup, sources, gate, arena)
     key_locks = KeyLocks(
@@ -97,16 +97,21 @@ def build_data_path(node: Host, cluster: Cluster, lock_service: LockService) -> 
         lock_service,
         epochs,
         node.incarnation,
-        node.metrics,
+        node.metrics.locks,
         first_owner(node.number),
     )
     # Random, because an incarnation can repeat after the clock is set back.
     attempts = Attempts(cluster.me, int.from_bytes(node.rng.bytes(6), "big"))
-    writer = Coordinator(cluster, lookup, key_locks, epochs, attempts, node.metrics)
+    writer = Coordinator(cluster, lookup, key_locks, epochs, attempts, node.metrics.quorum)
     body_writer = BodyWriter(cluster, gate, arena, node.cpu, node.rng)
     documents = Documents(cluster, lookup, writer, node.rng)
     buckets = BucketRegistry(
-        cluster, documents, node.settings.region, node.guard, node.metrics, node.tell_of_bucket
+        cluster,
+        documents,
+        node.settings.region,
+        node.guard,
+        node.metrics.identity,
+        node.tell_of_bucket,
     )
     return DataPath(
         cluster=cluster,

@@ -36,7 +36,7 @@ def build_repair(
         path.repairer,
         path.writer,
         path.buckets,
-        node.metrics,
+        node.metrics.repair,
         log,
         pause,
         pace,
@@ -45,7 +45,9 @@ def build_repair(
     return (
         repairs,
         census,
-        CompletionCheck(path.cluster, census, repairs, node.facts.filling, node.metrics, log),
+        CompletionCheck(
+            path.cluster, census, repairs, node.facts.filling, node.metrics.repair, log
+        ),
     )
 
 

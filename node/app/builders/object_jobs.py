@@ -39,7 +39,7 @@ def build_lifecycle(
         cold,
         path.documents,
         pace,
-        node.metrics,
+        node.metrics.buckets,
         get_logger("holdfast.lifecycle"),
         node.settings.lifecycle_day_s,
     )
@@ -57,7 +57,7 @@ def build_inventories(
         pace,
         node.cpu,
         node.rng,
-        node.metrics,
+        node.metrics.buckets,
         get_logger("holdfast.inventory"),
         node.settings.lifecycle_day_s,
     )

@@ -62,9 +62,9 @@ def build_vault(
         return None, None
     request = node.machine.vault_request
     client = TransitClient(
-        settings.vault, settings.vault_token_file, request, node.cpu, clock, metrics
+        settings.vault, settings.vault_token_file, request, node.cpu, clock, metrics.vault
     )
-    token = TokenRenewer(client, clock, metrics, get_logger("holdfast.vault"))
+    token = TokenRenewer(client, clock, metrics.vault, get_logger("holdfast.vault"))
     return VaultKeys(own_keys, client, cluster.supports, clock, node.rng), token
 
 
@@ -103,7 +103,7 @@ def build_object_store(
         encrypter,
         path.sources,
         ColdReads(endpoints),
-        node.metrics,
+        node.metrics.integrity,
     )
     object_lock = ObjectLock(node.clock, path.documents)
     commits = Commits(buckets, path.writer, versions)
@@ -139,6 +139,6 @@ def build_object_store(
             announcements=Announcements(
                 cluster, buckets, versions, events, scans, queue, revisions
             ),
-            access_log=AccessLog(writes.deliver, node.clock, node.rng, node.metrics, log),
+            access_log=AccessLog(writes.deliver, node.clock, node.rng, node.metrics.buckets, log),
         )
     )
