@@ -1,0 +1,4 @@
+"""Bucket-level services: configuration, listings, usage, quotas, encryption, access logs and event outboxes.
+
+It also has the system documents that store such state, and the throttle and pause switch of background jobs.
+"""

@@ -1,9 +1,8 @@
-"""Access logs of buckets: lines gather at each node, and go as objects into the bucket that was named for them.
+"""Buffers server access log lines on each node and delivers them as objects to the target bucket.
 
-Theory of operation. A line waits in memory until those for its target are ACCESS_LOG_AGE_S old or
-ACCESS_LOG_OBJECT_BYTES long, and then becomes part of one object. Delivery is best effort, as with AWS: a power-off
-loses what waits, and while the target takes nothing, lines beyond ACCESS_LOG_WAITING_BYTES are dropped and counted.
-No request waits for its line.
+A target's lines are written as one object when they are ACCESS_LOG_AGE_S old or reach ACCESS_LOG_OBJECT_BYTES.
+Delivery is best effort, as in AWS: a power failure loses the buffer, and while the target is unavailable, lines
+beyond ACCESS_LOG_WAITING_BYTES are dropped and counted. No request waits for its line.
 """
 
 from __future__ import annotations
@@ -23,18 +22,18 @@ from node.observe.log import Log
 from node.runtime.ports import Clock, Rng
 
 ACCESS_LOG_WRITE_S = 10.0
-TARGET = "logging-target"  # the bucket's setting: a Target, or "" while it is off
+TARGET = "logging-target"  # bucket setting: a Target, or "" if logging is off
 
 
 class PartitionDateSource(StrEnum):
-    """Whose day is in the names of partitioned logs: that of the requests, or of the delivery."""
+    """The date used in partitioned log names: that of the requests or of the delivery."""
 
     EVENT = "EventTime"
     DELIVERY = "DeliveryTime"
 
 
 class Target(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Where the lines of a bucket go. `dates`: None where the names are not partitioned."""
+    """The destination of a bucket's access log. `dates` is None if names are not partitioned."""
 
     bucket: str
     prefix: str
@@ -56,7 +55,7 @@ class Observer(Protocol):
 Put = Callable[
     [str, str, str, bytes, float], Awaitable[object]
 ]  # owner, bucket, key, data, deadline
-# Owner, for buckets may change theirs; target; the day of the requests, where names have it.
+# The owner (a bucket's may change), the target, and the day of the requests if names include it.
 _Destination = tuple[str, Target, str]
 
 
@@ -68,7 +67,7 @@ class _LineBuffer:
 
 
 class AccessLog:
-    """The lines of one node."""
+    """Buffers and delivers the access log lines of one node."""
 
     def __init__(self, put: Put, clock: Clock, rng: Rng, observer: Observer, log: Log) -> None:
         self._put = put
@@ -80,7 +79,7 @@ class AccessLog:
         self._size_bytes = 0
 
     def note(self, info: BucketInfo, line: Callable[[BucketInfo], str]) -> None:
-        """`line` is made only for a bucket that has a log."""
+        """Buffers a line. `line` is called only if the bucket has logging enabled."""
         setting = info.settings.get(TARGET)
         if not setting:
             return
@@ -98,7 +97,7 @@ class AccessLog:
         self._size_bytes += len(data)
 
     async def deliver(self, *, everything: bool = False) -> None:
-        """Writes what has waited long enough; what cannot be written waits on."""
+        """Writes the buffers that are due. Those that cannot be written are kept."""
         now = self._clock.monotonic()
         for place, waiting in list(self._waiting.items()):
             old = now - waiting.since >= ACCESS_LOG_AGE_S
@@ -107,7 +106,7 @@ class AccessLog:
 
     async def _write(self, place: _Destination, waiting: _LineBuffer) -> None:
         owner, target, day = place
-        lines = tuple(waiting.lines)  # others come meanwhile
+        lines = tuple(waiting.lines)  # more may arrive during the write
         try:
             await self._put(
                 owner,
@@ -119,7 +118,7 @@ class AccessLog:
         except NoSuchBucket:
             self._observer.access_lines_dropped(len(lines))
         except HoldfastError as error:
-            self._log.warning("an access log waits", bucket=target.bucket, error=str(error))
+            self._log.warning("access log delivery failed", bucket=target.bucket, error=str(error))
             return
         del waiting.lines[: len(lines)]
         size_bytes = sum(map(len, lines))
@@ -130,7 +129,7 @@ class AccessLog:
             del self._waiting[place]
 
     def _name(self, target: Target, day: str) -> str:
-        """As AWS names them: the moment, and something unique."""
+        """Returns an object name in the AWS format: a timestamp and a unique suffix."""
         moment = self._time("%Y-%m-%d-%H-%M-%S")
         if target.dates is PartitionDateSource.EVENT:
             moment = f"{day}/{day.replace('/', '-')}-00-00-00"

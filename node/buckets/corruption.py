@@ -27,7 +27,7 @@ def log_corrupt(name: bytes, record: Record, error: DataCorrupt) -> None:
 
 
 class MonitoredReading:
-    """A node.model.objects.ObjectReader that calls `report` when its data turns out to be corrupt."""
+    """Wraps a `Reading` and calls `report` if its data is corrupt."""
 
     def __init__(self, reading: ObjectReader, report: Callable[[DataCorrupt], None]) -> None:
         self.record = reading.record

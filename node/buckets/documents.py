@@ -1,6 +1,6 @@
-"""Small documents of the cluster itself (buckets, identity, configuration) as inline system objects.
+"""Stores the cluster's own small documents (buckets, identities, configuration) as inline system objects.
 
-A document's version is the number of its epoch: it grows with each write of it, on every drive.
+A document's version is the number of its epoch, which grows with each write, on every drive.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class Documents:
         self._rng = rng
 
     async def read(self, name: str, *, deadline: float) -> Document | None:
-        """None: there is none. Unavailable when that cannot be known now."""
+        """Returns the document, or None if it does not exist. Raises Unavailable if that cannot be determined."""
         view = self._cluster.view(SYSTEM_BUCKET, name)
         key = records.catalog_key(SYSTEM_BUCKET, name)
         former = view.previous_placement(SYSTEM_BUCKET, name)
@@ -64,7 +64,7 @@ class Documents:
     async def write(
         self, name: str, data: bytes, *, expected: int | None, deadline: float
     ) -> Document:
-        """`expected`: the version that is replaced, 0 for none, None for any; DocumentConflict otherwise."""
+        """Replaces version `expected` (0: must not exist, None: any). Raises DocumentConflict on a mismatch."""
         view = self._cluster.view(SYSTEM_BUCKET, name)
         geometry = view.system_geometry
         rotation = self._cluster.rotation(view, SYSTEM_BUCKET, name)
@@ -113,13 +113,13 @@ class Documents:
 
 
 def expecting(expected: int | None) -> Callable[[Record | None], None] | None:
-    """A writer's condition: the version there is `expected`."""
+    """Returns the write condition that the current version is `expected`."""
     if expected is None:
         return None
 
     def condition(record: Record | None) -> None:
         version = ep.number(record.epoch) if record is not None else 0
         if version != expected:
-            raise DocumentConflict(f"version {version} is there, {expected} was expected")
+            raise DocumentConflict(f"the document has version {version}, expected {expected}")
 
     return condition

@@ -1,12 +1,12 @@
-"""Server-side encryption: a key for each object, a nonce for each part, sealed where the data is digested anyway.
+"""Implements server-side encryption, with one key per object and one nonce per part.
 
-Theory of operation. Data is sealed with AES-256-GCM in the stripe buffer, in place and in order, before parity is
-computed: what lies on drives and travels between nodes is ciphertext of the same length, so ranges, repair and moving
-know nothing of it. A part's nonce and tag are kept in the record. Whoever reads a whole part has it verified before its
-last bytes go out; a range is opened by the counter alone, and guarded by the shards' checksums as any data.
+Data is encrypted with AES-256-GCM in the stripe buffer, in place and in order, before parity is computed. Drives
+and peers see only ciphertext of the same length, so ranges, repair and relocation are unaffected. The record holds
+each part's nonce and tag. A part that is read completely is authenticated before its last bytes are sent. A range
+is decrypted in counter mode, and protected by the shard checksums like any other data.
 
-The object's key is wrapped: by a master key of the cluster (SSE-S3, SSE-KMS), or by the key that the client sends
-with each request and that is kept nowhere (SSE-C).
+The object key is wrapped by a master key of the cluster (SSE-S3, SSE-KMS), or by a key that the client sends with
+each request and that is never stored (SSE-C).
 """
 
 from __future__ import annotations
@@ -43,15 +43,15 @@ from node.protocol.record import Record
 from node.runtime.ports import Rng
 
 _SEAL_BYTES = NONCE_BYTES + TAG_BYTES
-_BLOCK = 16  # of AES
-_FIRST_COUNTER = 2  # GCM keeps the first for its tag
+_BLOCK = 16  # AES block size
+_FIRST_COUNTER = 2  # GCM uses counter 1 for its tag
 
 
 class KeyRing(Protocol):
-    """Master keys of the cluster."""
+    """Wraps and unwraps object keys with the cluster's master keys."""
 
     async def wrap(self, key_id: str, key: bytes, context: str) -> tuple[str, bytes]:
-        """-> (id of the master key, wrapped). `key_id` "": the cluster's own. KMS.NotFoundException."""
+        """Returns (master key id, wrapped key). `key_id` "" selects the default. Raises KMS.NotFoundException."""
         ...
 
     async def unwrap(self, key_id: str, wrapped: bytes, context: str) -> bytes: ...
@@ -66,7 +66,7 @@ class KeyRing(Protocol):
 
 
 class EncryptingBody:
-    """node.model.objects.Body whose data is sealed in place, each piece once it was digested."""
+    """Wraps a `Body` and encrypts each chunk in place after hashing it."""
 
     def __init__(self, body: Body, key: bytes, nonce: bytes) -> None:
         self._body = body
@@ -83,27 +83,27 @@ class EncryptingBody:
 
     def digest(self, view: memoryview) -> None:
         self._body.digest(view)
-        view[:] = self._encryptor.update(view)  # the library takes no buffer for both
+        view[:] = self._encryptor.update(view)  # the library cannot encrypt in place
 
     async def finish(self) -> BodyResult:
         return await self._body.finish()
 
     def seal(self) -> str:
-        """Nonce and tag, as a record keeps them; after the last piece."""
+        """Returns the nonce and tag as stored in the record. Call it after the last chunk."""
         self._encryptor.finalize()
         return _text(self._nonce + self._encryptor.tag) if self.size else ""
 
 
 @dataclass(frozen=True, slots=True)
 class ObjectKey:
-    """The key of one object, and what its record says of it."""
+    """An object's key and the record annotations that describe it."""
 
     key: bytes = field(repr=False)
     system: dict[str, str]
 
 
 class Encrypter:
-    """Makes and finds the keys of objects."""
+    """Creates and unwraps object keys."""
 
     def __init__(self, ring: KeyRing, rng: Rng) -> None:
         self._ring = ring
@@ -153,7 +153,7 @@ class Encrypter:
             await self._ring.verify(upload.system[KEY_ID], base64.b64decode(upload.system[WRAPPED]))
 
     async def key_of(self, record: Record, customer_key: bytes) -> ObjectKey | None:
-        """The key that an object was written with. InvalidRequest, AccessDenied where the client's does not fit."""
+        """Returns an object's key. Raises InvalidRequest or AccessDenied if the customer key does not match."""
         check_customer_key(record, customer_key)
         system = key_metadata(record)
         if not system:
@@ -169,7 +169,7 @@ class Encrypter:
 
 
 def check_customer_key(record: Record, customer_key: bytes, *, writes: bool = False) -> None:
-    """The client's key fits the object, and is there if and only if it needs one. `writes`: a part of it."""
+    """Requires a matching customer key if, and only if, the object uses SSE-C. `writes`: for a part upload."""
     if record.system.get(METHOD) != Method.CUSTOMER:
         if customer_key:
             raise CodedError(
@@ -185,7 +185,7 @@ def check_customer_key(record: Record, customer_key: bytes, *, writes: bool = Fa
     if not hmac.compare_digest(customer_key_md5(customer_key), record.system[KEY_MD5]):
         raise CodedError(
             "InvalidRequest" if writes else "AccessDenied",
-            "The provided encryption key is not that of the object.",
+            "The provided encryption key does not match the key of the object.",
         )
 
 
@@ -193,7 +193,7 @@ _KEPT = (METHOD, WRAPPED, KEY_ID, CONTEXT, KEY_MD5)
 
 
 def default_of(info: BucketInfo) -> Encryption | None:
-    """What a bucket does with objects that say nothing: its setting is a method and perhaps a key id."""
+    """Returns the bucket's default encryption. The setting is a method and an optional key id."""
     method, _, key_id = info.settings.get(DEFAULT_ENCRYPTION, "").partition(" ")
     return Encryption(method=method, key_id=key_id) if method else None
 
@@ -216,12 +216,12 @@ def customer_key_md5(key: bytes) -> str:
 
 
 def key_metadata(record: Record) -> dict[str, str]:
-    """What a record says of its object's key."""
+    """Returns the annotations of a record that describe its encryption key."""
     return {name: record.system[name] for name in _KEPT if name in record.system}
 
 
 def completed(upload: Record, parts: Iterable[Record]) -> dict[str, str]:
-    """What the record of a completed upload says of its encryption; `parts` in order."""
+    """Returns the encryption annotations of a completed multipart upload. `parts` must be in order."""
     if METHOD not in upload.system:
         return {}
     seals = b"".join(base64.b64decode(part.system.get(SEALS, "")) for part in parts)
@@ -229,7 +229,7 @@ def completed(upload: Record, parts: Iterable[Record]) -> dict[str, str]:
 
 
 class DecryptedReading:
-    """node.model.objects.ObjectReader of the plaintext of an encrypted object."""
+    """Wraps a `Reading` of ciphertext and yields the plaintext."""
 
     def __init__(self, sealed: ObjectReader, key: ObjectKey) -> None:
         self.record = sealed.record
@@ -245,7 +245,7 @@ class DecryptedReading:
         return 2 * self._sealed.least_bytes
 
     async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
-        """Parts that are read whole are verified before their last chunk goes out."""
+        """Yields plaintext. A part that is read completely is authenticated before its last chunk."""
         parts = iter(self._parts())
         opener, left = next(parts, (None, 0))
         async for chunk in self._sealed.chunks(credit):
@@ -261,7 +261,7 @@ class DecryptedReading:
                 yield opened
 
     def _parts(self) -> Iterable[tuple[_PartDecryptor, int]]:
-        """(opener, bytes that are read of it) of each part in the range."""
+        """Yields (decryptor, bytes to read) for each part in the range."""
         begin = 0
         sealed = (part for part in self.record.parts if part.size)
         for part, seal in zip(sealed, self._seals, strict=True):
@@ -276,7 +276,7 @@ class DecryptedReading:
 
 
 class _PartDecryptor:
-    """Opens the bytes of one part from `first` on."""
+    """Decrypts one part from offset `first`."""
 
     def __init__(self, key: bytes, seal: bytes, first: int, *, whole: bool) -> None:
         nonce, self._tag = seal[:NONCE_BYTES], seal[NONCE_BYTES:]

@@ -1,9 +1,9 @@
-"""Listing: ordered scans of R drives of every set, merged.
+"""Lists a bucket's keys by merging ordered scans of R drives of every erasure set.
 
-Any acknowledged write is on one of R drives of its set, so the newest entry of a key among them is the one to
-believe, once it is decided; an entry that is not is looked up as a read would. A page is never called
-complete after an error: too few drives, and the listing fails (503). The cursor is the last key itself,
-so it survives the loss of a node between pages.
+Every acknowledged write is on at least one of any R drives of its set, so a key's newest entry among them is
+current if it is committed. An in-doubt entry is looked up as by a read. If too few drives respond, the listing
+fails with 503 rather than return an incomplete page. The cursor is the last key, so it survives a node failure
+between pages.
 """
 
 from __future__ import annotations
@@ -22,51 +22,51 @@ from node.protocol.record import Kind
 from node.quorum.lookup import Lookup
 from node.quorum.sets import Cluster, SetView
 
-_GROUP = 0  # the kind of a common prefix
-_FEW = 100  # keys: fewer are sent by every drive at once, which saves a question
-_SCAN_KEYS = MAX_LIST_KEYS + 1  # with the one that tells whether another page follows
+_GROUP = 0  # entry kind of a common prefix (a "group")
+_FEW = 100  # smaller pages are requested from all drives, saving a round
+_SCAN_KEYS = MAX_LIST_KEYS + 1  # one extra shows whether another page follows
 
 
-Slots = Mapping[int, Collection[int]]  # by the index of their set
-_Name = tuple[bytes, bool]  # a key, or a group: a key may be named as the group that it lies in
+Slots = Mapping[int, Collection[int]]  # by set index
+_Name = tuple[bytes, bool]  # (name, is a group): a key may equal its group's name
 
 
 @dataclass(frozen=True, slots=True)
 class _PageEnd:
-    """How far a page goes: up to this key, or to the end of this group."""
+    """The end of a page: a key, or the end of a common prefix (`group`)."""
 
     key: bytes
     group: bool
 
     @property
     def position(self) -> tuple[bytes, int]:
-        """In the order of keys. A group stands behind all its keys, where its scan goes on."""
+        """The sort position. A common prefix sorts after all of its keys, where its scan resumes."""
         return (_behind(self.key), 0) if self.group else (self.key, 1)
 
     def covers(self, key: bytes, group: bool) -> bool:
-        """A group counts from its first key on: one that lies in front of the reach may prove it alive."""
+        """Returns whether the page covers a name. A common prefix counts from its start: any key may prove it."""
         if group:
             return key <= self.key
         return (key, 1) <= self.position
 
     def cursor(self, prefix: bytes, delimiter: bytes) -> bytes:
-        """Where a scan goes on. A key named as a group must not be taken for the whole of it."""
+        """Returns where the scan resumes. A key that equals its common prefix must not skip the whole prefix."""
         if not self.group and _group_of(self.key, prefix, delimiter) == self.key:
-            return self.key + b"\0"  # between it and the next: no key has a NUL in it
+            return self.key + b"\0"  # sorts before the next key: keys contain no NUL
         return self.key
 
 
 @dataclass(slots=True)
 class _SetListing:
-    """Merged entries of one set up to `reach` (None: to the end)."""
+    """The merged entries of one set up to `reach` (None: to the end)."""
 
     newest: dict[_Name, drive_ops.Listed]
     reach: _PageEnd | None
-    proven: set[bytes]  # groups that all answers agree to be alive
+    proven: set[bytes]  # common prefixes that all responses show as non-empty
 
 
 class Lister:
-    """Pages of keys."""
+    """Lists pages of keys."""
 
     def __init__(self, cluster: Cluster, lookup: Lookup) -> None:
         self._cluster = cluster
@@ -83,7 +83,7 @@ class Lister:
         limit: int = 1000,
         deadline: float,
     ) -> Listing:
-        """Up to `limit` keys and common prefixes behind `after`, in the order of their UTF-8 bytes."""
+        """Returns up to `limit` keys and common prefixes after `after`, in UTF-8 byte order."""
         if limit <= 0:
             return Listing(objects=(), common_prefixes=(), next_after=None)
         objects: list[ListedObject] = []
@@ -102,7 +102,7 @@ class Lister:
             for entry in entries:
                 name = entry.key.decode()
                 if entry.kind == _GROUP and (name in prefixes[-1:] or name == after):
-                    continue  # a drive named it again behind a cursor in its middle
+                    continue  # a drive repeated it after a cursor inside the prefix
                 if len(objects) + len(prefixes) == limit:
                     return Listing(
                         objects=tuple(objects), common_prefixes=tuple(prefixes), next_after=last
@@ -131,9 +131,9 @@ class Lister:
         only: Slots | None = None,
         deadline: float,
     ) -> tuple[list[drive_ops.Listed], bytes | None]:
-        """Live entries in order, all that there are up to the cursor that comes with them (None: the end).
+        """Returns the live entries in order, and the cursor up to which they are complete (None: the end).
 
-        `only`: the slots of each set whose drives may answer. `markers`: delete markers are listed, too.
+        `only` limits each set to the given slots. `markers` includes delete markers.
         """
         scan = drive_ops.Scan(
             bucket, prefix, after, delimiter, min(limit, _SCAN_KEYS), with_records
@@ -145,7 +145,7 @@ class Lister:
         found: dict[_Name, tuple[SetView, drive_ops.Listed]] = {}
         proven: set[bytes] = set()
         for view, one in zip(self._cluster.views, scanned, strict=True):
-            if not self._cluster.moving:  # else what is alive there may be deleted in its new home
+            if not self._cluster.moving:  # else a key may be deleted in its new set
                 proven |= one.proven
             all_in_reach = one.reach is reach
             for name, entry in one.newest.items():
@@ -157,7 +157,7 @@ class Lister:
         for name in sorted(found):
             key, (view, entry) = name[0], found[name]
             if entry.kind == _GROUP:
-                # One drive's word is not enough: it may have missed the deletes.
+                # One drive's entry is not enough: it may have missed the deletes.
                 if key in proven or await self._alive_below(bucket, key, None, deadline):
                     live.append(entry)
                 continue
@@ -171,7 +171,7 @@ class Lister:
     async def resolved(
         self, view: SetView, bucket: str, entry: drive_ops.Listed, deadline: float
     ) -> drive_ops.Listed:
-        """The entry of the version that counts, of a key whose newest write may not."""
+        """Returns the entry of the current version of a key whose newest write is in doubt."""
         key = bucket.encode() + b"\0" + entry.key
         former = view.previous_placement(bucket, entry.key.decode())
         found = await self._lookup.locate(view, key, former, deadline=deadline)
@@ -221,7 +221,7 @@ class Lister:
     async def any_key(
         self, bucket: str, *, markers: bool = False, only: Slots | None = None, deadline: float
     ) -> bool:
-        """`markers`: a key whose current version is a delete marker counts, too."""
+        """Returns whether the bucket has a key. With `markers`, a current delete marker counts too."""
         return await self._alive_below(bucket, b"", only, deadline, markers=markers)
 
     async def _scan(
@@ -234,17 +234,18 @@ class Lister:
         await scanned.others()
         if len(scanned.pages) < view.read_quorum:
             raise QuorumLost(
-                f"{len(scanned.pages)} of {view.n} drives answered, {view.read_quorum} are needed to list"
+                f"no read quorum for the listing: {len(scanned.pages)} of {view.n} drives "
+                f"responded, {view.read_quorum} needed"
             )
         return _merge(scanned.different())
 
 
 def _merge(pages: list[drive_ops.Page]) -> _SetListing:
-    """The newest entry of each key, up to where every cut-off page reaches.
+    """Returns each key's newest entry, up to the point that every truncated page covers.
 
-    `pages`: of R drives, those that are alike but once.
-    A group is proven alive when every page names the same write as its first living object: an epoch is one
-    write of one key, and R drives that hold it as the newest of its key make it the version.
+    `pages` has the distinct pages of R drives. A common prefix is proven non-empty if every page reports the same
+    write as its first live object: an epoch identifies one write of one key, and it is current if R drives hold it
+    as newest.
     """
     reach = _nearest(
         _PageEnd(p.entries[-1].key, p.entries[-1].kind == _GROUP)
@@ -277,7 +278,7 @@ def _nearest(reaches: Iterable[_PageEnd]) -> _PageEnd | None:
 
 
 def _behind(group: bytes) -> bytes:
-    """The smallest byte string above every key of a group. Keys are UTF-8, so a byte can be counted up."""
+    """Returns the smallest byte string above every key with this prefix. In UTF-8 the last byte cannot overflow."""
     return group[:-1] + bytes((group[-1] + 1,))
 
 
@@ -287,7 +288,7 @@ def _group_of(key: bytes, prefix: bytes, delimiter: bytes) -> bytes | None:
 
 
 def _rolled_up(entry: drive_ops.Listed, prefix: bytes, delimiter: bytes) -> drive_ops.Listed:
-    """A live key that its drives listed singly may still belong to a group."""
+    """Replaces a live key by its common prefix, if it has one. Drives may have listed it individually."""
     group = _group_of(entry.key, prefix, delimiter)
     return entry if group is None else drive_ops.Listed(group, _GROUP)
 
@@ -305,5 +306,5 @@ def _shown(name: str, entry: drive_ops.Listed) -> ListedObject:
 
 
 def decoded(entry: drive_ops.Listed) -> records.Record:
-    """The record that a scan with records sent along."""
+    """Decodes the record of an entry from a scan with records."""
     return records.decode(entry.record)

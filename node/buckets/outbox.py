@@ -1,11 +1,9 @@
-"""Outboxes: events are durable before the write that they tell of is acknowledged.
+"""Stores events durably before the write that caused them is acknowledged.
 
-There are two: what webhooks are told, and what is replicated to other endpoints. They fill and empty by themselves.
-
-Theory of operation. Each node has some documents of the cluster for its own events. Those that come while one is being
-written go together into the next write; a document takes further events until it is full, or until its events were
-delivered and it is gone (node.object_jobs.delivery). When all of them are full, `add` says so, and nothing that was
-acknowledged is forgotten. A write whose outcome its client never learned may have no event.
+Webhook notifications and replication have independent outboxes. Each node owns a number of system documents in
+each. Events that arrive during a document write are batched into the next one. A document takes events until it is
+full, or delivered and deleted (node.object_jobs.delivery). If all are full, `add` fails, so no acknowledged event
+is lost. A write whose outcome the client never learned may have no event.
 """
 
 from __future__ import annotations
@@ -37,7 +35,7 @@ def decode(data: bytes) -> tuple[Event, ...]:
 
 
 class Outbox:
-    """This node's own of one kind."""
+    """One of this node's event outboxes."""
 
     def __init__(
         self, cluster: Cluster, documents: Documents, rng: Rng, prefix: str = EVENTS
@@ -48,13 +46,13 @@ class Outbox:
         self._prefix = prefix
         self._count = max(EVENTS_DOCUMENTS // len(cluster.nodes), EVENTS_TRIES)
         self._number = int.from_bytes(rng.bytes(4), "big") % self._count
-        self._held: tuple[Event, ...] = ()  # what the open document has
+        self._held: tuple[Event, ...] = ()  # events in the open document
         self._version = 0  # of the open document; 0: none is open
         self._waiting: list[tuple[tuple[Event, ...], asyncio.Future[None]]] = []
         self._writing = False
 
     async def add(self, events: tuple[Event, ...]) -> None:
-        """Durable when it returns. Unavailable, Shed."""
+        """Stores events durably. Raises Unavailable or Shed."""
         if not events:
             return
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -63,10 +61,10 @@ class Outbox:
             self._writing = True
             self._cluster.spawn(self._drain())
         try:
-            async with asyncio.timeout(2 * EVENTS_WRITE_S):  # the write under way, and its own
+            async with asyncio.timeout(2 * EVENTS_WRITE_S):  # the current write, then its own
                 await done
         except TimeoutError:
-            raise DeadlineExceeded("the event of this write could not be kept in time") from None
+            raise DeadlineExceeded("timed out storing the event for this write") from None
 
     async def _drain(self) -> None:
         together: list[asyncio.Future[None]] = []
@@ -81,10 +79,10 @@ class Outbox:
                     _complete(together, None)
         finally:
             self._writing = False
-            _complete(together, Unavailable("the event of this write could not be kept"))
+            _complete(together, Unavailable("the event for this write could not be stored"))
 
     def _next(self) -> tuple[tuple[Event, ...], list[asyncio.Future[None]]]:
-        """As many as one document takes, one request's events at the least."""
+        """Takes as many waiting events as fit in one document, and at least those of one request."""
         events: tuple[Event, ...] = ()
         together: list[asyncio.Future[None]] = []
         while self._waiting:
@@ -92,7 +90,7 @@ class Outbox:
             if together and len(encode(events + more)) > EVENTS_DOCUMENT_BYTES:
                 break
             del self._waiting[0]
-            if not done.done():  # else nobody waits for it any more
+            if not done.done():  # otherwise its request gave up
                 events += more
                 together.append(done)
         return events, together
@@ -113,11 +111,11 @@ class Outbox:
                 await self._put(events, 0, deadline)
                 return
             except DocumentConflict:
-                continue  # it still waits to be delivered
-        raise Shed("too many events wait to be delivered")
+                continue  # not yet delivered
+        raise Shed("too many events are waiting for delivery")
 
     async def _put(self, events: tuple[Event, ...], expected: int, deadline: float) -> None:
-        self._version = 0  # what the document has is known again when it is written
+        self._version = 0  # the contents are unknown until the write succeeds
         name = f"{self._prefix}{self._cluster.me}/{self._number:04}"
         written = await self._documents.write(
             name, encode(events), expected=expected, deadline=deadline

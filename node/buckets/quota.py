@@ -1,10 +1,9 @@
-"""Quotas of buckets: a write that would go beyond is refused before its body is read.
+"""Enforces bucket quotas by refusing a write before its body is read.
 
-Theory of operation. What a bucket holds is asked of the drives (node.buckets.usage) and remembered for QUOTA_CACHE_S;
-what this node has admitted since is added to it. So clients of one node are held to the quota up to what they have
-under way, and others may write beyond it for QUOTA_CACHE_S. Nobody is refused by what is remembered: the drives are
-asked again first, since the client may just have made room. Where nobody knows what a bucket holds, nothing is
-refused: a quota guards the owner's purse, not the data.
+A bucket's usage is read from the drives (node.buckets.usage) and cached for QUOTA_CACHE_S, plus the writes that
+this node admitted since. Clients of one node can exceed the quota only by their writes in flight; writes through
+other nodes can exceed it for QUOTA_CACHE_S. Usage is read again before a refusal, because the client may just have
+freed space. If usage is unknown, nothing is refused: a quota limits cost and does not protect data.
 """
 
 from __future__ import annotations
@@ -22,8 +21,8 @@ from node.limits import BUCKET_CACHE_ENTRIES
 from node.model.buckets import NO_QUOTA, BucketInfo, BucketUsage, Quota
 from node.runtime.ports import Clock
 
-QUOTA_CACHE_S = 2.0  # how long a node goes by what it heard of a bucket with a quota
-QUOTA_SETTLE_S = 0.1  # until drives know what was deleted: a node asks again before it refuses
+QUOTA_CACHE_S = 2.0
+QUOTA_SETTLE_S = 0.1  # time for drives to count recent deletes before usage is read again
 QUOTA = "quota"  # the bucket's setting
 
 _encoder = msgspec.json.Encoder()
@@ -46,12 +45,12 @@ class _CachedUsage:
     until: float
     asked_at: float
     usage: BucketUsage | None
-    objects: int = 0  # admitted here since it was asked
+    objects: int = 0  # admitted on this node since the read
     size_bytes: int = 0
 
 
 class Quotas:
-    """Who may still write."""
+    """Admits or refuses writes according to bucket quotas."""
 
     def __init__(self, usages: UsageReader, clock: Clock) -> None:
         self._usages = usages
@@ -62,7 +61,7 @@ class Quotas:
     async def admit(
         self, info: BucketInfo, size_bytes: int, *, objects: int = 1, deadline: float
     ) -> None:
-        """An object of this size comes into the bucket, or (`objects` 0) a part. CodedError: QuotaExceeded."""
+        """Admits an object of this size, or a part if `objects` is 0. Raises CodedError QuotaExceeded."""
         if QUOTA not in info.settings:
             return
         quota, began = quota_of(info.settings), self._clock.monotonic()
@@ -75,7 +74,7 @@ class Quotas:
         known.size_bytes += size_bytes
 
     async def _usage_since(self, bucket: str, began: float, deadline: float) -> _CachedUsage:
-        """As the drives told it after `began`; many that ask at once share an answer."""
+        """Returns usage that was read after `began`. Concurrent callers share one read."""
         async with self._locks.setdefault(bucket, asyncio.Lock()):
             known = self._known.get(bucket)
             if known is None or known.asked_at <= began:
@@ -89,7 +88,7 @@ class Quotas:
         if known is not None and now < known.until:
             return known
         if known is not None:
-            known.until = now + QUOTA_CACHE_S  # the others go by it while one asks
+            known.until = now + QUOTA_CACHE_S  # other requests use the old value during the refresh
         return await self._ask(bucket, deadline)
 
     async def _ask(self, bucket: str, deadline: float) -> _CachedUsage:
@@ -108,7 +107,7 @@ class Quotas:
 def _refusal(
     bucket: str, quota: Quota, known: _CachedUsage, size_bytes: int, objects: int
 ) -> CodedError | None:
-    """Why an object of this size may not come in, by what is known."""
+    """Returns the error for a write that would exceed the quota, or None."""
     if known.usage is None:
         return None
     there_bytes = known.usage.size_bytes + known.usage.older_bytes + known.size_bytes
@@ -116,14 +115,14 @@ def _refusal(
     if quota.size_bytes and there_bytes + size_bytes > quota.size_bytes:
         return CodedError(
             "QuotaExceeded",
-            f"The bucket may hold {quota.size_bytes} bytes and has {there_bytes}: "
-            f"there is no room for {size_bytes} more.",
+            f"The bucket quota is {quota.size_bytes} bytes and {there_bytes} are used, so "
+            f"{size_bytes} more do not fit.",
             BucketName=bucket,
         )
     if objects and quota.objects and there >= quota.objects:
         return CodedError(
             "QuotaExceeded",
-            f"The bucket may hold {quota.objects} objects and has as many.",
+            f"The bucket has reached its quota of {quota.objects} objects.",
             BucketName=bucket,
         )
     return None

@@ -1,13 +1,12 @@
-"""Buckets: documents with a generation that every commit carries.
+"""Creates, configures, caches and deletes buckets. Each is a document whose generation every commit carries.
 
-A bucket that is deleted fences its generation at the drives first, so no write is acknowledged into a
-bucket that is gone; a bucket made anew has a higher one. What this node remembers of buckets may be
-old: a write under an old generation is refused by the drives, and the reader of a deleted bucket finds
-no keys; so a memory of BUCKET_CACHE_S is harmless, and absence is never remembered.
-Who changes or deletes a bucket is answered when every living node has heard of it, so none goes by what it
-remembers after that. One that keeps silent is waited for until it is dead, and who hears again from a dead one reads
-its buckets anew. Only where two nodes cannot hear each other, and clients reach both, may the other one go by its
-memory until that has aged.
+Deleting a bucket first fences its generation on the drives, so no write is acknowledged into a deleted bucket, and
+a recreated bucket has a higher generation. Caching a bucket for BUCKET_CACHE_S is therefore harmless: the drives
+refuse a write under an old generation, and a reader of a deleted bucket finds no keys. Absence is never cached.
+
+A change or deletion is acknowledged once every online node has invalidated its cache. An unresponsive node is
+awaited until it is declared offline, and a node that sees an offline peer return invalidates all of its buckets.
+Only if two nodes cannot reach each other while clients reach both may one use a stale entry until it expires.
 """
 
 from __future__ import annotations
@@ -49,7 +48,7 @@ from node.rpc.methods import Method
 BUCKET_NOTIFY_RETRY_S = 0.1
 T = TypeVar("T")
 _PREFIX = "buckets/"
-RENEWALS = 2  # of what is known of a bucket, for one write
+RENEWALS = 2  # refreshes of a stale bucket per write
 
 
 class ConfigObserver(Protocol):
@@ -74,7 +73,7 @@ _decoder = msgspec.json.Decoder(_Stored)
 
 
 class BucketRegistry:
-    """Bucket documents and what this node remembers of them."""
+    """Manages bucket documents and this node's cache of them."""
 
     def __init__(
         self,
@@ -93,16 +92,16 @@ class BucketRegistry:
         self._observer = observer
         self._known: dict[str, tuple[float, BucketInfo]] = {}
         self._reading: dict[str, asyncio.Future[BucketInfo]] = {}
-        self._outdated: dict[str, int] = {}  # buckets that were changed while they were being read
+        self._outdated: dict[str, int] = {}  # buckets that changed while being read
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        # Tells the other processes of this node, by a deadline; None: there are none.
+        # Notifies this node's other processes by a deadline. None if there are none.
         self.notify_workers = notify_workers
         cluster.membership.on_change(self._on_member)
 
     async def get(
         self, name: str, *, fresh: bool = False, generation: int = 0, deadline: float
     ) -> BucketInfo:
-        """NoSuchBucket only on a quorum's word. `generation`: what is known of this one does not age."""
+        """Returns a bucket. Raises NoSuchBucket only after a quorum read. A cached `generation` does not expire."""
         if name == SYSTEM_BUCKET:
             return BucketInfo(name=name, created_s=0.0, generation=0, owner="")
         known = self._known.get(name)
@@ -110,7 +109,7 @@ class BucketRegistry:
             until, info = known
             if self._clock.monotonic() < until or info.generation == generation:
                 return info
-        # Many requests that miss at once share one read, and each waits for it for as long as it may itself.
+        # Concurrent cache misses share one read, and each waits until its own deadline.
         reading = self._reading.get(name)
         if reading is None:
             reading = self._cluster.spawn(self._read(name))
@@ -118,11 +117,11 @@ class BucketRegistry:
             reading.add_done_callback(lambda _: self._reading.pop(name, None))
         await asyncio.wait([reading], timeout=max(0.0, deadline - self._clock.monotonic()))
         if not reading.done():
-            raise DeadlineExceeded("the bucket's configuration could not be read in time")
+            raise DeadlineExceeded("timed out reading the bucket configuration")
         return reading.result()
 
     async def _read(self, name: str) -> BucketInfo:
-        """A configuration read: 3 s an attempt, 10 s in all, measured; a timeout is 503, never "not found"."""
+        """Reads a bucket document under the config_read policy. A timeout is 503, never "not found"."""
         policy = ADMIN["config_read"]
         began = self._clock.monotonic()
 
@@ -151,7 +150,7 @@ class BucketRegistry:
     def _remember(self, info: BucketInfo) -> BucketInfo:
         known = self._known.get(info.name)
         if known is not None and known[1].generation > info.generation:
-            return known[1]  # a read that began before a change may end after it
+            return known[1]  # a read that started before a change may finish after it
         if len(self._known) >= BUCKET_CACHE_ENTRIES:
             self._known.pop(next(iter(self._known)))
         is_old = info.generation < self._outdated.pop(info.name, 0)
@@ -162,9 +161,9 @@ class BucketRegistry:
         return info
 
     async def _notify_peers(self, name: str, generation: int, deadline: float) -> None:
-        """Returns when no living node goes by what it remembers of an older generation.
+        """Returns once every online node has invalidated older generations of the bucket.
 
-        Who keeps silent is not waited for: it is dark, or hears of it before what it is asked next.
+        Does not wait for an unresponsive node: it is offline, or receives the notice before its next request.
         """
         notice = msgspec.msgpack.encode((name, generation))
         until = min(deadline, self._clock.monotonic() + BUCKET_NOTIFY_TIMEOUT_S)
@@ -184,16 +183,16 @@ class BucketRegistry:
                 await self._clock.sleep(BUCKET_NOTIFY_RETRY_S)
 
     def _on_member(self, _peer: str, old: Status, _new: Status) -> None:
-        """Who was dead may have changed buckets meanwhile, or others for whom this node was."""
+        """Invalidates the cache when a peer returns, because notices may have been missed in the meantime."""
         if old is Status.DEAD:
             self._known = {name: (_OLD, info) for name, (_, info) in self._known.items()}
 
     def on_changed(self, _context: object, notice: bytes) -> bytes:
-        """The inbound side of Method.BUCKET: what is remembered is old. It is read anew when it is needed."""
+        """Handles Method.BUCKET by invalidating the cached bucket, which is read again on demand."""
         try:
             name, generation = _notices.decode(notice)
         except msgspec.DecodeError as error:
-            raise HoldfastError(f"this is no notice of a bucket: {error}") from error
+            raise HoldfastError(f"invalid bucket change notice: {error}") from error
         known = self._known.get(name)
         if known is not None and known[1].generation < generation:
             self._known[name] = _OLD, known[1]
@@ -202,12 +201,12 @@ class BucketRegistry:
         return b""
 
     def remembered(self, name: str) -> BucketInfo | None:
-        """As the last request found it, which may be old."""
+        """Returns the cached bucket, which may be stale."""
         known = self._known.get(name)
         return None if known is None else known[1]
 
     def unchanged(self, name: str) -> BucketInfo | None:
-        """The same, unless somebody has changed the bucket since."""
+        """Returns the cached bucket unless it was invalidated."""
         until, info = self._known.get(name, (_OLD, None))
         return None if until == _OLD else info
 
@@ -237,17 +236,17 @@ class BucketRegistry:
         at_once: bool = False,
         deadline: float,
     ) -> BucketInfo:
-        """Changes a bucket's settings; its generation grows with it, which open writes survive by a retry.
+        """Changes a bucket's settings and increments its generation. Writes in flight survive this by retrying.
 
-        `no_delay`: the older generation is closed at the drives, so that no node goes on by what it remembers.
-        Changes of one bucket through this node take turns, so that only other nodes can come between.
+        `at_once` also fences the old generation on the drives, so that no node can write with cached settings.
+        Changes of one bucket through this node are serialized, so only other nodes can conflict.
         """
         turn = self._locks.setdefault(name, asyncio.Lock())
         try:
             async with asyncio.timeout(deadline - self._clock.monotonic()):
                 await turn.acquire()
         except TimeoutError:
-            raise DeadlineExceeded("others change the bucket") from None
+            raise DeadlineExceeded("timed out waiting for other changes to the bucket") from None
         try:
             return await self._configure(name, change, at_once=at_once, deadline=deadline)
         finally:
@@ -263,7 +262,7 @@ class BucketRegistry:
     ) -> BucketInfo:
         while (
             self._clock.monotonic() < deadline
-        ):  # an attempt is lost only to a change that was made
+        ):  # an attempt only fails because another change succeeded
             document = await self._documents.read(_PREFIX + name, deadline=deadline)
             if document is None:
                 raise NoSuchBucket(bucket=name)
@@ -285,14 +284,15 @@ class BucketRegistry:
             if at_once:
                 await self._fence(name, document.version, deadline)
             return info
-        raise LockContended("other nodes change the bucket all the time")
+        raise LockContended("too many concurrent changes to the bucket")
 
     async def delete(
         self, name: str, is_empty: Callable[[Slots | None], Awaitable[bool]], *, deadline: float
     ) -> int:
-        """Look, fence, look again, delete: nothing acknowledged can be in it when it goes. -> its last generation.
+        """Deletes an empty bucket and returns its last generation.
 
-        The second look is at fenced drives alone: another one may take a write right after it was asked.
+        Checks for keys, fences, checks again and deletes, so no acknowledged write is lost. The second check uses
+        only fenced drives, because another drive may accept a write just after responding.
         """
         document = await self._documents.read(_PREFIX + name, deadline=deadline)
         if document is None:
@@ -325,8 +325,9 @@ class BucketRegistry:
         return document.version
 
     async def reopen(self, name: str, generation: int, *, deadline: float) -> BucketInfo:
-        """For a write that finds the bucket there and its generation closed: by a DeleteBucket that died,
-        or that this write overtakes (its delete is conditional on the document it read). NoSuchBucket.
+        """Lifts the fence of a bucket that still exists, for a write that it blocks. Raises NoSuchBucket.
+
+        The DeleteBucket either failed, or is overtaken: its delete is conditional on the document that it read.
         """
         document = await self._documents.read(_PREFIX + name, deadline=deadline)
         if document is None:
@@ -337,25 +338,25 @@ class BucketRegistry:
         try:
             await self._reopen(name, document, deadline)
         except DocumentConflict:
-            self.forget(name)  # another one was faster, or the bucket has gone
+            self.forget(name)  # another write was faster, or the bucket was deleted
         return await self.get(name, deadline=deadline)
 
     async def renew(self, info: BucketInfo, *, deadline: float) -> BucketInfo:
-        """The bucket as it is, for a write that the drives refused by the generation in `info`. NoSuchBucket."""
+        """Returns the current bucket after the drives refused the generation in `info`. Raises NoSuchBucket."""
         fresh = await self.get(info.name, fresh=True, deadline=deadline)
         if fresh.generation == info.generation:
             fresh = await self.reopen(info.name, info.generation, deadline=deadline)
         return fresh
 
     async def _reopen(self, name: str, document: Document, deadline: float) -> None:
-        """Not deleted after all: the same document again has a generation above the fence."""
+        """Rewrites the same document, which gives the bucket a generation above the fence."""
         written = await self._documents.write(
             _PREFIX + name, document.data, expected=document.version, deadline=deadline
         )
         self._remember(_info(written))
 
     async def _fence(self, name: str, generation: int, deadline: float) -> Slots:
-        """So many drives of every set that none can accept the generation by a quorum any more; -> which."""
+        """Fences a generation on enough drives of every set that it cannot reach a quorum. Returns those slots."""
         fenced: dict[int, set[int]] = {}
         op = drive_ops.encode(drive_ops.BucketFence(name, generation))
         for view in self._cluster.views:
@@ -370,7 +371,10 @@ class BucketRegistry:
                     if isinstance(drive_ops.decode_reply(data), drive_ops.Done):
                         done.add(slot)
             if len(done) < view.n // 2 + 1:
-                raise QuorumLost(f"{len(done)} of {view.n} drives closed the bucket")
+                raise QuorumLost(
+                    f"no quorum to fence the bucket: {len(done)} of {view.n} drives confirmed, "
+                    f"{view.n // 2 + 1} needed"
+                )
         return fenced
 
 
@@ -381,7 +385,7 @@ async def renewed(
     *,
     deadline: float,
 ) -> T:
-    """`attempt` by what is known of a bucket, which may be old: when it is refused, the bucket is read anew."""
+    """Runs `attempt` with a cached bucket, refreshing it and retrying if the drives refuse its generation."""
     for _ in range(RENEWALS):
         try:
             return await attempt(info)
@@ -405,7 +409,7 @@ async def write_renewed(
     former: SetView | None = None,
     deadline: float,
 ) -> Record | None:
-    """A write under a generation that may be old (see `renewed`, and Writer.write)."""
+    """Runs Coordinator.write under a bucket generation that may be stale (see `renewed`)."""
 
     async def attempt(known: BucketInfo) -> Record | None:
         return await writer.write(
@@ -424,7 +428,7 @@ async def write_renewed(
 
 
 def with_generation(info: BucketInfo, make: RecordFactory) -> RecordFactory:
-    """Records that carry the bucket's generation as it is known now."""
+    """Wraps a record factory so that its records carry the generation in `info`."""
 
     def made(epoch: bytes, base: bytes) -> Record:
         record = make(epoch, base)

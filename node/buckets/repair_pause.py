@@ -1,7 +1,7 @@
-"""Whether repair is paused: one word for the whole cluster, kept in a document, so that restarts do not forget it.
+"""Stores the cluster-wide switch that pauses repair in a system document, so that it survives restarts.
 
-Each node reads it at its start and now and then; whoever changes it tells the others at once besides. Until
-a node has read it once it repairs nothing (it cannot: what keeps it from reading would keep it from repairing).
+Each node reads it at startup and periodically, and the node that changes it also notifies the others. A node
+repairs nothing before its first read; anything that prevents the read would prevent repair too.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _decoder = msgspec.json.Decoder(_Stored)
 
 
 class PauseSwitch:
-    """`paused` as this node knows it; `known` once it was read."""
+    """This node's copy of the switch. `known` is set after the first read."""
 
     def __init__(self, documents: Documents) -> None:
         self._documents = documents
@@ -29,12 +29,12 @@ class PauseSwitch:
         self.known = False
 
     async def refresh(self, *, deadline: float) -> None:
-        """Unavailable when it cannot be known now: what was known goes on to count."""
+        """Reads the switch. On Unavailable, the last known value stays in effect."""
         document = await self._documents.read(_NAME, deadline=deadline)
         self.set_paused(_decoder.decode(document.data).paused if document is not None else False)
 
     async def store(self, paused: bool, *, deadline: float) -> None:
-        """Durable when it returns; Unavailable when it may not be."""
+        """Stores the switch durably. On Unavailable, it may or may not be stored."""
         data = msgspec.json.encode(_Stored(paused))
         await self._documents.write(_NAME, data, expected=None, deadline=deadline)
         self.set_paused(paused)

@@ -1,4 +1,4 @@
-"""Where walks over replicated buckets stand: a document for each bucket, so any node can begin one or go on with it."""
+"""Stores the progress of each replicated bucket's scan in a document, so that any node can start or resume it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ PREFIX = "replication/walks/"
 
 
 class ReplicationScans:
-    """Reads and writes them. Unavailable."""
+    """Reads and writes replication scan documents. All methods may raise Unavailable."""
 
     def __init__(self, documents: Documents, clock: Clock) -> None:
         self._documents = documents
@@ -27,7 +27,7 @@ class ReplicationScans:
         )
 
     async def begin(self, bucket: str, *, everything: bool, deadline: float) -> ResyncScan:
-        """From the bucket's start. One that takes everything and is under way becomes no smaller."""
+        """Starts a scan from the first key. If a running scan covers `everything`, the new one does too."""
         there = await self.read(bucket, deadline=deadline)
         everything = everything or (there.is_running and there.everything)
         walk = ResyncScan(begun_s=self._clock.now(), everything=everything)

@@ -1,4 +1,4 @@
-"""One scan of a set: the pages of R drives, of which all but one are mostly the same."""
+"""Fetches one listing page from a read quorum of an erasure set's drives."""
 
 from __future__ import annotations
 
@@ -12,16 +12,15 @@ from node.quorum.fan_out import FanOut
 from node.quorum.latencies import RequestKind
 from node.quorum.sets import Cluster, SetMember, SetView, replies
 
-SCAN_KEY_S = 1e-4  # more for each key of a page: a busy drive is not a late one
+SCAN_KEY_S = 1e-4  # extra timeout per key of a page, for busy drives
 _FEW_IN_DOUBT = 16
-_TIMES_AGAIN = 3  # that drives which stayed behind their neighbours are asked by themselves
+_TIMES_AGAIN = 3  # retries of drives that lagged behind the others of their node
 
 
 class ScanRound:
-    """One page of each of R drives of a set.
+    """Collects one page from each of R drives of a set.
 
-    Drives hold the same but for what is being written, so one sends its page, and the others are asked whether
-    theirs is different.
+    The drives differ only by writes in flight, so one sends its page and the others send theirs only if it differs.
     """
 
     def __init__(
@@ -36,7 +35,7 @@ class ScanRound:
         self._cluster = cluster
         self._view = view
         self._scan = scan
-        self._drives = drives  # slots that may answer
+        self._drives = drives  # slots that may respond
         self._deadline = deadline
         self._first: drive_ops.Page | None = None
         self._queue = cluster.reachable(view)
@@ -44,7 +43,7 @@ class ScanRound:
         self._fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
 
     async def first_page(self) -> None:
-        """Of a near drive, if it is quick: the others can do without."""
+        """Fetches the reference page from a nearby drive. If it is slow, the others send full pages."""
         if not self._queue:
             return
         member = self._queue[0]
@@ -63,19 +62,19 @@ class ScanRound:
                 self._scan = self._compared(page)
 
     def _compared(self, page: drive_ops.Page) -> drive_ops.Scan:
-        """The question whether a drive has this page, too.
+        """Returns the scan that asks a drive whether it has the same page.
 
-        Which of its writes are decided is not compared, and looked up by the caller. So where many are not, all
-        pages are worth more: what one drive knows as decided need not be looked up.
+        The comparison ignores commit flags, and the caller looks up in-doubt entries. If there are many, full pages
+        are cheaper, because one drive's commit flag saves a lookup.
         """
         if sum(entry.kind != 0 and not entry.decided for entry in page.entries) > _FEW_IN_DOUBT:
             return self._scan
-        # It may be shorter than was asked for: pages of records are bounded in bytes, too.
+        # The page may be shorter than requested: pages with records also have a byte limit.
         limit = len(page.entries) if page.more else self._scan.limit
         return msgspec.structs.replace(self._scan, known=drive_ops.digest(page), limit=limit)
 
     async def others(self) -> None:
-        """Until R drives have answered, or nobody is left to ask."""
+        """Queries more drives until R have responded or none is left."""
         fan_out, queue, quorum = self._fan_out, self._queue, self._view.read_quorum
         times_again = _TIMES_AGAIN
         while not self._enough():
@@ -97,10 +96,10 @@ class ScanRound:
             if queue:
                 self._ask(queue.pop(0))
             elif fan_out.pending:
-                break  # the time is up
+                break  # deadline reached
 
     def different(self) -> list[drive_ops.Page]:
-        """The pages without repetition."""
+        """Returns the distinct pages."""
         return list({id(page): page for page in self.pages.values()}.values())
 
     def _enough(self) -> bool:
@@ -116,7 +115,7 @@ class ScanRound:
         return len(self.pages) >= self._view.read_quorum
 
     def _ask(self, member: SetMember) -> int:
-        """-> how many drives are asked."""
+        """Sends the scan to a member and returns the number of drives queried."""
         slots = tuple(s for s in member.slots if s in self._drives and s not in self.pages)
         if slots:
             self._asked[member.node] = slots
@@ -131,7 +130,7 @@ class ScanRound:
         return self._cluster.run_ops(member, items, deadline=self._deadline)
 
     def _late_s(self, nodes: Iterable[str]) -> float:
-        """To ask others costs them a page each, which is far more than the record of a key."""
+        """Returns the hedging timeout. It grows with the page, which costs a drive far more than one record."""
         return (
             self._cluster.latencies.late_after_s(RequestKind.READ, nodes)
             + self._scan.limit * SCAN_KEY_S

@@ -1,13 +1,13 @@
-"""How fast background work may go: it yields to clients.
+"""Throttles background work while clients are active.
 
-Theory of operation. `clients` counts the requests of about the last half second, here or at the busiest other
-node (their drives do most of what repair asks for). While there are none, work goes on as fast as it can,
-`no_delay` pieces beside each other. With the first request one piece is left, and after each piece it rests for
-THROTTLE_DELAY_FACTOR times what that took or longer: at most a quarter of one stream of work meets the clients. How much
-longer, this node's clients say: requests that began while a piece was at work are held against those that began in a
-rest. Where they take MAX_CLIENT_SLOWDOWN times as long, rests grow; where they hardly differ, rests shrink again. A rest is
-bounded, so repair never stands still, however busy the cluster is. What other nodes' work costs is not seen here, so
-rests never get shorter than the factor.
+`clients` counts the requests of about the last half second on this node or the busiest peer, whose drives do most
+of the repair work. Without requests, work runs at full speed and concurrency. With any request, concurrency drops
+to one, and each item is followed by a delay of at least THROTTLE_DELAY_FACTOR times its duration, so clients
+compete with at most a quarter of one stream of work.
+
+The delay adapts by comparing this node's requests that started during work with those that started during a delay.
+It grows if they take MAX_CLIENT_SLOWDOWN times as long, and shrinks if they hardly differ. It is capped, so repair
+always progresses, and never drops below the factor, because the impact on other nodes is not measured.
 """
 
 from __future__ import annotations
@@ -22,37 +22,38 @@ from node.buckets.repair_pause import PauseSwitch
 from node.limits import MAX_THROTTLE_DELAY_S, THROTTLE_DELAY_FACTOR
 from node.runtime.ports import Clock
 
-MAX_DELAY_FACTOR = 30.0  # and up to this where they feel it
-MAX_CLIENT_SLOWDOWN = 1.5  # requests may take so many times as long beside background work
-MIN_IMPACT_SAMPLES = 50  # requests of either kind, before what they felt counts
+MAX_DELAY_FACTOR = 30.0  # upper limit of the adaptive factor
+MAX_CLIENT_SLOWDOWN = 1.5  # tolerated latency ratio during background work
+MIN_IMPACT_SAMPLES = 50  # requests of each kind needed for a comparison
 T = TypeVar("T")
 R = TypeVar("R")
 
 
-_SLOW = 0.9  # the quantile that is compared: the slower requests are what clients complain about
-_STEP = 0.1  # of its estimates, in logarithms: a tenth up or down
+_SLOW = 0.9  # the quantile that is compared: clients notice slow requests
+_STEP = 0.1  # of the quantile estimate, in log space
 _PIECES_KEPT = 64
 _REQUESTS_KEPT = 4096
 
 
 class ClientImpact:
-    """How much slower clients' requests are beside background work than in its rests."""
+    """Estimates how much background work slows down client requests."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._pieces: deque[tuple[float, float]] = deque(maxlen=_PIECES_KEPT)  # from, to
-        self._requests: deque[tuple[float, float]] = deque(maxlen=_REQUESTS_KEPT)  # from, seconds
-        self._slow = {True: 0.0, False: 0.0}  # logarithms of seconds, beside work and in rests
+        self._pieces: deque[tuple[float, float]] = deque(maxlen=_PIECES_KEPT)  # (start, end)
+        # (start, seconds).
+        self._requests: deque[tuple[float, float]] = deque(maxlen=_REQUESTS_KEPT)
+        self._slow = {True: 0.0, False: 0.0}  # log seconds, by "during work"
         self._seen = {True: 0, False: 0}
 
     def request_took(self, seconds: float, began: float | None = None) -> None:
-        """A client's request has ended well: just now, where it is not said when it began."""
+        """Records a successful request. Without `began`, it is taken to have just ended."""
         if began is None:
             began = self._clock.monotonic() - seconds
         self._requests.append((began, seconds))
 
     def worked(self, seconds: float) -> None:
-        """A piece of work has ended: now it is known which requests began beside it."""
+        """Records a finished work item and classifies the requests recorded so far."""
         now = self._clock.monotonic()
         self._pieces.append((now - seconds, now))
         while self._requests:
@@ -62,7 +63,7 @@ class ClientImpact:
                 self._learn(during_work, math.log(max(took_s, 1e-6)))
 
     def _was_at_work(self, moment: float) -> bool | None:
-        """By when a request began: long ones would else meet work more often for their length alone."""
+        """Classifies a request by its start time, because long requests would overlap work more often."""
         for begin, end in reversed(self._pieces):
             if moment >= end:
                 return False
@@ -71,7 +72,7 @@ class ClientImpact:
         return None
 
     def _learn(self, during_work: bool, value: float) -> None:
-        """One step towards the quantile: up by 9 where a request was slower, down by 1 where it was not."""
+        """Moves the estimate towards the quantile: nine steps up for a slower request, otherwise one down."""
         if not self._seen[during_work]:
             self._slow[during_work] = value
         else:
@@ -80,7 +81,7 @@ class ClientImpact:
         self._seen[during_work] += 1
 
     def slowed(self) -> float | None:
-        """How many times as long slow requests take beside work; None until enough was seen since the last answer."""
+        """Returns the latency ratio of slow requests, or None until enough were seen since the last result."""
         if min(self._seen.values()) < MIN_IMPACT_SAMPLES:
             return None
         self._seen = {True: 1, False: 1}
@@ -88,7 +89,7 @@ class ClientImpact:
 
 
 class Throttle:
-    """Shared by all background work of a node that reads or writes drives."""
+    """The throttle shared by all background work of a node that uses drives."""
 
     def __init__(self, clock: Clock, clients: Callable[[], int]) -> None:
         self._clock = clock
@@ -100,7 +101,7 @@ class Throttle:
         return self._clients() > 0
 
     async def delay(self, worked_s: float) -> None:
-        """After a piece of work that took so long: nothing while no client is served."""
+        """Sleeps after a work item that took `worked_s`, if clients are active."""
         self.client_impact.worked(worked_s)
         if self.busy():
             self._adapt()
@@ -122,10 +123,10 @@ class Throttle:
         until: float,
         pause: PauseSwitch | None = None,
     ) -> list[R]:
-        """`work` on each item, begun in their order.
+        """Runs `work` on the items, starting them in order.
 
-        Items not begun at `until` (monotonic), or when `pause` was switched on, are left out.
-        What `work` raises ends the others, too.
+        Skips items that were not started by `until` (monotonic) or before `pause` was set. An exception cancels the
+        rest.
         """
         results: list[R] = []
         begun = 0
@@ -149,29 +150,29 @@ class Throttle:
             await asyncio.gather(*workers)
         finally:
             for one in workers:
-                one.cancel()  # where another has failed
+                one.cancel()  # if another one failed
         return results
 
 
 class ClientLoad:
-    """How many client requests there are. `tick` now and then; `others` is what peers last said of theirs."""
+    """Measures client activity. Call `tick` periodically; `others` returns the peers' last counts."""
 
     def __init__(
         self, activity: Callable[[], tuple[int, int]], others: Callable[[], Iterable[int]]
     ) -> None:
-        """`activity`: requests under way at this node, and how many there were since its start."""
+        """`activity` returns this node's requests in progress and its total since startup."""
         self._activity = activity
         self._others = others
         self._begun = 0
         self.own = 0
 
     def tick(self) -> int:
-        """-> requests of this node since the last tick, to be told to peers."""
+        """Returns this node's requests since the last tick, to be published to peers."""
         running, begun = self._activity()
         self.own = max(running, begun - self._begun)
         self._begun = begun
         return self.own
 
     def count(self) -> int:
-        """At this node or at the busiest other one."""
+        """Returns the request count of this node or the busiest peer, whichever is higher."""
         return max(self.own, self._activity()[0], max(self._others(), default=0))

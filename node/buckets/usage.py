@@ -1,12 +1,11 @@
-"""How much buckets hold: put together from the tallies that drives keep (node.storage_engine.catalog.usage_counters).
+"""Computes bucket usage from the usage counters that each drive keeps.
 
-Theory of operation. Every drive of a set holds the records of all its keys, so drives that missed nothing have the same
-tallies, and one answer a set is enough. At least R of them are asked, and the middle answer counts: those that
-missed writes, or take them in right now, stand at the ends. So the figure is exact once all writes are decided and most
-drives of each set have them; until then it is off by no more than what is under way. While objects move between
-pools, one that lies in both homes counts in both.
+Every drive of a set has the records of all its keys, so up-to-date drives have equal counters. The median of at
+least R responses is used, because drives that missed writes or are applying them are at the extremes. The result is
+exact once all writes are committed and most drives of each set have them, and until then is off by at most the
+writes in flight. During a relocation, an object that is in both sets counts twice.
 
-A drive that does not know its tallies (it is being filled, or a register had rotted) counts them anew, in turns.
+A drive whose counters are unknown (after a rebuild or a corrupt register) recounts them in the background.
 """
 
 from __future__ import annotations
@@ -25,22 +24,22 @@ from node.protocol.drive_ops import UsageCounts
 from node.quorum.batches import call_slots
 from node.quorum.sets import Cluster, SetView
 
-USAGE_BATCH_BUCKETS = 1000  # buckets in one question
-USAGE_TIMEOUT_S = 1.0  # how long drives may take to tell
+USAGE_BATCH_BUCKETS = 1000  # per request
+USAGE_TIMEOUT_S = 1.0
 RECOUNT_PAGE_KEYS = 250
 RECOUNT_DEADLINE_S = 5.0
 RECOUNT_RUN_S = 30.0
 
 
 class UsageReader:
-    """Asks the drives."""
+    """Reads bucket usage from the drives."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self.total: BucketUsage | None = None  # of all buckets, as it was last heard
+        self.total: BucketUsage | None = None  # of all buckets, at the last refresh
 
     async def of(self, buckets: Sequence[str], *, deadline: float) -> dict[str, BucketUsage]:
-        """QuorumLost where fewer than R drives of a set know."""
+        """Returns the usage of each bucket. Raises QuorumLost if fewer than R drives of a set know it."""
         found: dict[str, BucketUsage] = {}
         for begin in range(0, len(buckets), USAGE_BATCH_BUCKETS):
             page = buckets[begin : begin + USAGE_BATCH_BUCKETS]
@@ -48,7 +47,7 @@ class UsageReader:
         return found
 
     async def refresh(self, *, deadline: float) -> BucketUsage | None:
-        """The total anew; None while nobody knows it."""
+        """Refreshes and returns the total, or None if it is unavailable."""
         try:
             [self.total] = await self._ask((), deadline)
         except QuorumLost:
@@ -56,7 +55,7 @@ class UsageReader:
         return self.total
 
     async def _ask(self, buckets: tuple[str, ...], deadline: float) -> list[BucketUsage]:
-        """In the order of `buckets`; of all of them together where none is named."""
+        """Returns usage in the order of `buckets`, or the total of all buckets if it is empty."""
         sums = [UsageCounts()] * max(len(buckets), 1)
         until = min(deadline, self._cluster.clock.monotonic() + USAGE_TIMEOUT_S)
         for view in self._cluster.views:
@@ -89,7 +88,8 @@ class UsageReader:
         ]
         if len(known) < view.read_quorum:
             raise QuorumLost(
-                f"{len(known)} of {view.n} drives know how much buckets hold, {view.read_quorum} are needed"
+                f"bucket usage unavailable: {len(known)} of {view.n} drives reported it, "
+                f"{view.read_quorum} needed"
             )
         return known
 
@@ -114,7 +114,7 @@ class RecountObserver(Protocol):
 
 
 class Recounter:
-    """Has this node's drives count anew: those that do not know, and each now and then as a proof."""
+    """Recounts the usage counters of this node's drives when they are unknown, and periodically as a check."""
 
     def __init__(
         self,
@@ -137,19 +137,17 @@ class Recounter:
                 continue
             try:
                 await self._count(drive, until)
-            except (
-                HoldfastError
-            ) as error:  # the others go on; this one is tried again from where it was
-                self._log.warning("a count was cut short", drive=drive.path, error=str(error))
+            except HoldfastError as error:  # this drive resumes in the next run
+                self._log.warning("usage recount interrupted", drive=drive.path, error=str(error))
 
     def _is_due(self, drive: LocalDrive) -> bool:
         if drive.state is not DriveState.ONLINE or drive.usage is None or drive.usage.filling:
             return False
-        # A clock that was set back may not put the next one off for ever.
+        # A clock that was set back must not postpone the next recount indefinitely.
         return not 0 <= self._clock.now() - drive.usage.counted_s < RECOUNT_EVERY_S
 
     async def _count(self, drive: LocalDrive, until: float) -> None:
-        """Goes on where the last turn ended: the drive knows its place."""
+        """Continues a recount. The drive keeps the cursor."""
         while (began := self._clock.monotonic()) < until:
             answer = await self._gate.ask(
                 drive.drive_id,
@@ -161,7 +159,7 @@ class Recounter:
                 self._observer.tallies_mended(answer.corrected)
                 say = self._log.warning if answer.corrected else self._log.info
                 say(
-                    "buckets counted",
+                    "usage recount finished",
                     drive=drive.path,
                     keys=answer.keys,
                     corrected=answer.corrected,

@@ -1,7 +1,7 @@
-"""Listing all versions: the keys of a bucket and the older versions beside them, merged in the order of keys.
+"""Lists object versions by merging a bucket's keys with their noncurrent versions in key order.
 
-Of each key the current version comes first, then the kept ones, the newest first. A version that lies in both places
-for a moment is named once. The cursor names a version, so it survives the loss of a node between pages.
+Each key's current version comes first, then the noncurrent ones, newest first. A version that is briefly in both
+places is listed once. The cursor identifies a version, so it survives a node failure between pages.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ class _Entry:
 
 
 class _ScanCursor:
-    """Entries of one scan in order, a page at a time."""
+    """Iterates over the entries of one scan in order, a page at a time."""
 
     def __init__(
         self, lister: Lister, bucket: str, root: bytes, prefix: bytes, page: int, deadline: float
     ) -> None:
-        """`root`: what stands before each key in this bucket; behind the key there may be a place."""
+        """`root` is the prefix before each key in `bucket`. A version's position may follow the key."""
         self._lister = lister
         self._bucket = bucket
         self._root = root
@@ -42,7 +42,7 @@ class _ScanCursor:
         self._cursor: bytes | None = b""
 
     def seek(self, after: bytes) -> None:
-        """Goes on behind `after`, which is above what was read."""
+        """Skips to the entries after `after`, which must be above those already consumed."""
         while self._entries and self._entries[0].key <= after:
             self._entries.popleft()
         if not self._entries and self._cursor is not None:
@@ -65,7 +65,7 @@ class _ScanCursor:
         return self._entries[0] if self._entries else None
 
     async def take(self, key: bytes) -> Record | None:
-        """The next record of this key, if there is one."""
+        """Returns the next record of this key, if there is one."""
         entry = await self.peek()
         if entry is None or entry.key != key:
             return None
@@ -73,7 +73,7 @@ class _ScanCursor:
 
 
 class VersionLister:
-    """Pages of versions."""
+    """Lists pages of object versions."""
 
     def __init__(self, lister: Lister) -> None:
         self._lister = lister
@@ -89,7 +89,7 @@ class VersionLister:
         limit: int,
         deadline: float,
     ) -> VersionListing:
-        """Up to `limit` versions and common prefixes behind `after`, or behind `after_version` of that key."""
+        """Returns up to `limit` versions and common prefixes after `after`, or after `after_version` of that key."""
         if limit <= 0:
             return VersionListing()
         size = min(limit + 1, 1000)
@@ -97,7 +97,7 @@ class VersionLister:
         current = _ScanCursor(self._lister, bucket, b"", prefix.encode(), size, deadline)
         kept = _ScanCursor(self._lister, SYSTEM_BUCKET, root, prefix.encode(), size, deadline)
         if after:
-            # With a version the key itself is looked at again: nothing lies between it and its NUL.
+            # With a version marker the key itself is scanned again. Nothing sorts between a key and key + NUL.
             behind = after.encode() + (b"" if after_version else b"\0" + _BEHIND)
             for source in (current, kept):
                 source.seek(_just_before(behind) if after_version else behind)
@@ -126,7 +126,7 @@ class VersionLister:
 
 
 def _just_before(key: bytes) -> bytes:
-    """A byte string below `key` with no other key between them that a listing behind it would name."""
+    """Returns a cursor just below `key`, so that a listing after it starts at `key`."""
     return key[:-1] + bytes((key[-1] - 1,)) + _BEHIND if key[-1] else key[:-1]
 
 
@@ -138,7 +138,7 @@ async def _next_key(*sources: _ScanCursor) -> bytes | None:
 async def _of_key(
     key: bytes, current: _ScanCursor, kept: _ScanCursor, skip: str
 ) -> list[ListedVersion]:
-    """All versions of a key behind the one with the id `skip`."""
+    """Returns the versions of a key that follow the one with the id `skip`."""
     found: list[ListedVersion] = []
     newest = await current.take(key)
     if newest is not None:
@@ -154,7 +154,7 @@ def versions_after(versions: Sequence[ListedVersion], marker: str) -> list[Liste
     for number, version in enumerate(versions):
         if has_id(version.record, marker):
             return list(versions[number + 1 :])
-    # The version was deleted between the pages. Only an id of this cluster says where it stood.
+    # The version was deleted between pages. Only an id issued by this cluster encodes its position.
     if is_source_id(marker):
         return list(versions)
     return [one for one in versions if sort_key_of(one.record) > marker and not one.is_latest]

@@ -1,28 +1,26 @@
-"""How a cluster comes to be, and how a node finds that it belongs to one.
+"""Bootstraps a new cluster, or finds the existing one that this node belongs to.
 
-Theory of operation. A node looks at its own drives until it knows a formed cluster:
+A node probes drives until it knows a formed cluster:
 
-    a drive of mine is formed         the cluster is known; no peer is needed
-    else a peer's drive is formed     the cluster is known; mine are empty, half-formed, or gone;
-                                      where I am not part of it, I wait until I am taken in
-    else I am the first listed node   form the first listed pool, once every listed drive answers and is
+    a local drive is formed           the cluster is known; no peer is needed
+    else a peer's drive is formed     the cluster is known; local drives are empty, half-formed or gone.
+                                      A node that is not a member waits until it is added
+    else, on the first listed node    form the first listed pool, once every listed drive responds and is
                                       empty or half-formed
-    else                              wait; the first listed node writes to my drives through me
+    else                              wait for the first listed node to write to this node's drives
 
-Forming writes a format of state `forming` to every drive, and only when all have it, `formed` to all.
-So after a crash half-way nobody takes the cluster for formed: the first node goes on with the ids that
-were written already. After a crash in the second round one formed drive is proof that every drive has
-its format, so each node turns its own to formed.
+Bootstrap writes a format in state `forming` to every drive, and `formed` only when all have it. After a crash in
+the first round no node considers the cluster formed, and the first node continues with the ids already written.
+After a crash in the second round, one formed drive proves that every drive has its format, so each node marks its
+own formed.
 
-An empty drive in a formed cluster gets a new id, but only if it is a mount of its own, or was accepted
-by name, or was emptied for that: a drive that is not mounted looks like an empty directory of the system
-disk. All other drives are left out, with a reason, and looked at again now and then.
+An empty drive in a formed cluster is enrolled with a new id only if it is a separate mount, was accepted by name or
+was emptied for that purpose, because an unmounted drive looks like an empty directory on the system disk. Other
+drives are excluded with a reason and probed again periodically.
 
-Further pools join later, and nodes are replaced, by node.cluster.pools. What changed reaches every node by
-`learn`, and counts as known to it when its drives have it (`stored_revision`).
-
-Nothing here gives up: what is missing is awaited and named. Only a contradiction between this node's
-own drives and its configuration ends it (FormatError).
+node.cluster.pools adds pools and replaces nodes. A change reaches each node through `learn`, and counts as known
+there once it is on the node's drives (`stored_revision`). Bootstrap never gives up: it reports what is missing and
+waits. Only a conflict between this node's drives and its configuration ends it (FormatError).
 """
 
 from __future__ import annotations
@@ -59,8 +57,8 @@ from node.observe.log import Log
 from node.runtime.ports import Clock, Rng
 
 BOOTSTRAP_RETRY_S = 0.5
-_REMINDED_S = 12 * BOOTSTRAP_REPORT_S  # of what has not changed
-# Who waits to be taken in is told when it is time, so he looks himself this many times less often.
+_REMINDED_S = 12 * BOOTSTRAP_REPORT_S  # interval for repeating an unchanged report
+# A node that is waiting to be added is notified, so it polls this many times less often.
 _JOIN_POLL_FACTOR = 10
 
 
@@ -68,7 +66,7 @@ OnChange = Callable[[Format, tuple[DriveProbe, ...]], None]
 
 
 class Bootstrap:
-    """One node's part. `run` first; then `review` now and then, and `learn` from what peers tell."""
+    """This node's side of cluster bootstrap. Call `run` first, then `review` periodically and `learn` on updates."""
 
     def __init__(
         self,
@@ -80,7 +78,7 @@ class Bootstrap:
         may_be_taken: Callable[[str], Awaitable[bool]],
         log: Log,
     ) -> None:
-        """`may_be_taken(path)`: whether an empty drive there needs no acceptance (node.runtime.mounts)."""
+        """`may_be_taken(path)` returns whether an empty drive needs no acceptance (node.runtime.mounts)."""
         self._settings = settings
         self._formats = FormatFiles(access, clock)
         self._clock = clock
@@ -93,29 +91,27 @@ class Bootstrap:
         self._reported: tuple[set[str], float] = (set(), 0.0)
         self._listeners: list[OnChange] = []
         self._notified: object = None
-        self._lock = asyncio.Lock()  # one look at the drives at a time
-        self._peer_format: Format | None = (
-            None  # of a peer, before this node belongs to its cluster
-        )
-        self.cluster: Format | None = None  # formed, as far as this node knows
-        self.half_formed: Format | None = None  # what a forming drive of mine says
+        self._lock = asyncio.Lock()  # serializes probes and format writes
+        self._peer_format: Format | None = None  # seen before this node is a member
+        self.cluster: Format | None = None  # the formed cluster, as known here
+        self.half_formed: Format | None = None  # from a local drive in state `forming`
         self.local: tuple[DriveProbe, ...] = ()
         self.waiting_for: tuple[str, ...] = ()
-        # Empty drives that were not taken in: unlike those of a cluster that is forming, they need an operator.
+        # Empty drives of a formed cluster that were not enrolled and need an operator.
         self.left_empty: frozenset[int] = frozenset()
 
     @property
     def drive_count(self) -> int:
-        """Drives this node lists."""
+        """The number of drives that this node lists."""
         return len(self._mine)
 
     def is_empty(self, drive: int) -> bool:
-        """When this node looked last."""
+        """Returns whether a drive was empty at the last probe."""
         return any(f.drive == drive and f.kind is Kind.EMPTY for f in self.local)
 
     # ---- start -------------------------------------------------------------------------------------
     async def run(self) -> Format:
-        """Returns when this node knows its formed cluster. Never fails for want of a peer; FormatError."""
+        """Waits for as long as it takes to know the formed cluster, and returns it. Raises FormatError."""
         while True:
             async with self._lock:
                 cluster = await self._find()
@@ -123,7 +119,7 @@ class Bootstrap:
                     await self._reconcile_drives(cluster)
                     assert self.cluster is not None
                     return self.cluster
-            self._report("waiting for the cluster")
+            self._report("waiting for cluster bootstrap")
             await self._pause()
 
     async def _pause(self) -> None:
@@ -145,7 +141,7 @@ class Bootstrap:
         try:
             others = classify_drives(self._settings, self._others, answers, view.cluster)
         except FormatError as error:
-            self.waiting_for = (f"drives of other nodes do not fit: {error}",)
+            self.waiting_for = (f"drives of other nodes do not match: {error}",)
             return None
         if others.formed:
             self._peer_format = others.cluster
@@ -153,15 +149,15 @@ class Bootstrap:
         first_node = self._settings.pools[0].nodes[0]
         if self._settings.node != first_node:
             first = (
-                f"{first_node} forms the cluster when every listed drive answers; if there is one already, restart "
-                "its nodes with the list of this one"
+                f"{first_node} forms the cluster when every listed drive responds; if a "
+                "cluster already exists, restart its nodes with this node's volume list"
             )
             self.waiting_for = (*self._obstacles(view), first)
             return None
         return await self._form(view, others)
 
     async def _joined(self, cluster: Format | None) -> Format | None:
-        """It is formed, so my drives were written too, perhaps since I looked."""
+        """Probes the local drives again: the cluster is formed, so they may have been written since the last probe."""
         view = classify_drives(
             self._settings, self._mine, await self._formats.read(self._mine), cluster
         )
@@ -172,7 +168,7 @@ class Bootstrap:
         return cluster.has(self._settings.node, 0)
 
     def _if_mine(self, cluster: Format | None) -> Format | None:
-        """None, and what is to be done about it, for a cluster that this node is no part of."""
+        """Returns `cluster` if this node is a member. Otherwise records the remedy and returns None."""
         assert cluster is not None
         me = self._settings.node
         if self._is_mine(cluster):
@@ -183,7 +179,8 @@ class Bootstrap:
         olds = [old for old, new in replacements(self._settings, cluster) if new == me]
         command = f"holdfast node replace {olds[0]} {me}" if olds else "holdfast pool add"
         self.waiting_for = (
-            f"{me} is listed and not part of the cluster yet: when every node has this list, run `{command}`",
+            f"{me} is listed but not yet part of the cluster: when every node has this volume "
+            f"list, run `{command}`",
         )
         return None
 
@@ -195,10 +192,12 @@ class Bootstrap:
         self.waiting_for = self._obstacles(mine, others)
         if self.waiting_for:
             return None
-        plan = others.cluster or self._new_plan()  # `others` was judged together with mine
+        plan = others.cluster or self._new_plan()  # `others` includes what local drives hold
         every = [f for f in mine.findings + others.findings if plan.has(f.node, f.drive)]
         empty = [finding for finding in every if finding.kind is Kind.EMPTY]
-        self._log.info("forming the cluster", cluster_id=plan.cluster_id, drives_left=len(empty))
+        self._log.info(
+            "cluster bootstrap started", cluster_id=plan.cluster_id, drives_left=len(empty)
+        )
         failed = tuple(filter(None, await self._formats.write(plan, empty, State.FORMING)))
         if failed:
             self.waiting_for = failed
@@ -207,8 +206,8 @@ class Bootstrap:
         if len(failed) == len(every):
             self.waiting_for = failed
             return None
-        # Whoever missed the second round turns his own drives to formed when he sees one that is.
-        self._log.info("the cluster is formed", cluster_id=plan.cluster_id, drives=len(every))
+        # A node that missed the second round marks its own drives formed when it sees a formed one.
+        self._log.info("cluster bootstrap finished", cluster_id=plan.cluster_id, drives=len(every))
         view = classify_drives(
             self._settings, self._mine, await self._formats.read(self._mine), plan
         )
@@ -233,7 +232,7 @@ class Bootstrap:
 
     # ---- in a formed cluster -----------------------------------------------------------------------
     async def review(self) -> None:
-        """Looks at this node's drives again: takes in what may be, writes down what was learnt."""
+        """Probes the local drives again, enrolls eligible empty ones and stores cluster changes."""
         async with self._lock:
             assert self.cluster is not None, "review comes after run"
             view = classify_drives(
@@ -243,10 +242,10 @@ class Bootstrap:
             assert view.cluster is not None
             await self._reconcile_drives(view.cluster)
         if self.waiting_for:
-            self._report("drives are left out")
+            self._report("drives excluded from the cluster")
 
     async def accept(self, drive: int) -> DriveProbe:
-        """Takes in an empty drive of this node that is no mount of its own; ClientError when it cannot be."""
+        """Enrolls an empty local drive that is not a separate mount. Raises ClientError if that is impossible."""
         if not 0 <= drive < len(self._mine):
             raise ClientError(f"this node has drives 1 to {len(self._mine)}")
         if self.cluster is None:
@@ -258,15 +257,15 @@ class Bootstrap:
             self._accepted.discard(drive)
         finding = self.local[drive]
         if finding.kind is not Kind.OURS:
-            raise ClientError(f"the drive cannot be taken in: {finding}")
+            raise ClientError(f"the drive cannot be accepted: {finding}")
         return finding
 
     def learn(self, other: Format) -> None:
-        """What a peer knows of pools and replaced drives. Written to the drives by `store`, or at the next review."""
+        """Merges a peer's pools and drive replacements. `store` or the next `review` writes them to the drives."""
         if other.state is not State.FORMED:
             return
         if self.cluster is None:
-            self._peer_format = other  # and `run` looks again
+            self._peer_format = other  # makes `run` probe again
         elif self.cluster.fits(other):
             merged = self.cluster.merged(other)
             if merged.matrix != self.cluster.matrix:
@@ -274,47 +273,51 @@ class Bootstrap:
 
     @property
     def known_revision(self) -> int:
-        """The newest revision that this node has heard of, stored or not."""
+        """The newest revision that this node knows of, whether stored or not."""
         known = self.cluster or self._peer_format
         return 0 if known is None else known.revision
 
     @property
     def stored_revision(self) -> int:
-        """The newest revision of the cluster that this node cannot forget: all of its drives that work have it."""
+        """The newest revision that is stored on all of this node's working drives."""
         if self.cluster is None:
             return 0
         stored = [f.format.revision for f in self.local if f.kind is Kind.OURS and f.format]
         return min(stored, default=self.cluster.revision)
 
     async def store(self) -> None:
-        """Writes what was learnt to this node's drives now."""
+        """Writes the known cluster format to this node's drives now."""
         async with self._lock:
             if self.cluster is not None:
                 await self._store(self.cluster)
 
     @property
     def is_stored(self) -> bool:
-        """Whether what this node knows of the cluster is on its drives."""
+        """Whether the known cluster format is stored on this node's drives."""
         return self.cluster is None or self.stored_revision >= self.cluster.revision
 
     async def change(self, cluster: Format) -> None:
-        """A next revision, made by this node (node.cluster.pools): stored here first, then taken over.
+        """Stores and then adopts the next revision, created by this node (node.cluster.pools).
 
-        ClientError when another change was faster; Unavailable when no drive of this node could store it.
+        Raises ClientError if another change came first, and Unavailable if no local drive could store it.
         """
         async with self._lock:
             if self.cluster is None or cluster.revision != self.cluster.revision + 1:
-                raise ClientError("the cluster has changed meanwhile: look again")
+                raise ClientError(
+                    "the cluster changed in the meantime: check its state and try again"
+                )
             failed = await self._store(cluster)
             if failed and len(failed) == sum(finding.kind is Kind.OURS for finding in self.local):
-                raise Unavailable(f"no drive of this node could store it: {'; '.join(failed)}")
+                raise Unavailable(
+                    f"no drive of this node could store the change: {'; '.join(failed)}"
+                )
             self._adopt(cluster)
 
     async def end_of_move(self, revision: int) -> None:
-        """Nothing is left in the previous placements of keys, so they are forgotten.
+        """Ends a relocation by dropping the previous placement.
 
-        To be called by whoever has proved it for this revision of the placement (Topology.revision). May be
-        repeated, on any node: the result is the same. ClientError when the placement has another revision.
+        The caller must have verified that it is empty at placement `revision` (Topology.revision). Idempotent on
+        any node. Raises ClientError if the placement has another revision.
         """
         cluster = self.cluster
         if cluster is None:
@@ -323,7 +326,8 @@ class Bootstrap:
             return
         if cluster.placement != revision or cluster.former_weights is None:
             raise ClientError(
-                f"the placement has revision {cluster.placement}, and not {revision} with keys on the move"
+                f"the placement is at revision {cluster.placement}, not at {revision} with a "
+                "relocation in progress"
             )
         await self.change(
             replace_fields(
@@ -335,7 +339,7 @@ class Bootstrap:
         )
 
     def on_change(self, listener: OnChange) -> None:
-        """`listener(cluster, drives of this node)` at each change of either; at once if it is known."""
+        """Calls `listener(cluster, local drives)` on each change of either, and immediately if the cluster is known."""
         self._listeners.append(listener)
         if self.cluster is not None:
             listener(self.cluster, self.local)
@@ -354,7 +358,7 @@ class Bootstrap:
         self._adopt(cluster)
 
     async def _store(self, cluster: Format) -> tuple[str, ...]:
-        """To this node's drives that lack it; -> what failed, in words."""
+        """Writes the format to the local drives that are outdated. Returns the error messages."""
         stale = [
             f
             for f in self.local
@@ -383,14 +387,14 @@ class Bootstrap:
             return False
 
     async def _enroll(self, finding: DriveProbe, cluster: Format) -> Format:
-        """Gives an empty drive a new id; -> the matrix with it, or unchanged where the drive refused."""
+        """Gives an empty drive a new id. Returns the updated format, or the old one if the write failed."""
         drive_id = self._rng.bytes(ID_BYTES).hex()
         fresh = cluster.with_drive(finding.node, finding.drive, drive_id)
         (failed,) = await self._formats.write(fresh, [finding], State.FORMED)
         if failed:
-            self._log.warning("could not take in an empty drive", reason=failed)
+            self._log.warning("empty drive enrollment failed", reason=failed)
             return cluster
-        self._log.info("took in an empty drive", path=finding.path, drive_id=drive_id)
+        self._log.info("empty drive enrolled", path=finding.path, drive_id=drive_id)
         stored = fresh.seen_from(finding.node, finding.drive, State.FORMED)
         ours = replace(finding, kind=Kind.OURS, reason="", format=stored)
         self.local = tuple(ours if f is finding else f for f in self.local)
@@ -400,7 +404,7 @@ class Bootstrap:
         if self.cluster is not None:
             cluster = cluster.merged(
                 self.cluster
-            )  # peers may have told more while drives were written
+            )  # peers may have sent updates while the drives were written
         self.cluster = cluster
         seen = (cluster.matrix, tuple((f.kind, f.reason) for f in self.local))
         if seen != self._notified:
@@ -409,7 +413,7 @@ class Bootstrap:
                 listener(cluster, self.local)
 
     def _report(self, event: str) -> None:
-        """When it changes, and once a minute as long as it lasts."""
+        """Logs what this node is waiting for, on every change and once a minute."""
         now = self._clock.monotonic()
         said, at = self._reported
         awaited = _by_node(self.waiting_for)
@@ -422,7 +426,7 @@ def _left_out(finding: DriveProbe) -> str:
     if finding.kind is not Kind.EMPTY:
         return str(finding)
     return (
-        f"{finding} in a formed cluster and not a mount of its own: mount the drive, or run "
+        f"{finding} in a formed cluster and not a separate mount: mount the drive, or run "
         f"`holdfast drive accept {finding.node}:{finding.path}`"
     )
 
@@ -432,8 +436,7 @@ def _outdated(stored: Format, cluster: Format) -> bool:
 
 
 def _by_node(reasons: tuple[str, ...]) -> dict[str, str]:
-    """One line for what drives of a node have in common, by what stays the same from look to look: a drive that does
-    not answer may do so for another cause each time."""
+    """Merges a node's similar reasons into one line. The keys omit the cause, which may vary between probes."""
     alike: dict[str, list[str]] = {}
     for reason in reasons:
         place, _, what = reason.partition(": ")

@@ -1,21 +1,18 @@
-"""When silence means death: the failure detector for one peer.
+"""Decides from heartbeats whether one peer is up, suspect or offline (DEAD).
 
-Theory of operation. Signs of life come in (heartbeats, and any batch the peer sends); `verdict` judges
-the silence since the last one. Beyond `suspect` the peer is SUSPECT, beyond `dead` it is DEAD. Both
-limits adapt: a peer whose heartbeats arrive raggedly, as on a starved machine, is given the mean gap
-plus four deviations, but never more than the caps, so that the promise (dead within 3 s of a power
-cut) holds whatever was learned.
+Heartbeats and any other traffic from the peer count as activity, and `verdict` evaluates the time since the last
+one. Both timeouts adapt: a peer with irregular heartbeats, as on a starved machine, gets the mean gap plus four
+deviations. They are capped, so a peer is always declared DEAD within 3 s of a power failure. Three cases are
+distinguished from an unresponsive peer:
 
-Three things are told apart from silence:
-- Our own loop stood still. Then the silence is ours: `forgive` moves the last sign of life forward.
-- The peer's loop stands still while its heartbeat thread goes on. Its beats carry the lag: SUSPECT
-  beyond `suspect_s`, DEAD beyond `max_lag_s`.
-- The peer does not hear us (a one-way cut). Its beats carry how long, which counts like silence, unless we
-  ourselves have not been talking for that long.
+- This node's event loop stalled. `forgive` moves the time of the last activity forward.
+- The peer's event loop stalled while its heartbeat thread runs. Its heartbeats carry the lag, which makes it
+  SUSPECT
+  beyond `suspect_s` and DEAD beyond `max_lag_s`.
+- The peer receives nothing from this node (a one-way partition). Its heartbeats carry the duration, which counts as
+  unresponsiveness unless this node was not sending for that long.
 
-From DEAD only a heartbeat leads back, never a stray batch. UNKNOWN is a peer never heard of.
-
-Pure: time comes in as values.
+Only a heartbeat, never other traffic, ends DEAD. An UNKNOWN peer was never seen. Callers pass in the time.
 """
 
 from __future__ import annotations
@@ -67,15 +64,15 @@ class FailureDetector:
         self.status = Status.UNKNOWN
         self.lag_s = 0.0
         self._rules = rules
-        self.life_at = now  # set by any message: evidence of life, if the peer is not dead already
+        self.life_at = now  # last activity; has no effect while the peer is DEAD
         self._last_beat_at: float | None = None
         self._mean_s = rules.interval_s
         self._deviation_s = 0.0
-        self._unseen_s = 0.0  # for how long the peer has not heard us, as it says
+        self._unseen_s = 0.0  # how long the peer reports not having seen this node
         self._talking_since = now
 
     def beat(self, now: float, lag_s: float, unheard_s: float | None) -> Status:
-        """A heartbeat came. `unheard_s`: since when the peer has not heard us; None: it never has."""
+        """Records a heartbeat. `unheard_s` is the time since the peer last saw this node, or None if it never did."""
         if self._last_beat_at is not None and self.status is not Status.DEAD:
             gap_s = now - self._last_beat_at
             self._deviation_s += _WEIGHT * (abs(gap_s - self._mean_s) - self._deviation_s)
@@ -88,7 +85,7 @@ class FailureDetector:
         return self.status
 
     def forgive(self, seconds: float, now: float) -> None:
-        """Our own loop stood still for so long: that silence was ours."""
+        """Discounts `seconds` during which this node's own event loop was stalled."""
         self.life_at = min(now, self.life_at + seconds)
         if self._last_beat_at is not None:
             self._last_beat_at = min(now, self._last_beat_at + seconds)
@@ -96,13 +93,13 @@ class FailureDetector:
             self._talking_since = now
 
     def verdict(self, now: float) -> Status:
-        """The status now; call it often (every 100 ms)."""
+        """Returns the current status. Call it every 100 ms."""
         if self.status in (Status.UP, Status.SUSPECT):
             self.status = self._evaluate(now)
         return self.status
 
     def suspicion(self, now: float) -> float:
-        """0: just heard; 1: as good as dead."""
+        """Returns a value from 0 (just seen) to 1 (offline)."""
         if self.status is Status.UNKNOWN:
             return 1.0
         if self.status is Status.DEAD:
@@ -114,7 +111,7 @@ class FailureDetector:
         rules = self._rules
         silence_s = now - self.life_at
         if max(silence_s, self.lag_s, self._unseen_s) < rules.suspect_s:
-            return Status.UP  # as nearly always: no bound below is shorter
+            return Status.UP  # fast path: no timeout below is shorter
         dead_s = self._dead_after_s()
         deaf_s = self._unseen_s if now - self._talking_since > rules.dead_cap_s else 0.0
         if silence_s >= dead_s or self.lag_s >= rules.max_lag_s or deaf_s > dead_s:

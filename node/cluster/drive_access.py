@@ -1,8 +1,8 @@
-"""Forming's questions on their way: to my drives by the gate, to other nodes' drives by FORMING calls.
+"""Carries bootstrap requests to local drives (through the gate) and remote ones (FORMING calls).
 
-The answering side admits only what cannot do harm: a peer may read a format, and may write one only to
-the drive it is meant for, never another cluster's, and never to an empty drive of a formed cluster
-(only its own node takes such a drive in).
+The handler accepts only harmless requests. A peer may read any format, but may write one only to the drive that it
+is meant for, never for another cluster, and never to an empty drive of a formed cluster, which only the drive's own
+node may enroll.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from node.rpc.methods import Method
 
 
 class FormatGate(Protocol):
-    """Of node.drives.gate."""
+    """The part of DriveGate that reads and writes formats."""
 
     async def ask_at(
         self, index: int, op: drive_ops.FormatRead | drive_ops.FormatWrite, *, deadline: float
@@ -32,7 +32,7 @@ class FormatGate(Protocol):
 
 
 class PeerCaller(Protocol):
-    """Of node.rpc.client.Peers."""
+    """The part of node.rpc.client.Peers that sends a request."""
 
     def call(
         self, peer: str, method: Method, payload: bytes, *, deadline: float
@@ -40,20 +40,20 @@ class PeerCaller(Protocol):
 
 
 class ReadFormatRequest(msgspec.Struct, array_like=True, frozen=True, tag=1):
-    """-> an encoded verbs reply: Blob or Failed."""
+    """Reads a drive's format. The response is an encoded drive reply: Blob or Failed."""
 
     drive: int
 
 
 class WriteFormatRequest(msgspec.Struct, array_like=True, frozen=True, tag=2):
-    """-> an encoded verbs reply: Done or Failed."""
+    """Writes a drive's format. The response is an encoded drive reply: Done or Failed."""
 
     drive: int
     data: bytes
 
 
 class Hello(msgspec.Struct, array_like=True, frozen=True, tag=3):
-    """-> Hello of the other side, without a fingerprint while it knows no cluster."""
+    """The handshake request and response. `fingerprint` is None while the sender knows no cluster."""
 
     fingerprint: Fingerprint | None
     format: bytes = b""
@@ -67,7 +67,7 @@ _hello = msgspec.msgpack.Decoder(Hello)
 
 
 class ClusterDriveAccess:
-    """node.cluster.format_files.DriveAccess over the gate and the peers."""
+    """Implements `DriveAccess` over the drive gate and the peer connections."""
 
     def __init__(self, me: str, gate: FormatGate, peers: PeerCaller) -> None:
         self._me = me
@@ -80,7 +80,7 @@ class ClusterDriveAccess:
         else:
             reply = await self._ask(node, ReadFormatRequest(drive), deadline)
         if not isinstance(reply, drive_ops.Blob):
-            raise TargetFailed(f"{node} answered {type(reply).__name__} to a question for a format")
+            raise TargetFailed(f"{node} responded to a format request with {type(reply).__name__}")
         return reply.data
 
     async def write(self, node: str, drive: int, data: bytes, *, deadline: float) -> None:
@@ -97,14 +97,14 @@ class ClusterDriveAccess:
         try:
             reply = drive_ops.decode_reply(data)
         except msgspec.MsgspecError as error:
-            raise TargetFailed(f"{node} answered nonsense: {error}") from error
+            raise TargetFailed(f"{node} sent an invalid response: {error}") from error
         if isinstance(reply, drive_ops.Failed):
             raise DriveFailed(reply.fault, reply.detail)
         return reply
 
 
 class Handshake:
-    """What this node and each peer found when they compared themselves; and the FORMING handler."""
+    """Compares this node's cluster identity with each peer's, and handles FORMING calls."""
 
     def __init__(
         self,
@@ -116,32 +116,32 @@ class Handshake:
         self._me = me
         self._gate = gate
         self._forming = forming
-        self._rollback_check = rollback_check  # returns None before cluster bootstrap
+        self._rollback_check = rollback_check  # set once the cluster is known
         self._differences: dict[str, tuple[str, ...]] = {}
-        self._met: dict[str, tuple[Format, Hello]] = {}  # what was compared last: mine, a peer's
+        self._met: dict[str, tuple[Format, Hello]] = {}  # last compared: (own, peer's)
 
     def differences(self) -> dict[str, tuple[str, ...]]:
-        """Peers that must not work with this node, and why. While there are any, it is not ready."""
+        """Returns the incompatible peers, with reasons. This node is not ready while there are any."""
         return {peer: found for peer, found in self._differences.items() if found}
 
     async def shake_hands(
         self, peer: str, peers: PeerCaller, *, deadline: float
     ) -> tuple[str, ...]:
-        """At each connect: compares with a peer, learns its replaced drives; -> the differences."""
+        """Compares with a peer on each connect, learns of its drive replacements and returns the differences."""
         mine = _encoder.encode(self._hello())
         data = await peers.call(peer, Method.FORMING, mine, deadline=deadline)
         try:
             self._meet(peer, _hello.decode(data))
         except msgspec.MsgspecError as error:
-            raise TargetFailed(f"{peer} answered nonsense: {error}") from error
+            raise TargetFailed(f"{peer} sent an invalid response: {error}") from error
         return self._differences.get(peer, ())
 
     async def handle(self, peer: str, payload: bytes, *, deadline: float) -> bytes:
-        """Answers one FORMING call."""
+        """Handles one FORMING call."""
         try:
             question = _question.decode(payload)
         except msgspec.MsgspecError as error:
-            raise ClientError(f"no question of forming: {error}") from error
+            raise ClientError(f"invalid bootstrap request: {error}") from error
         if isinstance(question, WatermarkExchange):
             nothing_yet = WatermarkExchange((), ready=False)
             rollback_check = self._rollback_check()
@@ -179,7 +179,7 @@ class Handshake:
         if cluster is not None:
             mine_before, theirs_before = self._met.get(peer, (None, None))
             if mine_before is cluster and theirs_before == hello:
-                return  # as ever
+                return  # unchanged
             self._met[peer] = (cluster, hello)
         mine = hello.fingerprint if cluster is None else fingerprint(cluster, self._me)
         found = compare(mine, hello.fingerprint)
@@ -191,19 +191,19 @@ class Handshake:
                 self._differences[peer] = (f"{peer}: {error}",)
 
     def _refuse(self, question: WriteFormatRequest) -> str:
-        """Why a peer may not write this format here; empty when it may."""
+        """Returns why a peer may not write this format, or "" if it may."""
         try:
             written = decode_format(question.data)
         except FormatError as error:
             return str(error)
         if (written.node, written.drive) != (self._me, question.drive):
-            return f"it is for drive {written.drive + 1} of {written.node}"
+            return f"the format is for drive {written.drive + 1} of {written.node}"
         known: Format | None = self._forming.cluster or self._forming.half_formed
         if known is not None and known.cluster_id != written.cluster_id:
             return f"this node belongs to cluster {known.cluster_id}"
         place = (self._me, question.drive)
         if known is not None and known.has(*place) and known.drive_at(*place) != written.drive_id:
-            return "that drive has another id here"
+            return "this node has a different id for that drive"
         if self._forming.cluster is not None and self._forming.is_empty(question.drive):
-            return "the cluster is formed; this node takes in its empty drives itself"
+            return "the cluster is already formed, and only this node may enroll its empty drives"
         return ""

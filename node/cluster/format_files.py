@@ -1,4 +1,4 @@
-"""format.json of many drives at once, of this node and of others: read and written with a bound for each."""
+"""Reads and writes format.json on many local and remote drives concurrently, with a timeout."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from node.runtime.ports import Clock
 
 
 class DriveAccess(Protocol):
-    """Reads and writes format.json of any listed drive, each bounded by its deadline.
+    """Reads and writes format.json of any listed drive by a deadline.
 
-    Failures are HoldfastErrors, DriveFailed where the drive itself said no.
+    Raises DriveFailed if the drive itself refuses, and another HoldfastError otherwise.
     """
 
     async def read(self, node: str, drive: int, *, deadline: float) -> bytes: ...
@@ -25,7 +25,7 @@ class DriveAccess(Protocol):
 
 
 class FormatFiles:
-    """Nothing here raises for a drive that fails: the caller learns it for each drive."""
+    """Accesses the format files of many drives, and reports failures per drive instead of raising."""
 
     def __init__(self, access: DriveAccess, clock: Clock) -> None:
         self._access = access
@@ -43,7 +43,7 @@ class FormatFiles:
         return await asyncio.gather(*(one(place) for place in asked))
 
     async def write(self, plan: Format, targets: Sequence[DriveProbe], state: State) -> list[str]:
-        """Writes to each drive its own format; -> for each why it could not be written, "" where it was."""
+        """Writes each drive's own format. Returns an error message per drive, "" on success."""
         deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
 
         async def one(target: DriveProbe) -> str:

@@ -1,9 +1,9 @@
-"""This node's lock server, and the way to all of them.
+"""Connects this node's lock server (the `locks` package) to the network and to membership.
 
-The table, its recovery and its driver are the locks package's; here they meet the wire and membership.
-A restarted server that knows of every peer that it was recovering too, after its own start, opens at once: all
-servers are new, so no lock from before can have a quorum. The first one to know opens before the others have
-heard of it, so it goes on to tell whom it had met by then: who finds itself among them knows as much of it.
+A restarted server skips recovery once it has seen every peer recovering since its own start: all servers are then
+new, so no earlier lock can have a quorum. The first server to notice opens before the others have seen it
+recovering, so it keeps publishing a digest of the processes that it had seen. A peer with the same digest counts it
+as new too.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from node.runtime.ports import Clock
 LOCK_TICK_S = 0.1
 LOCK_WAITERS_PER_KEY = 256
 LOCKS_RECOVERING = "locks_recovering"
-# in heartbeats: a digest of the processes that a server knew before it opened
+# Heartbeat field: a digest of the processes that a server knew before it opened.
 LOCKS_MET = "locks_met"
 
 
 class LockServer:
-    """One lock server a node."""
+    """This node's lock server."""
 
     def __init__(
         self,
@@ -64,11 +64,12 @@ class LockServer:
     def start(self) -> None:
         self._membership.on_change(self._on_change)
         for peer in self._membership.states():
-            # Who is still unheard when this server begins to grant has been silent for longer than a suspect.
+            # A peer that is still unseen when this server starts granting has been unresponsive longer than a
+            # suspect.
             self._driver.suspected(peer.name, peer.status is not Status.UP)
         if not self._others:
             self.table.all_fresh()
-            self._membership.publish(LOCKS_RECOVERING, 0)  # to the nodes of a pool that comes later
+            self._membership.publish(LOCKS_RECOVERING, 0)  # for the nodes of a later pool
             return
         self._membership.publish(LOCKS_RECOVERING, 1)
         loop = asyncio.get_running_loop()
@@ -85,16 +86,16 @@ class LockServer:
         self._driver.close()
 
     async def ask(self, message: Request) -> Reply:
-        """The server's answer; for who waits in the queue it comes by the deadline in the message."""
+        """Returns the server's reply. A queued request gets it by the deadline in the message."""
         answer = self._driver.handle(message)
         return await answer if isinstance(answer, asyncio.Future) else answer
 
     def answer(self, data: bytes) -> Reply | asyncio.Future[Reply]:
-        """To an encoded request: at once, or a future where somebody waits in the queue."""
+        """Handles an encoded request. Returns the reply, or a future if the request is queued."""
         return self._driver.handle(decode_request(data))
 
     def notify_encoded(self, data: bytes) -> None:
-        """A request whose answer nobody waits for."""
+        """Handles an encoded one-way request."""
         self._driver.handle(decode_request(data))
 
     async def _watch_fresh_start(self) -> None:
@@ -117,7 +118,7 @@ class LockServer:
         self._membership.publish(LOCKS_RECOVERING, 0)
 
     def _met(self) -> int:
-        """Of the lock servers' processes as this node knows them; all have the same where they agree."""
+        """Returns a digest of all lock servers' incarnations, equal on nodes that know the same ones."""
         known = {peer: self._membership.state(peer).incarnation for peer in self._others}
         known[self._me] = self._membership.incarnation
         return zlib.crc32(repr(sorted(known.items())).encode())
@@ -130,7 +131,7 @@ class LockServer:
 
 
 class PeerLocks:
-    """locks.ports.LockTransport: this node's server by a call, the others over the lock lane."""
+    """Implements `LockTransport`: calls the local server directly and the others over the lock lane."""
 
     def __init__(self, me: str, server: LockServer, peers: Peers, clock: Clock) -> None:
         self._me = me
@@ -147,12 +148,12 @@ class PeerLocks:
         )
         reply = decode_message(data)
         if isinstance(reply, Request):
-            raise TargetFailed(f"{server} answered a lock request with a request")
+            raise TargetFailed(f"{server} responded to a lock request with a request")
         return reply
 
 
 def decode_request(data: bytes) -> Request:
     message = decode_message(data)
     if not isinstance(message, Request):
-        raise TargetFailed("a lock answer came in place of a request")
+        raise TargetFailed("expected a lock request, received a reply")
     return message

@@ -1,16 +1,14 @@
-"""Who is there: heartbeats out and in, a detector for each peer, and what follows from its verdicts.
+"""Tracks which peers are online: exchanges heartbeats, runs a failure detector per peer and acts on its verdicts.
 
-Theory of operation. The pulse (a thread of its own) sends every peer a heartbeat each half second. It
-carries our incarnation, how late our event loop is, when we last heard that peer, and the versions we
-published. The peer answers with a heartbeat of its own, so each direction is seen by both ends. Of two nodes
-the one listed later by name does not begin as long as it is asked: one exchange tells both all there is. When
-its loop is too busy to answer, or nothing comes, its own pulse speaks up.
-Heartbeats are signed with a key of the cluster and numbered: an old one is never taken for a new one.
+A dedicated thread sends each peer a heartbeat every half second, with this node's incarnation, its event loop lag,
+the time since it last saw that peer and its published values. The peer responds with its own heartbeat, so both
+ends observe both directions. One exchange suffices, so the node with the higher name initiates only if it has not
+responded to one recently. Heartbeats are signed with a cluster key and numbered, so an old one is never taken for a
+new one.
 
-A tick on the loop, ten times a second, asks the detectors for their verdicts and measures the loop
-itself: a late tick is our own standstill, which is forgiven to everybody. Verdicts act: DEAD fails
-what waits for the peer and opens its breakers; the first heartbeat after it lets the peer be used
-again at once. A new incarnation of a peer is its death and its return in one.
+Ten times a second, a tick on the event loop polls the detectors. A late tick means that this node stalled, which is
+discounted for every peer. DEAD fails the requests waiting for a peer and opens its circuit breakers, and its next
+heartbeat makes it usable immediately. A new incarnation counts as going offline and returning.
 """
 
 from __future__ import annotations
@@ -41,11 +39,11 @@ __all__ = ["Membership", "PeerState", "Status"]
 
 TICK_S = 0.1
 REPORT_EVERY_TICKS = 10
-# A node that answered a peer's heartbeat so many intervals ago, at the most, need not begin itself.
+# A node that responded to a peer's heartbeat within this many intervals need not initiate one.
 ANSWERED_INTERVALS = 1.2
-# A tick this late is a standstill of ours, not scheduling noise.
+# A tick this late is a stall of this node, not scheduling noise.
 STANDSTILL_S = 0.25
-# A node that is not listed here is alive if it was heard in this time.
+# An unlisted node counts as online for this long after its last heartbeat.
 STRANGER_S = 10.0
 
 OnChange = Callable[[str, Status, Status], None]
@@ -53,7 +51,7 @@ OnChange = Callable[[str, Status, Status], None]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerState:
-    """What is known of a peer now. `since_s`: how long it has had this status. `rtt_s`: of heartbeats."""
+    """A peer's current state. `since_s` is the time in this status; `rtt_s` is the heartbeat round trip."""
 
     name: str
     status: Status
@@ -66,7 +64,7 @@ class PeerState:
 
 
 class PeerLinks(Protocol):
-    """What membership tells the peers' layer; node.rpc.client.Peers."""
+    """The part of node.rpc.client.Peers that membership notifies."""
 
     def lost(self, peer: str) -> None: ...
 
@@ -95,11 +93,11 @@ class _Peer:
         self.name = name
         self.detector = detector
         self.changed_at = now
-        self.last_seen_at: float | None = None  # read by the pulse's thread
-        self.answered_at = -math.inf  # its heartbeat, by one of ours; read by the pulse's thread
+        self.last_seen_at: float | None = None  # read by the heartbeat thread
+        self.answered_at = -math.inf  # last response to its heartbeat; likewise
         self.incarnation = 0
         self.sequence = 0
-        self.sequences = itertools.count(1)  # next() is atomic: the pulse's thread counts too
+        self.sequences = itertools.count(1)  # next() is atomic across both threads
         self.rtt_s = 0.0
         self.versions: dict[str, int] = {}
 
@@ -139,18 +137,18 @@ class Membership:
         self._roster = roster
         self._rules = rules or DetectorRules()
         self._peers = {name: _Peer(name, FailureDetector(self._rules, now), now) for name in peers}
-        self._alive: tuple[str, ...] = ()  # every request asks for them several times
-        self.changes = 0  # of peers' states so far: what follows from these holds until the next
+        self._alive: tuple[str, ...] = ()  # cached: every request reads it
+        self.changes = 0  # counts status changes, to invalidate caches
         self._callbacks: list[OnChange] = []
         self._versions: dict[str, int] = {}
-        self._tick_at = now  # read by the pulse's thread
+        self._tick_at = now  # read by the heartbeat thread
         self._ticks = 0
         self._timer: asyncio.TimerHandle | None = None
-        self._strangers: dict[str, float] = {}  # heartbeats of nodes that are not listed: when
-        self.refused: dict[str, int] = {}  # reason -> heartbeats refused for it
+        self._strangers: dict[str, float] = {}  # last heartbeat of unlisted nodes
+        self.refused: dict[str, int] = {}  # refused heartbeats by reason
         links.on_life(self.note_activity)
 
-    # ---- life ---------------------------------------------------------------------------------------
+    # ---- lifecycle ----
     def start(self) -> None:
         self._tick_at = self._clock.monotonic()
         self._pulse.start(
@@ -173,7 +171,7 @@ class Membership:
         self.tick()
 
     def tick(self) -> None:
-        """Judge everybody now."""
+        """Evaluates every peer's detector."""
         now = self._clock.monotonic()
         late_s = now - self._tick_at - TICK_S
         self._tick_at = now
@@ -189,9 +187,9 @@ class Membership:
             elif self._ticks % REPORT_EVERY_TICKS == 0:
                 self._report(peer)
 
-    # ---- what others ask ---------------------------------------------------------------------------------
+    # ---- queries ----
     def state(self, peer: str) -> PeerState:
-        """Of a node that is not listed any more: dead."""
+        """Returns a peer's state. An unlisted node is DEAD."""
         now = self._clock.monotonic()
         known = self._peers.get(peer)
         if known is None:
@@ -208,16 +206,16 @@ class Membership:
         )
 
     def published_by(self, peer: str, name: str) -> int:
-        """A version in the peer's last heartbeat (see `publish`); 0: none."""
+        """Returns a value from the peer's last heartbeat (see `publish`), or 0."""
         known = self._peers.get(peer)
         return 0 if known is None else known.versions.get(name, 0)
 
     def states(self) -> tuple[PeerState, ...]:
-        """Every other node, in listed order."""
+        """Returns the state of every other node, in listed order."""
         return tuple(self.state(name) for name in self._peers)
 
     def alive(self) -> tuple[str, ...]:
-        """The others that are UP or SUSPECT, in listed order."""
+        """Returns the peers that are UP or SUSPECT, in listed order."""
         return self._alive
 
     def is_dead(self, peer: str) -> bool:
@@ -225,55 +223,54 @@ class Membership:
         return known is None or known.detector.status is Status.DEAD
 
     def is_quiet(self, peer: str) -> bool:
-        """Nothing came from it for QUIET_AFTER_S: no verdict, only a reason to prefer others."""
+        """Returns whether a peer was inactive for QUIET_AFTER_S. This is only a reason to prefer others."""
         known = self._peers.get(peer)
         return known is None or self._clock.monotonic() - known.detector.life_at >= QUIET_AFTER_S
 
     def quiet(self) -> list[str]:
-        """All of whom that is so."""
+        """Returns all quiet peers."""
         now = self._clock.monotonic()
         return [p.name for p in self._peers.values() if now - p.detector.life_at >= QUIET_AFTER_S]
 
     def is_suspect(self, peer: str) -> bool:
-        """Silent for longer than a busy machine explains, or dead."""
+        """Returns whether a peer is suspect or offline."""
         known = self._peers.get(peer)
         return known is None or known.detector.status in (Status.SUSPECT, Status.DEAD)
 
     def is_unlisted_online(self, node: str) -> bool:
-        """Whether a node that is not listed here lives, and takes itself for one of the cluster."""
+        """Returns whether an unlisted node is still sending heartbeats as a member of this cluster."""
         at = self._strangers.get(node)
         return at is not None and self._clock.monotonic() - at < STRANGER_S
 
     def published(self, name: str) -> int:
-        """What this node says in its own heartbeats; 0: nothing."""
+        """Returns a value from this node's own heartbeats, or 0."""
         return self._versions.get(name, 0)
 
     @property
     def incarnation(self) -> int:
-        """Mine."""
         return self._me.incarnation
 
     @property
     def lag_s(self) -> float:
-        """How late this node's own event loop is."""
+        """The lag of this node's event loop."""
         return max(0.0, self._clock.monotonic() - self._tick_at - TICK_S)
 
     def on_change(self, callback: OnChange) -> None:
-        """`callback(peer, old, new)` on the loop, after the peers' layer was told."""
+        """Calls `callback(peer, old, new)` on the event loop at each change, after the RPC layer was notified."""
         self._callbacks.append(callback)
 
     def publish(self, name: str, version: int) -> None:
-        """Put a version into my heartbeats; peers find it in `state(me).versions`."""
-        assert version >= 0, f"{name} {version}: it would keep every heartbeat from being sent"
+        """Adds a value to this node's heartbeats. Peers find it in `state(node).versions`."""
+        assert version >= 0, f"{name} is {version}: a negative value would break every heartbeat"
         if self._versions.get(name) != version:
-            # Replaced, not changed: the pulse's thread may be reading the old one.
+            # Replaced rather than mutated, because the heartbeat thread may be reading the old dict.
             self._versions = {**self._versions, name: version}
 
     def may_open(self, target: Target, guard: Guard) -> bool:
-        """For Guard.ask_before_opening: errors alone never take a quorum away.
+        """Returns whether a circuit breaker may open. Errors alone must never cost a quorum.
 
-        A breaker of a peer that membership says is UP stays closed when opening it would leave more
-        than the minority of nodes that a quorum can spare without a closed breaker in this lane.
+        The breaker of an UP peer stays closed if opening it would leave more nodes without a closed breaker in this
+        lane than a quorum can spare.
         """
         known = self._peers.get(target.name)
         if target.kind != "peer" or known is None or known.detector.status is not Status.UP:
@@ -290,14 +287,14 @@ class Membership:
 
     # ---- heartbeats ------------------------------------------------------------------------------------------
     def due_heartbeat(self, peer: str) -> bytes:
-        """What the pulse's thread has to say to this peer now; b"" when it was said in an answer."""
+        """Returns the heartbeat to send to a peer now, or b"" if a recent response already carried one."""
         silent_s = self._clock.monotonic() - self._peers[peer].answered_at
         if peer < self._me.node and silent_s < ANSWERED_INTERVALS * self._rules.interval_s:
             return b""
         return self.make_heartbeat(peer)
 
     def make_heartbeat(self, peer: str) -> bytes:
-        """A sealed heartbeat for this peer. Called from the pulse's thread as well."""
+        """Returns a signed heartbeat for a peer. Also called from the heartbeat thread."""
         known = self._peers[peer]
         now = self._clock.monotonic()
         last_seen_at = known.last_seen_at
@@ -316,25 +313,25 @@ class Membership:
         return data
 
     def receive(self, data: bytes) -> bytes:
-        """A peer's heartbeat came in: note it and answer with our own. PeerRefused when it is not one."""
+        """Records a peer's heartbeat and returns this node's. Raises PeerRefused if it is invalid."""
         beat = self._open(data, None)
         self._note(beat)
         self._peers[beat.node].answered_at = self._clock.monotonic()
         return self.make_heartbeat(beat.node)
 
     def answered(self, peer: str, data: bytes, rtt_s: float) -> None:
-        """A peer answered our heartbeat."""
+        """Records a peer's response to this node's heartbeat."""
         try:
             beat = self._open(data, peer)
         except PeerRefused:
-            return  # counted; silence will tell the rest
+            return  # counted; the detector will time out
         known = self._peers[peer]
         known.rtt_s = rtt_s
         self._observer.heartbeat_rtt(peer, rtt_s)
         self._note(beat)
 
     def note_activity(self, peer: str) -> None:
-        """A batch or a piece of a transfer came from the peer."""
+        """Records that a batch or a chunk of a transfer arrived from the peer."""
         known = self._peers.get(peer)
         if known is not None:
             known.last_seen_at = known.detector.life_at = self._clock.monotonic()
@@ -346,7 +343,7 @@ class Membership:
             sealed.ParseFromString(data)
             beat.ParseFromString(sealed.body)
         except DecodeError:
-            raise self._refuse(PeerRefused(BAD_MESSAGE, "not a heartbeat of ours")) from None
+            raise self._refuse(PeerRefused(BAD_MESSAGE, "malformed heartbeat")) from None
         if not self._me.keys.beat_is_ours(sealed.body, sealed.macs):
             raise self._refuse(wrong_secret(sender or beat.node))
         if beat.target != self._me.node:
@@ -359,7 +356,7 @@ class Membership:
             raise self._refuse(PeerRefused(UNKNOWN_NODE, f"{beat.node} is not in the volume list"))
         if not self._roster.note_activity(beat.node, beat.incarnation):
             raise self._refuse(
-                PeerRefused(STALE_INCARNATION, f"{beat.node}: a stale incarnation's heartbeat")
+                PeerRefused(STALE_INCARNATION, f"{beat.node}: heartbeat from a stale incarnation")
             )
         return beat
 
@@ -373,7 +370,7 @@ class Membership:
         if beat.incarnation != peer.incarnation:
             self._restarted(peer, beat.incarnation, now)
         elif beat.sequence <= peer.sequence:
-            return  # overtaken by a later one, or replayed
+            return  # out of order, or replayed
         peer.sequence = beat.sequence
         peer.last_seen_at = now
         peer.versions = dict(beat.versions)
@@ -386,7 +383,7 @@ class Membership:
             self._links.kick(peer.name)
 
     def _restarted(self, peer: _Peer, incarnation: int, now: float) -> None:
-        """Another process answers under this name: the one before it is dead, whatever the clock says."""
+        """Handles a new incarnation of a peer, which proves that the previous process is gone."""
         before = peer.detector.status
         if before in (Status.UP, Status.SUSPECT):
             peer.detector.status = Status.DEAD
@@ -398,7 +395,7 @@ class Membership:
         peer.incarnation = incarnation
         peer.sequence = 0
 
-    # ---- what follows ------------------------------------------------------------------------------------------
+    # ---- status changes ----
     def _changed(self, peer: _Peer, old: Status, new: Status) -> None:
         peer.changed_at = self._clock.monotonic()
         self.changes += 1

@@ -1,15 +1,14 @@
-"""How a cluster grows and shrinks: pools come and go, a node takes the place of another one.
+"""Changes the cluster's topology: adds, drains and removes pools, and replaces nodes.
 
-Theory of operation. Every command makes the next revision of the cluster's format (node.drives.format) and
-stores it on this node; from there it spreads by itself: heartbeats tell of revisions, and who is behind
-asks (node.app.compose). Commands exclude each other by a lock, and look at every node first.
+Each command takes a cluster-wide lock, checks every node, and stores the next revision of the cluster format
+(node.drives.format) on this node. Heartbeats announce the revision, and outdated nodes fetch it (node.app.compose).
 
-A pool joins in two steps. The first names its nodes, so that they start; the second gives it its share of
-the keys, and is made by whichever node sees first that all of them serve (`run_once`; all would make the same one).
-From then on objects move (node.object_jobs.rebalance), until that job ends the change (Forming.end_of_move).
+A pool joins in two steps. The first lists its nodes, so that they start. The second gives it its share of the keys,
+and is taken by the first node that sees all of them serving (`run_once`; every node would produce the same
+revision). node.object_jobs.rebalance then relocates objects and ends the change (Bootstrap.end_of_move).
 
-The drives of a pool that joins are written before all that, as `forming`. If power fails before the revision
-that names them is stored, the cluster is the old one, and `pool add` goes on with the ids that were written.
+The new drives are written first, in state `forming`. If power fails before the revision that lists them is stored,
+the cluster is unchanged, and `pool add` continues with the ids already written.
 """
 
 from __future__ import annotations
@@ -46,16 +45,16 @@ from node.limits import BOOTSTRAP_TIMEOUT_S, POOLS_STEP_S
 from node.observe.log import Log
 from node.runtime.ports import Clock, Rng
 
-# In heartbeats.
-LEVEL = "feature_level"  # a node that does not say it has the oldest
-REVISION = "revision"  # of the cluster's format, as far as the node cannot forget it
+# Heartbeat fields.
+LEVEL = "feature_level"  # a node that omits it has the oldest level
+REVISION = "revision"  # of the cluster format on the node's drives
 LISTED = "listed"  # a digest of the node's volume list
-CAPACITY = "capacity_gib"  # of its drives together
+CAPACITY = "capacity_gib"  # total of its drives
 FREE = "free_gib"  # likewise
 
 
 class PeerStates(Protocol):
-    """Of node.cluster.membership.Membership."""
+    """The part of Membership that reports the state of peers."""
 
     def state(self, peer: str) -> PeerState: ...
 
@@ -65,7 +64,7 @@ class PeerStates(Protocol):
 
 
 class PoolManager:
-    """The commands, and the steps that follow from them (`run_once`)."""
+    """Executes pool and node commands, and their follow-up steps (`run_once`)."""
 
     def __init__(
         self,
@@ -81,9 +80,11 @@ class PoolManager:
         rng: Rng,
         log: Log,
     ) -> None:
-        """`shake_hands(node, deadline)` compares this node with another and exchanges what they know, -> differences;
-        `alone(deadline)`: the cluster's lock for such commands, gives a check that it is still held; `own(name)`:
-        what this node says in its heartbeats."""
+        """`shake_hands(node, deadline)` exchanges formats with a node and returns the differences.
+
+        `alone(deadline)` takes the lock for these commands and yields a check that it is still held. `own(name)`
+        returns a value from this node's heartbeats.
+        """
         self._settings = settings
         self._forming = forming
         self._access = access
@@ -94,11 +95,11 @@ class PoolManager:
         self._clock = clock
         self._rng = rng
         self._log = log
-        self.awaited: tuple[str, ...] = ()  # nodes that hold up the next step of a change, and why
+        self.awaited: tuple[str, ...] = ()  # nodes that block the next step, with reasons
 
     # ---- commands --------------------------------------------------------------------------------
     async def add(self, parity: int | None, *, deadline: float) -> int:
-        """Takes the first listed pool in that is no part of the cluster yet; -> its number, from 0."""
+        """Adds the first listed pool that is not yet part of the cluster. Returns its zero-based number."""
         async with self._alone(deadline) as check_alone:
             cluster = await self._stable_cluster(deadline)
             listed = self._joining(cluster)
@@ -112,16 +113,16 @@ class PoolManager:
         return len(plan.pools) - 1
 
     async def drain(self, number: int, *, force: bool, deadline: float) -> None:
-        """Its objects move to the other pools, and no new ones come. `force`: even where room may be short."""
+        """Starts moving a pool's objects to the other pools. `force` skips the free space check."""
         async with self._alone(deadline) as check_alone:
             cluster = await self._stable_cluster(deadline)
             _existing(cluster, number)
             if not cluster.weights[number]:
-                raise ClientError(f"pool {number + 1} is drained already")
+                raise ClientError(f"pool {number + 1} is already drained")
             left = tuple(0 if i == number else w for i, w in enumerate(cluster.weights))
             if not any(left):
                 raise ClientError(
-                    f"pool {number + 1} is the only one that takes objects: add another one first"
+                    f"pool {number + 1} is the only pool that accepts objects: add another one first"
                 )
             await self._measured(cluster.nodes)
             if not force:
@@ -130,7 +131,7 @@ class PoolManager:
             await self._make(_placed(cluster, left))
 
     async def remove(self, number: int, *, deadline: float) -> None:
-        """An empty pool leaves the cluster; its nodes may be dark already."""
+        """Removes a drained pool. Its nodes may already be offline."""
         async with self._alone(deadline) as check_alone:
             known = self._known()
             pool = _existing(known, number)
@@ -146,20 +147,19 @@ class PoolManager:
             await self._make(_next(cluster, pools=tuple(pools)))
 
     async def replace(self, old: str, new: str, *, deadline: float) -> None:
-        """The node `new`, which every list has in the place of `old`, takes over its slots with empty drives."""
+        """Gives the slots of `old` to the node `new`, which has empty drives and replaces it in every volume list."""
         async with self._alone(deadline) as check_alone:
             known = self._known()
             if old not in known.nodes:
-                raise ClientError(f"{old} is no node of the cluster: {', '.join(known.nodes)}")
+                raise ClientError(f"{old} is not a node of the cluster: {', '.join(known.nodes)}")
             if (old, new) not in replacements(self._settings, known):
                 raise ClientError(
-                    f"this node does not list {new} in the place of {old}: write {new} there in the "
-                    "HOLDFAST_VOLUMES of every node, start it, and restart the others one by one"
+                    f"this node does not list {new} instead of {old}: replace {old} with "
+                    f"{new} in HOLDFAST_VOLUMES on every node, start {new}, and restart the "
+                    "others one by one"
                 )
             if self._members.is_unlisted_online(old):
-                raise ClientError(
-                    f"{old} is alive: stop it for good before another node replaces it"
-                )
+                raise ClientError(f"{old} is still online: stop it permanently before replacing it")
             cluster = await self._agreed(deadline, leaving=(old,))
             await self._meet((new,), deadline)
             self._require_lists((*(node for node in cluster.nodes if node != old), new))
@@ -172,12 +172,12 @@ class PoolManager:
 
     # ---- steps -----------------------------------------------------------------------------------
     def is_due(self) -> bool:
-        """Whether a new pool awaits its share, or has just got it."""
+        """Returns whether a new pool is waiting for its share or has just received it."""
         cluster = self._forming.cluster
         return bool(self.awaited) or (cluster is not None and cluster.coming_weights is not None)
 
     async def run_once(self) -> None:
-        """A job: a new pool gets its share as soon as all nodes know it and serve."""
+        """Gives a new pool its share as soon as all nodes know of it and are serving."""
         cluster = self._forming.cluster
         if cluster is None or cluster.coming_weights is None:
             self.awaited = ()
@@ -189,11 +189,11 @@ class PoolManager:
     def _not_ready(self, cluster: Format) -> Iterable[str]:
         for node in cluster.nodes:
             if self._published(node, REVISION) < cluster.revision:
-                yield f"{node} has not heard of it yet"
+                yield f"{node} has not stored the change yet"
             elif self._published(node, LOCKS_RECOVERING, 1):
                 yield f"{node} is starting"
 
-    # ---- what is asked first -----------------------------------------------------------------------
+    # ---- preconditions ----
     def _known(self) -> Format:
         cluster = self._forming.cluster
         if cluster is None:
@@ -201,17 +201,17 @@ class PoolManager:
         return cluster
 
     async def _stable_cluster(self, deadline: float, *, leaving: Collection[str] = ()) -> Format:
-        """The cluster as all of its nodes agree on it now, with no change under way."""
+        """Returns the format that all nodes agree on. Raises ClientError while another change is in progress."""
         cluster = await self._agreed(deadline, leaving=leaving)
         if cluster.is_changing:
             raise ClientError(
-                "objects are on the move to their new pools, and one change at a time is enough: "
-                "`holdfast pool list` shows how far it is"
+                "objects are being relocated between pools, and only one change can run at a "
+                "time: `holdfast pool list` shows the progress"
             )
         return cluster
 
     async def _agreed(self, deadline: float, *, leaving: Collection[str]) -> Format:
-        """Every node but those `leaving` is asked; what they know is known here then."""
+        """Exchanges formats with every node except those `leaving`, and returns the merged result."""
         asked = [node for node in self._known().nodes if node not in leaving]
         await self._meet(asked, deadline)
         self._require_level(asked)
@@ -220,12 +220,12 @@ class PoolManager:
     def _require_level(self, members: Collection[str]) -> None:
         if old := self.below(POOLS, members):
             raise ClientError(
-                f"this needs feature level {POOLS}, which {', '.join(old)} lack: upgrade them first, or "
-                "unset their HOLDFAST_FEATURE_LEVEL"
+                f"this needs feature level {POOLS}, which is not supported by "
+                f"{', '.join(old)}: upgrade them first, or unset their HOLDFAST_FEATURE_LEVEL"
             )
 
     def below(self, wanted: int, members: Collection[str] = ()) -> tuple[str, ...]:
-        """Who lacks a feature level: of the members, and of listed nodes that were ever heard."""
+        """Returns the nodes below a feature level, among `members` and all listed nodes that were ever seen."""
         me = (self._settings.node, self._own(LEVEL))
         peers = [
             (state.name, state.versions.get(LEVEL, OLDEST))
@@ -248,22 +248,23 @@ class PoolManager:
         problems = []
         for node, answer in zip(asked, answers, strict=True):
             if isinstance(answer, HoldfastError):
-                problems.append(f"{node} does not answer ({answer})")
+                problems.append(f"{node} does not respond ({answer})")
             elif isinstance(answer, BaseException):
                 raise answer
             elif answer:
                 problems.append(f"{node} disagrees: {'; '.join(answer)}")
         if problems:
             raise Unavailable(
-                f"every node has to know of it: {'; '.join(problems)}. Start it, or replace it, first"
+                f"every node must take part in this change: {'; '.join(problems)}. Start or "
+                "replace the node first"
             )
 
     def _require_lists(self, nodes: Iterable[str]) -> None:
         other = [node for node in nodes if self._published(node, LISTED) != self._own(LISTED)]
         if other:
             raise ClientError(
-                f"{', '.join(other)} have another HOLDFAST_VOLUMES than this node: give every node the same "
-                "list and restart them one by one"
+                f"HOLDFAST_VOLUMES differs from this node's on {', '.join(other)}: give every "
+                "node the same list and restart them one by one"
             )
 
     def _published(self, node: str, name: str, default: int = 0) -> int:
@@ -272,18 +273,19 @@ class PoolManager:
         state = self._members.state(node)
         return default if state.status is Status.DEAD else state.versions.get(name, default)
 
-    # ---- a pool that joins ---------------------------------------------------------------------------
+    # ---- adding a pool ----
     def _joining(self, cluster: Format) -> ConfiguredPool:
         for listed in self._settings.pools:
             if not set(listed.nodes) & set(cluster.nodes):
                 return listed
         raise ClientError(
-            "every pool that this node lists is part of the cluster: write the new nodes behind a + at the end "
-            "of every node's HOLDFAST_VOLUMES, start them, and restart the others one by one"
+            "every listed pool is already part of the cluster: append a + and the new nodes "
+            "to HOLDFAST_VOLUMES on every node, start the new nodes, and restart the others "
+            "one by one"
         )
 
     async def _plan(self, cluster: Format, listed: ConfiguredPool, parity: int | None) -> Format:
-        """The first step, with the new pool in it."""
+        """Returns the format of the first step, which includes the new pool with no share."""
         pool = new_pool(
             nodes=listed.dealt,
             drives_per_node=listed.drives_per_node,
@@ -296,7 +298,7 @@ class PoolManager:
         except ErasureError as error:
             raise ClientError(str(error)) from error
         weights = cluster.weights
-        if sum(weight > 0 for weight in weights) == 1:  # then no key moves when it changes
+        if sum(weight > 0 for weight in weights) == 1:  # a sole pool's weight moves no key
             weights = tuple(
                 self._weight(p) if w else 0 for p, w in zip(cluster.pools, weights, strict=True)
             )
@@ -308,38 +310,38 @@ class PoolManager:
         )
 
     def _require_room(self, cluster: Format, number: int, left: tuple[int, ...]) -> None:
-        """ClientError when the pools that are left could not take what lies in this one."""
+        """Raises ClientError if the remaining pools have too little free space for this pool's data."""
         leaving = cluster.pools[number]
         held = self._weight(leaving) - self._usable(leaving, FREE)
         others = [pool for pool, weight in zip(cluster.pools, left, strict=True) if weight]
         room = sum(self._usable(pool, FREE) for pool in others)
         if held > room:
             raise ClientError(
-                f"pool {number + 1} holds up to {held} GiB and the others have room for {room}: add a pool first, "
-                "or use --force if other files take that space"
+                f"pool {number + 1} holds up to {held} GiB and the others have {room} GiB "
+                "free: add a pool first, or use --force if other files use that space"
             )
 
     async def _measured(self, nodes: Collection[str]) -> None:
-        """A node that has just started knows its drives after their first checks."""
+        """Waits until the nodes report their capacity, which a node knows after its first drive checks."""
         until = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
         while unknown := [node for node in nodes if not self._published(node, CAPACITY)]:
             if self._clock.monotonic() >= until:
                 raise Unavailable(
-                    f"the capacity of {', '.join(unknown)} is not known yet: try again in some seconds"
+                    f"the capacity of {', '.join(unknown)} is not known yet: try again in a few seconds"
                 )
             await self._clock.sleep(POOLS_STEP_S)
 
     def _usable(self, pool: Pool, what: str) -> int:
-        """GiB of objects, of what the nodes say of their drives."""
+        """Converts the raw GiB that a pool's nodes report as `what` into GiB of object data."""
         n = len(pool.sets[0])
         return sum(self._published(node, what) for node in pool.nodes) * (n - pool.parity) // n
 
     def _weight(self, pool: Pool) -> int:
-        """GiB that objects may fill."""
+        """Returns the pool's usable capacity in GiB."""
         return max(self._usable(pool, CAPACITY), 1)
 
     async def _drive_ids(self, cluster: Format, listed: ConfiguredPool) -> tuple[bytes, ...]:
-        """New ones, or those that an earlier attempt has written."""
+        """Returns new drive ids, or those that an earlier attempt wrote."""
         slots = [(node, drive) for node in listed.nodes for drive in range(listed.drives_per_node)]
         deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
         answers = await asyncio.gather(
@@ -350,13 +352,13 @@ class PoolManager:
         for (node, drive), answer in zip(slots, answers, strict=True):
             where = f"drive {drive + 1} of {node}"
             if isinstance(answer, HoldfastError):
-                problems.append(f"{where} does not answer ({answer})")
+                problems.append(f"{where} does not respond ({answer})")
             elif isinstance(answer, BaseException):
                 raise answer
             elif answer:
                 found = _half_formed(answer, cluster)
                 if found is None:
-                    problems.append(f"{where} belongs to a cluster already: use an empty one")
+                    problems.append(f"{where} already belongs to a cluster: use an empty drive")
                 else:
                     written |= {slot: found.drive_at(*slot) for slot in slots if found.has(*slot)}
         if problems:
@@ -398,7 +400,7 @@ class PoolManager:
     async def _make(self, step: Format) -> None:
         await self._forming.change(step)
         self._log.info(
-            "the cluster has a new shape",
+            "cluster topology changed",
             revision=step.revision,
             weights=step.weights,
         )
@@ -409,7 +411,7 @@ def _next(cluster: Format, **changes: object) -> Format:
 
 
 def _placed(cluster: Format, weights: tuple[int, ...]) -> Format:
-    """From now on keys belong where `weights` say, and may still lie where they belonged before."""
+    """Returns the next revision, which places keys by `weights` and keeps the old weights for the relocation."""
     return _next(
         cluster,
         placement=cluster.placement + 1,
@@ -422,12 +424,12 @@ def _placed(cluster: Format, weights: tuple[int, ...]) -> Format:
 def _existing(cluster: Format, number: int) -> Pool:
     if not 0 <= number < len(cluster.pools) or cluster.pools[number].removed:
         numbers = [str(i + 1) for i, pool in enumerate(cluster.pools) if not pool.removed]
-        raise ClientError(f"there is no pool {number + 1}; there are {', '.join(numbers)}")
+        raise ClientError(f"there is no pool {number + 1}; the pools are {', '.join(numbers)}")
     return cluster.pools[number]
 
 
 def _half_formed(data: bytes, cluster: Format) -> Format | None:
-    """What an earlier attempt to add this pool has written to a drive."""
+    """Returns the format that an earlier attempt to add this pool wrote to a drive, if `data` is one."""
     try:
         found = decode_format(data)
     except FormatError:

@@ -1,18 +1,18 @@
-"""How far each drive had come, remembered by the other nodes: a drive that has forgotten is not asked again.
+"""Detects rolled-back drives at startup, by comparing each drive's watermark with what other nodes remember.
 
-Theory of operation (checked in tests/model/watermark_model.py). A drive's watermark is the number of the last write
-that it acknowledged (node.storage_engine.catalog.watermarks). Nodes that share an erasure set tell each other what they
-know of all its drives whenever that has grown, and keep it on their own drives. After a start the drives of a node
-answer no question about keys until it has heard the others:
+A drive's watermark is the number of the last write that it acknowledged (node.storage_engine.catalog.watermarks).
+Nodes that share an erasure set exchange the watermarks of all its drives whenever they advance, and store them on
+their own drives. After a start, a node's drives serve no key until these rules hold
+(tests/model/watermark_model.py):
 
-    round     every node that is not known to be dead has spoken; if one dies that has not, all speak again, since
-              it may have told them something. Who asks tells what it knows, too
-              (who lives and is not ready for WATERMARK_PEER_TIMEOUT_S is not waited for: it may never be)
-    quorum    those who have spoken hold a read quorum of the set with this node: before, no read can need these drives
-    passed on who learns that a drive had come further than its node says asks that node once more first
+    round       Every node not known to be offline has responded. If one fails before responding, all are queried
+                again, because it may have sent them something. Requests carry the sender's watermarks too.
+                An online node that is not ready within WATERMARK_PEER_TIMEOUT_S is skipped: it may never be.
+    quorum      The responders and this node hold a read quorum of the set. Until then no read can need its drives.
+    second-hand A node that learns of a higher watermark from a third party queries the drive's own node again.
 
-The drive itself judges what the others remember of it. What it acknowledged in the last WATERMARK_INTERVAL_S before a
-power-off may be remembered by nobody.
+Each drive makes the comparison itself. Writes that it acknowledged in the last WATERMARK_INTERVAL_S before a power
+failure may not be remembered by any node.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ Marks = watermarks.Watermarks
 
 
 class WatermarkGate(Protocol):
-    """Of node.drives.gate."""
+    """The part of DriveGate that the rollback check uses."""
 
     def local_drives(self) -> Sequence[LocalDrive]: ...
 
@@ -51,7 +51,7 @@ class WatermarkGate(Protocol):
 
 
 class PeerCaller(Protocol):
-    """Of node.rpc.client.Peers."""
+    """The part of node.rpc.client.Peers that sends a request."""
 
     def call(
         self, peer: str, method: Method, payload: bytes, *, deadline: float
@@ -59,7 +59,7 @@ class PeerCaller(Protocol):
 
 
 class PeerLiveness(Protocol):
-    """Of node.cluster.membership."""
+    """The part of Membership that reports which peers are online."""
 
     def alive(self) -> tuple[str, ...]: ...
 
@@ -75,7 +75,7 @@ class PeerStatus(Protocol):
 
 
 class WatermarkExchange(msgspec.Struct, array_like=True, frozen=True, tag=4):
-    """Of FORMING: what the asking node knows; -> Tell. `ready`: with what its own drives have kept."""
+    """A FORMING request or response with the sender's watermarks. `ready`: they include those on its drives."""
 
     watermarks: tuple[Watermark, ...]
     ready: bool
@@ -86,7 +86,7 @@ _decoder = msgspec.msgpack.Decoder(WatermarkExchange)
 
 
 class RollbackCheck:
-    """One node's part. `adopt` once the cluster is known, then `run_once` whenever it is due."""
+    """This node's side of the rollback check. Call `adopt` once the cluster is known, then `run_once` when due."""
 
     def __init__(
         self, me: str, gate: WatermarkGate, peers: PeerCaller, members: PeerLiveness, clock: Clock
@@ -99,28 +99,28 @@ class RollbackCheck:
         self._began = self._next_at = clock.monotonic()
         self._topology: Topology | None = None
         self._known = Marks()
-        self._kept: dict[bytes, Marks] = {}  # by drive of mine: what it was told
-        self._sent: dict[tuple[str, int], Marks] = {}  # by peer and its incarnation, likewise
-        self._waiting: set[bytes] = set()  # drives of mine that nobody has vouched for
+        self._kept: dict[bytes, Marks] = {}  # by local drive: what it has stored
+        self._sent: dict[tuple[str, int], Marks] = {}  # by (peer, incarnation): what it knows
+        self._waiting: set[bytes] = set()  # local drives that have not passed the check
         self._responded: set[str] = set()
-        self._asked_at: dict[str, float] = {}  # when a peer was asked first
+        self._asked_at: dict[str, float] = {}  # time of the first request to each peer
         self._awaited: frozenset[str] = frozenset()
 
     def adopt(self, topology: Topology) -> None:
-        """Drives were replaced, or pools came or went."""
+        """Applies a drive replacement or pool change."""
         self._topology = topology
         self._known.forget([drive for drive in self._known.drives if not topology.slot_of(drive)])
 
     def of_drive(self, drive: bytes) -> tuple[Watermark, ...]:
-        """What is remembered of one drive."""
+        """Returns the known watermarks of one drive."""
         return tuple(mark for mark in self._known if mark.drive == drive)
 
     def is_due(self) -> bool:
-        """At once while drives wait, else every WATERMARK_INTERVAL_S."""
+        """Returns True while drives are waiting for the check, and otherwise every WATERMARK_INTERVAL_S."""
         return bool(self._waiting) or self._clock.monotonic() >= self._next_at
 
     async def run_once(self) -> None:
-        """Hears this node's drives and the other nodes, and lets drives answer that they vouch for."""
+        """Exchanges watermarks with local drives and peers, and runs the check on waiting drives when allowed."""
         self._next_at = self._clock.monotonic() + WATERMARK_INTERVAL_S
         drives = [
             drive.drive_id
@@ -146,8 +146,8 @@ class RollbackCheck:
         try:
             reply = await self._gate.ask(drive, op, deadline=deadline)
         except HoldfastError:
-            self._waiting.discard(drive)  # it serves nobody: the gate says why
-            self._kept.pop(drive, None)  # its process may be another one next time
+            self._waiting.discard(drive)  # it is not serving; the gate has the reason
+            self._kept.pop(drive, None)  # its process may be restarted
             self._gate.look(drive)
             return
         assert isinstance(reply, drive_ops.Remembered)
@@ -165,14 +165,14 @@ class RollbackCheck:
 
     # ---- the other nodes -----------------------------------------------------------------------------
     def _companions(self) -> frozenset[str]:
-        """The nodes that share a set with this one."""
+        """Returns the nodes that share an erasure set with this one."""
         if self._topology is None:
             return frozenset()
         shared = (s.nodes for s in self._topology.sets if self._me in s.nodes)
         return frozenset(node for nodes in shared for node in nodes) - {self._me}
 
     def _restart_round_if_peer_lost(self, companions: frozenset[str]) -> None:
-        """One that was awaited has died: what it told the others they must say now."""
+        """Restarts the round if an awaited peer went offline: the others must now report what it sent them."""
         awaited = frozenset(peer for peer in companions if self._may_live(peer))
         if self._waiting and not self._awaited <= awaited | self._responded:
             self._responded.clear()
@@ -185,7 +185,7 @@ class RollbackCheck:
         return status is not Status.DEAD
 
     def _due(self, companions: frozenset[str]) -> list[str]:
-        """Whom to speak with now: those to be heard, and those who do not know all that this node knows."""
+        """Returns the peers to contact: those whose response is needed, and those missing some watermarks."""
         alive = companions.intersection(self._members.alive())
         return [
             peer
@@ -195,7 +195,7 @@ class RollbackCheck:
         ]
 
     def _sent_to(self, peer: str) -> Marks:
-        """What a peer knows for sure. One that was started anew knows what its drives have kept."""
+        """Returns what a peer is certain to know. The record starts empty for each incarnation."""
         life = (peer, self._members.state(peer).incarnation)
         if life not in self._sent:
             self._sent = {other: told for other, told in self._sent.items() if other[0] != peer}
@@ -212,7 +212,7 @@ class RollbackCheck:
         try:
             answer = await self._peers.call(peer, Method.FORMING, payload, deadline=deadline)
             told = _decoder.decode(answer)
-        except ClientError:  # a program that does not know the question
+        except ClientError:  # an older version that does not support the request
             told = WatermarkExchange((), ready=True)
         except (HoldfastError, msgspec.MsgspecError):
             if late:
@@ -225,13 +225,13 @@ class RollbackCheck:
         self._learn(told.watermarks, peer)
 
     def answer(self, peer: str, told: WatermarkExchange) -> WatermarkExchange:
-        """What this node says to a peer that tells what it knows."""
+        """Handles a peer's watermarks and returns this node's."""
         answer = WatermarkExchange(tuple(self._known), self._is_ready())
         self._learn(told.watermarks, peer)
         return answer
 
     def _is_ready(self) -> bool:
-        """Whether this node's drives have told what they kept, as far as they can be asked."""
+        """Returns whether every starting local drive has reported the watermarks that it stores."""
         return self._topology is not None and all(
             drive.drive_id in self._kept or drive.state is not DriveState.STARTING
             for drive in self._gate.local_drives()

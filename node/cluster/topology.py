@@ -1,4 +1,4 @@
-"""Who holds what: nodes, erasure sets and their drives, as the format of this node's drives says."""
+"""Derives the cluster's nodes, erasure sets and key placement from the drive format."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from node.config.volumes import site_names
 from node.drives.boot import listed_drives
 from node.drives.format import Format, Pool
 
-# Raised with every change that nodes of different versions would misunderstand.
+# Incremented for every change that nodes of different versions would misinterpret.
 PROTOCOL_VERSION = 1
 
 
@@ -34,14 +34,14 @@ class Slot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ErasureSet:
-    """Drives that hold the shards of the same keys, in slot order; a node's drives follow each other."""
+    """The drives that hold the shards of the same keys, in slot order. A node's drives are consecutive."""
 
-    index: int  # over all pools
+    index: int  # across all pools
     pool: int = 0
     slots: tuple[Slot, ...]
     geometry: Geometry
     system_geometry: Geometry  # parity n // 2, for identity and bucket configuration
-    view: int = 0  # how often drives of the set were replaced: commits carry it
+    view: int = 0  # number of drive replacements; commits carry it
 
     @property
     def nodes(self) -> tuple[str, ...]:
@@ -50,11 +50,11 @@ class ErasureSet:
 
 @dataclass(frozen=True, kw_only=True)
 class Topology:
-    """The cluster as this node knows it.
+    """The cluster layout as this node knows it.
 
-    `weights`: each pool's share of the keys; a pool that is being drained, or is gone, has 0. While objects move
-    to other pools, `former_weights` are those that held before; and `revision` counts such changes. `sites`: the site
-    of each node, as this node's volume list names them; empty where it names none.
+    `weights` has each pool's share of the keys, 0 for a draining or removed pool. During a relocation
+    `former_weights` has the previous shares, and `revision` counts such changes. `sites` has each node's site from
+    this node's volume list, and is empty if the list names none.
     """
 
     cluster_id: bytes
@@ -70,11 +70,11 @@ class Topology:
     sites: Mapping[str, str] = field(default_factory=dict)
 
     def home(self, bucket: str, key: str) -> ErasureSet:
-        """The set that a key belongs to."""
+        """Returns the erasure set that owns a key."""
         return self._home(bucket, key, self.weights)
 
     def previous_placement(self, bucket: str, key: str) -> ErasureSet | None:
-        """The other set where a key may still lie, if there is one."""
+        """Returns the previous erasure set that may still hold a key, if any."""
         if self.former_weights is None:
             return None
         found = self._home(bucket, key, self.former_weights)
@@ -91,14 +91,14 @@ class Topology:
         return {pool: tuple(s for s in self.sets if s.pool == pool) for pool in pools}
 
     def holds(self, pool: int) -> bool:
-        """Whether keys belong to this pool, or may lie in it."""
+        """Returns whether this pool owns keys or may still hold some."""
         return any(each[pool] for each in (self.weights, self.former_weights or self.weights))
 
     @cached_property
     def lock_servers(self) -> tuple[str, ...]:
-        """The nodes whose majority grants a lock: those of pools that hold keys before and after a change.
+        """The nodes whose majority grants a lock: those of the pools that own keys both before and after a change.
 
-        So they stay the same while it lasts, and the nodes of a drained pool may be stopped.
+        They therefore stay the same during the change, and the nodes of a drained pool may be stopped.
         """
         weights = [self.weights, self.former_weights or self.weights]
         passive = {
@@ -107,7 +107,7 @@ class Topology:
         return tuple(node for node in self.nodes if node not in passive) or self.nodes
 
     def is_far(self, node: str) -> bool:
-        """Whether a node stands at another site than this one."""
+        """Returns whether a node is at a different site than this one."""
         return self.sites.get(node) != self.sites.get(self.me)
 
     @property
@@ -130,7 +130,7 @@ class Topology:
 
 
 def build_topology(settings: Settings, cluster: Format) -> Topology:
-    """The topology of a formed cluster; `cluster` was checked against the settings (boot.check_against)."""
+    """Builds the topology of a formed cluster. `cluster` must already be validated against the settings."""
     listed = {(place.node, place.drive): place.path for place in listed_drives(settings)}
     sets: list[ErasureSet] = []
     first_index = 0
@@ -183,23 +183,23 @@ def _sets_of(
 
 
 def parity_for(pool: ConfiguredPool, configured: int | None) -> int:
-    """The parity a new pool gets: the configured one, or the default of its geometry."""
+    """Returns the parity for a new pool: the configured value, or the default for its geometry."""
     if configured is not None:
         return configured
     return pool_parity(len(pool.nodes), pool.drives_per_node, pool.sites)
 
 
-# ---- between nodes ---------------------------------------------------------------------------------
+# ---- handshake ----
 class Fingerprint(msgspec.Struct, frozen=True, array_like=True):
-    """What a node tells a peer about the cluster it believes in."""
+    """The cluster identity that a node sends to a peer in the handshake."""
 
     protocol: int
     node: str
     cluster_id: str
-    topology: str  # hash of nodes, their order and their drives' count
+    topology: str  # hash of the nodes, their order and the drive count
     parity: int
     durability: str
-    nodes: tuple[str, ...]  # of the first pool, as all that the topology's hash is about
+    nodes: tuple[str, ...]  # of the first pool, which is all that the hash covers
     drives_per_node: int
     revision: int = 0
 
@@ -219,17 +219,18 @@ def fingerprint(cluster: Format, me: str) -> Fingerprint:
 
 
 def topology_hash(cluster: Format) -> str:
-    """Of what never changes: drive ids are left out, since drives are replaced."""
+    """Hashes the immutable layout. Drive ids are excluded, because drives get replaced."""
     shape = msgspec.json.encode((cluster.pool.nodes, cluster.pool.drives_per_node))
     return blake2b(shape, digest_size=16).hexdigest()
 
 
 def compare(mine: Fingerprint, theirs: Fingerprint) -> list[str]:
-    """The differences that forbid working together, one sentence each; empty: none."""
+    """Returns one message for each difference that makes two nodes incompatible."""
     peer = theirs.node
     if mine.protocol != theirs.protocol:
         return [
-            f"{peer} speaks protocol {theirs.protocol} and this node {mine.protocol}: run one version"
+            f"{peer} uses protocol {theirs.protocol} and this node {mine.protocol}: run the "
+            "same version on both"
         ]
     differences = []
     if mine.cluster_id != theirs.cluster_id:
@@ -237,7 +238,7 @@ def compare(mine: Fingerprint, theirs: Fingerprint) -> list[str]:
             f"{peer} belongs to cluster {theirs.cluster_id} and this node to {mine.cluster_id}: "
             "check that its drives are the right ones"
         )
-    # Of different revisions, one is about to learn what the other knows.
+    # With different revisions, the older node is about to learn the newer one.
     if mine.topology != theirs.topology and mine.revision == theirs.revision:
         differences.append(
             f"{peer} knows the nodes {', '.join(theirs.nodes)} with {theirs.drives_per_node} drives each "

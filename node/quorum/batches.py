@@ -1,4 +1,4 @@
-"""Several verbs to each of several slots of a set, in one message to each node."""
+"""Sends a batch of drive operations to several slots of an erasure set, in one message per node."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ async def call_slots(
     deadline: float,
     without: SkipNode = None,
 ) -> dict[int, list[drive_ops.Reply]]:
-    """The answers that came, in the order of each slot's verbs. A slot that did not answer all of them is left out.
+    """Returns each slot's replies in the order of its operations. Omits slots that did not reply to all of them.
 
-    `without`: who is not waited for, since a client waits: Cluster.is_quiet where others can answer in its place, else
-    Cluster.is_silent.
+    `without` selects nodes not to wait for when a client is waiting: Cluster.is_quiet if other nodes can respond
+    instead, else Cluster.is_unresponsive.
     """
     fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
     asked: dict[str, list[int]] = {}
-    encoded: dict[int, list[bytes]] = {}  # by the questions' list: slots are often asked the same
+    encoded: dict[int, list[bytes]] = {}  # by list id: slots often share one list
     for member in cluster.reachable(view):
         slots = [slot for slot in member.slots for _ in wanted.get(slot, ())]
         if slots:
@@ -43,7 +43,7 @@ async def call_slots(
     else:
         await fan_out.all_but(without)
     found: dict[int, list[drive_ops.Reply]] = {}
-    decoded: dict[bytes, drive_ops.Reply] = {}  # drives of a set mostly say the same
+    decoded: dict[bytes, drive_ops.Reply] = {}  # the drives of a set mostly reply identically
     for node, answer in fan_out.results.items():
         for slot, data in zip(asked[node], replies(answer), strict=False):
             reply = decoded.get(data)

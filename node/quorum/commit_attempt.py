@@ -1,4 +1,4 @@
-"""One commit on its way to the drives of a key, and the votes on it."""
+"""Sends one commit to the drives of a key and counts their votes."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ from node.quorum.sets import Cluster, SetMember, SetView
 
 
 class ShardsMissing(OutcomeUnknown):
-    """Too few drives could take a record since `slots` lack shard files that it names.
+    """Too few drives accepted a record because `slots` are missing shard files that it refers to.
 
-    `nowhere`: every drive that was asked has answered and none took it, so nobody can ever complete it.
+    `nowhere`: every contacted drive replied and none accepted, so the write can never be completed.
     """
 
     def __init__(self, message: str, epoch: bytes, slots: tuple[int, ...], nowhere: bool) -> None:
@@ -33,13 +33,14 @@ class ShardsMissing(OutcomeUnknown):
         self.nowhere = nowhere
 
 
-_CLOCKS_DIFFER_MS = 50  # of two machines, in the seconds that an attempt lives
+_CLOCKS_DIFFER_MS = 50  # clock drift of two machines over the life of an attempt
 
 
 class CommitAttempt:
-    """W drives said yes: accepted. More than n - W said no, or nobody took it: refused, dead for ever.
+    """One try to commit a record under one epoch.
 
-    Else its fate is open.
+    It is accepted once W drives vote yes, and permanently refused once more than n - W vote no or no drive can have
+    accepted it. Otherwise it is in doubt.
     """
 
     def __init__(
@@ -51,46 +52,46 @@ class CommitAttempt:
         shards: Mapping[int, bytes] | None,
         staged: Collection[int] | None,
     ) -> None:
-        """`shards`, `staged`: as in Writer.write."""
+        """See Coordinator.write for `shards` and `staged`."""
         self.view = view
         self.key = key
         self.record = record
         self.quorum = max(record.k, view.n // 2 + 1)
         self.yes: set[int] = set()
         self.accepted = False
-        self.is_unanimous = True  # all answers so far were a grant and a yes of every drive
+        self.is_unanimous = True  # every response so far was a lock grant and all yes
         self.no: set[int] = set()
-        self.gone: set[int] = set()  # refused by the bucket's generation
-        # Refused by drives that were opened since it began: they may have had it.
+        self.gone: set[int] = set()  # refused because of the bucket generation
+        # Refused by drives that were reopened since the attempt began: they may have accepted it before.
         self.uncertain: set[int] = set()
-        self.unstaged: set[int] = set()  # they lack shard files that the record names
-        self.full: set[int] = set()  # they have no room
-        self.highest = ep.ZERO  # the highest that a vote named
-        self.skipped: list[SetMember] = []  # refused the lock, so their drives were not asked
+        self.unstaged: set[int] = set()  # missing shard files that the record refers to
+        self.full: set[int] = set()  # out of space
+        self.highest = ep.ZERO  # highest epoch in any vote
+        self.skipped: list[SetMember] = []  # refused the lock; drives not contacted
         self._faults: dict[int, str] = {}
         self._cluster = cluster
-        self.began = cluster.clock.monotonic()  # no drive can have had it before
+        self.began = cluster.clock.monotonic()  # no drive can have received it earlier
         self._encoded = records.encode(record)
         self._usual_yes = drive_ops.encode(drive_ops.Committed(True, record.epoch))
-        # It stays that of the first message: votes of two views make no quorum together.
+        # Fixed at the first message: votes from two views do not add up to a quorum.
         self._view_number = cluster.view_number_of(view)
         self._shards = shards
         self._staged = staged
-        self.source: tuple[bytes, bytes] | None = None  # as in verbs.CommitCopy; of a group's alone
+        self.source: tuple[bytes, bytes] | None = None  # see drive_ops.CommitCopy; groups only
         self._round: Round | None = None
-        self._locks: list[tuple[str, bytes]] = []  # what lock servers said, for the round
-        self._regardless_until: float | None = None  # the lock does not matter any more
-        self.asked = 0  # drives, each counted once
+        self._locks: list[tuple[str, bytes]] = []  # lock replies not yet given to the round
+        self._regardless_until: float | None = None  # set once the lock no longer matters
+        self.asked = 0  # distinct drives contacted
         self._asked: dict[str, tuple[SetMember, tuple[int, ...]]] = {}
-        self._latest: dict[str, tuple[int, ...]] = {}  # the slots that a node was asked for last
-        self._silent: set[int] = set()  # their node answered without them
+        self._latest: dict[str, tuple[int, ...]] = {}  # by node: slots of its latest request
+        self._silent: set[int] = set()  # slots whose node responded without their vote
         self._fan_out: FanOut[str, Any] = FanOut(
             partial(cluster.latencies.note, RequestKind.COMMIT), cluster.clock.monotonic
         )
-        self.pending = self._fan_out.pending  # the nodes that have yet to answer
+        self.pending = self._fan_out.pending  # nodes that have not responded yet
 
     def slots_of(self, member: SetMember) -> tuple[int, ...]:
-        """Those of a member's slots that can take the commit."""
+        """Returns the member's slots that have the data for this commit."""
         if self._staged is None:
             return member.slots
         return tuple(slot for slot in member.slots if slot in self._staged)
@@ -102,7 +103,7 @@ class CommitAttempt:
                 self._send(member, slots, b"", deadline)
 
     def send_locking(self, members: Sequence[SetMember], lock: bytes, *, deadline: float) -> None:
-        """The drives of a node are asked only where its lock server grants `lock`."""
+        """Sends the commit with a lock request. A node contacts its drives only if its lock server grants `lock`."""
         for member in members:
             self._send(
                 member,
@@ -112,25 +113,25 @@ class CommitAttempt:
             )
 
     def attach_round(self, round_: Round) -> None:
-        """What the lock servers have said, and will."""
+        """Passes past and future lock replies to `round_`."""
         self._round = round_
         self.take()
 
     def send_skipped(self, *, deadline: float) -> None:
-        """Asks the drives that were left out because the lock was not granted there, also those of late answers."""
+        """Sends the commit to drives that were skipped for lack of the lock, including those of later responses."""
         self._regardless_until = deadline
         if self.skipped:
             skipped, self.skipped = self.skipped, []
             self.send(skipped, deadline=deadline)
 
     def send_again(self, lock: bytes, *, deadline: float) -> None:
-        """To living drives whose vote was lost. They may have taken it: drives and lock servers say the same twice."""
+        """Resends to online drives whose vote was lost. Drives and lock servers reply identically to a duplicate."""
         for member, slots in self._lost_votes():
             self._fan_out.errors.pop(member.node, None)
             self._send(member, slots, lock, deadline)
 
     def _lost_votes(self) -> list[tuple[SetMember, tuple[int, ...]]]:
-        """Whose answer was lost on the way; and drives that stayed behind their neighbours (node.quorum.local_member)."""
+        """Returns the slots whose response was lost, or that lagged behind the other drives of their node."""
         if not self._silent and not self._fan_out.errors:
             return []
         found = []
@@ -163,30 +164,30 @@ class CommitAttempt:
             self.asked += len(slots)
         self._latest[member.node] = slots
 
-    # ---- in one message with others (node.quorum.group_commit) ------------------------------------------
+    # ---- group commit (node.quorum.group_commit) ----
     def encoded_op(self) -> bytes:
-        """What every drive is asked, encoded: no shards travel with a group."""
+        """Returns the encoded operation for every drive. A group commit carries no shards."""
         key, record, view = self.key, self._encoded, self._view_number
         if self.source is None:
             return drive_ops.encode(drive_ops.Commit(key, record, b"", view))
         return drive_ops.encode(drive_ops.CommitCopy(key, record, self.source, view))
 
     def sent_to(self, member: SetMember) -> None:
-        """`encoded_op` is on its way to each of the member's slots."""
+        """Records that `encoded_op` was sent to each of the member's slots."""
         self._note_asked(member, member.slots)
 
     def response_lost(self, node: str, error: BaseException) -> None:
-        """The answer was lost: `send_again` asks once more."""
+        """Records a lost response, so that `send_again` retries it."""
         self._fan_out.errors[node] = error
 
     # ---- votes ---------------------------------------------------------------------------------------
 
     def waits_for_any(self, quiet: Callable[[str], bool]) -> bool:
-        """Whether a node that is not `quiet` has yet to answer."""
+        """Returns whether a response is pending from a node that is not `quiet`."""
         return not all(map(quiet, self._fan_out.pending))
 
     def survives_site_loss(self) -> bool:
-        """Whether the object could be read without any one site, of those that parity can make up for."""
+        """Returns whether the object stays readable after the loss of any one site that parity can cover."""
         k, n = self.record.k, self.view.n
         sites = self.view.slots_by_site
         return len(sites) == 1 or all(
@@ -198,7 +199,7 @@ class CommitAttempt:
         known = len(self.no) + len(self.gone)
         if known > self.view.n - self.quorum:
             return True
-        # What no drive took from here, no reader ever saw, and nobody can have completed it.
+        # If no drive accepted it from this coordinator, no reader saw it, so none can have completed it.
         nobody = known + len(self.uncertain) == self.asked
         return nobody and not self.pending and not self.skipped
 
@@ -208,7 +209,7 @@ class CommitAttempt:
 
     @property
     def untouched(self) -> bool:
-        """Every lock server refused, so no drive has heard of it."""
+        """Whether every lock server refused, so that no drive received the commit."""
         return len(self.skipped) == sum(bool(slots) for _, slots in self._asked.values())
 
     @property
@@ -217,7 +218,7 @@ class CommitAttempt:
 
     @property
     def missed(self) -> tuple[int, ...]:
-        """Slots that did not say yes."""
+        """Slots that did not vote yes."""
         if len(self.yes) == self.view.n:
             return ()
         return tuple(slot for slot in range(self.view.n) if slot not in self.yes)
@@ -228,29 +229,29 @@ class CommitAttempt:
 
     @property
     def lacks_votes(self) -> bool:
-        """Its fate is open, and a vote that was lost may tell it."""
+        """Whether the attempt is in doubt and a lost vote might decide it."""
         return bool(self._lost_votes()) and not self.is_decided
 
     @property
     def has_unstaged_members(self) -> bool:
-        """Whether living drives were not asked, since they lack its data."""
+        """Whether online drives were left out because they do not have the data."""
         return self._staged is not None and any(
             self.slots_of(member) != member.slots
             for member in self._cluster.online_members(self.view)
         )
 
     def until(self, enough: Callable[[], bool], timeout_s: float) -> Coroutine[Any, Any, bool]:
-        """Waits until `enough()`, asked after each answer, or the time is up, or nothing is to come."""
+        """Waits until `enough()` holds after a response, the timeout expires or no response is pending."""
         return self._fan_out.until(self._counting(enough), timeout_s)
 
     def until_accepted_or_disturbed(self, timeout_s: float) -> Coroutine[Any, Any, bool]:
-        """The same until it is accepted, or anything else than a yes has come."""
+        """Waits until the attempt is accepted or anything other than a yes arrives."""
         return self._fan_out.until(self.take, timeout_s)
 
     def all_but(
         self, quiet: Callable[[str], bool], enough: Callable[[], bool]
     ) -> Coroutine[Any, Any, None]:
-        """Waits until `enough()`, asked after each answer, or until only `quiet` nodes have yet to answer."""
+        """Waits until `enough()` holds after a response or only `quiet` nodes are pending."""
         return self._fan_out.all_but(quiet, self._counting(enough))
 
     def _counting(self, enough: Callable[[], bool]) -> Callable[[], bool]:
@@ -261,7 +262,7 @@ class CommitAttempt:
         return evaluated
 
     def take(self) -> bool:
-        """Counts the answers that have come; -> whether it is accepted, or not smooth any more."""
+        """Counts the responses received. Returns whether the attempt is accepted or no longer unanimous."""
         results = self._fan_out.results
         while results:
             node = next(iter(results))
@@ -287,7 +288,7 @@ class CommitAttempt:
         return self.accepted or not self.is_unanimous or bool(self._fan_out.errors)
 
     def count(self, slots: tuple[int, ...], replies: tuple[bytes, ...]) -> None:
-        """What the drives of one node said, in the order of `slots`."""
+        """Counts the votes of one node's drives, given in the order of `slots`."""
         if slots and replies.count(self._usual_yes) == len(slots):
             self.yes.update(slots)
             self._silent.difference_update(slots)
@@ -295,7 +296,7 @@ class CommitAttempt:
             self.accepted = len(self.yes) >= self.quorum
             return
         self.is_unanimous = False
-        said: dict[bytes, list[int]] = {}  # drives of a node mostly say the same
+        said: dict[bytes, list[int]] = {}  # the drives of a node mostly reply identically
         for slot, data in zip(slots, replies, strict=False):
             said.setdefault(data, []).append(slot)
         for data, alike in said.items():
@@ -323,9 +324,9 @@ class CommitAttempt:
         return self.uncertain if forgot else self.no
 
     def unknown(self) -> OutcomeUnknown:
-        """What there is to say when it is neither accepted nor refused."""
+        """Returns the error for an attempt that is neither accepted nor refused."""
         message = (
-            f"{len(self.yes)} of {self.quorum} drives confirmed the write; it may be visible or not "
+            f"write outcome unknown: {len(self.yes)} drives confirmed, {self.quorum} needed "
             f"({self.first_fault()})"
         )
         if len(self.yes) + len(self.unstaged) < self.quorum:
@@ -342,5 +343,5 @@ class CommitAttempt:
         for node, error in self._fan_out.errors.items():
             return f"{node}: {error}"
         if self.uncertain:
-            return "others wrote since, and drives that were opened lately may have had it"
-        return "answers did not come in time"
+            return "the key was overwritten, and recently restarted drives may have accepted this write"
+        return "responses timed out"

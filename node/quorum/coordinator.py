@@ -1,21 +1,19 @@
-"""The coordinator's side of the commit protocol: lock and read highest epochs, commit, acknowledge, finish.
+"""Coordinates a write: locks the key, reads its highest epochs, commits the record and notifies the drives.
 
-Theory of operation. One round takes the key's lock and reads the highest epochs (PREPARE), one commits (COMMIT); then
-the client is answered, and one message that nobody waits for says "decided" and releases the lock
-(FINISH). W drives said yes: committed. More than n - W said no: this attempt is dead for ever, read
-again and try anew. Anything else when the answers are in, or the deadline is up: the outcome is
-unknown, 503, and no new attempt for this request. The lock only orders writers; safety comes from
-the base check at the drives, so a lock that was lost in the middle harms nothing.
+One round takes the lock and reads the highest epochs (PREPARE) and one commits (COMMIT). The client is then
+acknowledged, and a one-way message marks the write committed and releases the lock (FINISH). If W drives vote yes,
+the write is committed. If more than n - W vote no, the attempt is permanently dead, and the coordinator reads again
+and retries. Otherwise, once all responses are in or the deadline passes, the outcome is unknown: the request fails
+with 503 and makes no new attempt. The lock only orders writers. Safety comes from the base check on the drives, so
+losing the lock during a write is harmless.
 
-Where the base can be guessed (node.quorum.epoch_cache) a write takes one round: COMMIT carries the lock request,
-and a node asks its drives only when its lock server has granted. A wrong guess is refused by the
-drives, and their answers name the highest epochs that the next attempt needs. Where others hold the lock, the
-write waits in the queue for it, then asks the drives that were left out: they have by then accepted the holder's
-write, so the attempt ends one way or the other before a new one begins.
+If the base can be guessed (node.quorum.epoch_cache), a write takes one round: COMMIT carries the lock request, and
+a node contacts its drives only if its lock server grants it. Drives refuse a wrong guess and return the highest
+epochs for the next attempt. If another writer holds the lock, the write queues for it and then contacts the skipped
+drives. They have accepted the holder's write by then, so the attempt is decided before a new one begins.
 
-An acknowledgement prefers margin: with every node alive it waits, for a small bounded time, until one
-node's worth of drives more than k have the write, so that any one node may go dark at once; and where sites are
-named, until k drives outside of each site have it, if there are so many.
+With all nodes online, the acknowledgement waits briefly until k drives plus one node's worth have the write, so
+that any node may fail immediately. With sites, it also waits for k drives outside each site, if that many exist.
 """
 
 from __future__ import annotations
@@ -56,26 +54,26 @@ COMMIT_RESEND_DELAYS_S = (
     0.1,
     0.2,
     0.4,
-)  # pauses before a commit whose answer was lost is sent again
-COMMIT_RESEND_WINDOW_S = 5.0  # lost ones are asked for again no longer than this
+)  # before resending a commit whose response was lost
+COMMIT_RESEND_WINDOW_S = 5.0  # lost votes are requested again for this long
 
-# Of uploads, parts and older versions nobody counts the epochs.
+# System keys whose epoch numbers are not used as versions: uploads, parts and noncurrent versions.
 _UNNUMBERED = ("multipart/", "part/", records.VERSION_PREFIX)
-RecordFactory = Callable[[bytes, bytes], Record]  # (epoch, base) -> the record to commit
+RecordFactory = Callable[[bytes, bytes], Record]  # builds the record from (epoch, base)
 
 
 class WriteObserver(Protocol):
-    """What is counted about writes."""
+    """Metrics of writes."""
 
     def stripe_margin(self, set_index: int, margin: int) -> None: ...
 
     def straggler(self, cls: str) -> None:
-        """A write was acknowledged while some of its drives had not answered yet."""
+        """Counts a write that was acknowledged before all of its drives responded."""
         ...
 
 
 class Coordinator:
-    """Commits records."""
+    """Commits records to a write quorum of drives."""
 
     def __init__(
         self,
@@ -108,11 +106,11 @@ class Coordinator:
         former: SetView | None = None,
         deadline: float,
     ) -> Record | None:
-        """Commits one record for the key `name` (bucket, key); -> the record.
+        """Commits one record for `name` (bucket, key) and returns it.
 
-        `shards`: framed inline shards by slot; `staged`: the slots whose files are staged (None: all slots may
-        commit). `skip_absent`: where nothing is held there is nothing to do (a delete) -> None. `former`: the home
-        that the key may not have left yet; what lies there counts until something lies in `view`.
+        `shards`: framed inline shards by slot. `staged`: slots that have the shard files (None: all slots may
+        commit). `skip_absent`: return None if the key has no entries (for deletes). `former`: the key's previous
+        erasure set, whose version counts until `view` holds one.
         """
         key = key or records.catalog_key(*name)
         if (
@@ -120,7 +118,7 @@ class Coordinator:
             and self.epochs.began(view.index, key, view.revision)
             and condition is not vacant
         ):
-            former = None  # the key has left it
+            former = None  # the key has already moved
         guess = self._guess(view, name, key, condition, skip_absent) if former is None else None
         attempt: CommitAttempt | None = None
         locked: LockedKey | None = None
@@ -131,8 +129,8 @@ class Coordinator:
                 locked = await self._lock_and_commit(attempt, name, deadline)
                 attempt = None if locked is None else attempt
             elif not skip_absent:
-                # 2. The same, but somebody keeps silent: lock first. Two that write at the same time could else share
-                # the votes that are left so that neither wins nor loses.
+                # 2. The base can be guessed, but a node is unresponsive: lock first. Two concurrent writers could
+                #    otherwise split the remaining votes so that neither is accepted or refused.
                 locked = await self.locks.take(view, key, name, False, deadline)
                 locked.highest = guess.base
         if locked is None:
@@ -164,10 +162,10 @@ class Coordinator:
                     return record
                 if former is None and (skip_absent or attempt.votes < view.read_quorum):
                     await self.locks.read_epochs(view, key, locked, deadline)
-                else:  # the refusals said what a read would
+                else:  # the refusals carry the same epochs as a read
                     locked.highest = max(locked.highest, attempt.highest)
                 attempt = None
-            raise LockContended("the key is written by others too fast")
+            raise LockContended("too many concurrent writes to this key")
         finally:
             if not finished:
                 self.epochs.forget(view.index, key)
@@ -183,7 +181,7 @@ class Coordinator:
         locked: LockedKey,
         deadline: float,
     ) -> bytes | None:
-        """What the next attempt builds on; None: there is nothing to delete."""
+        """Returns the base epoch of the next attempt, or None if there is nothing to delete."""
         if former is not None:
             return await self._base_after_move(view, former, key, condition, skip_absent, deadline)
         if skip_absent and not any(s.entries for s in locked.states.values()):
@@ -200,7 +198,7 @@ class Coordinator:
         condition: Condition | None,
         skip_absent: bool,
     ) -> BaseGuess | None:
-        """None for writes that must read in any case, and for documents of the system that count by epochs."""
+        """Guesses the base. Returns None for writes that must read first and for documents versioned by epoch."""
         if condition is not None:
             return None
         if name[0] == SYSTEM_BUCKET and not name[1].startswith(_UNNUMBERED):
@@ -226,13 +224,14 @@ class Coordinator:
     async def _lock_and_commit(
         self, attempt: CommitAttempt, name: tuple[str, str], deadline: float
     ) -> LockedKey | None:
-        """Sends the attempt with the lock request. None: it reached no drive, the write begins anew.
+        """Sends the attempt with the lock request. Returns None if it reached no drive, so the write can start
+        over.
 
-        Else it was sent to all of its drives, or is dead, or ended unknown. OutcomeUnknown when the lock cannot
-        be had where others hold it: what some drives have taken may still be completed by a reader.
+        Otherwise the attempt was sent to all of its drives, is dead or is in doubt. Raises OutcomeUnknown if other
+        writers keep the lock: a reader may still complete what some drives accepted.
         """
         view = attempt.view
-        # Drives remember what they took for longer than this: later votes would prove nothing.
+        # Drives remember accepted commits for longer than this. Later votes would prove nothing.
         deadline = min(deadline, self._clock.monotonic() + ATTEMPT_LIFE_S)
         reach = self._cluster.reach(view)
         able = sum(map(len, map(attempt.slots_of, reach.lock_servers)))
@@ -261,7 +260,7 @@ class Coordinator:
         release: bytes,
         deadline: float,
     ) -> LockedKey | None:
-        """The rest of `_completed` where not everybody says yes: then it matters who has the lock."""
+        """Continues `_lock_and_commit` when the votes are not unanimous, so the holder of the lock matters."""
         view, resource = attempt.view, resource_of(name)
         attempt.attach_round(round_)
 
@@ -271,7 +270,7 @@ class Coordinator:
             if attempt.refused:  # the next attempt needs the lock
                 return round_.state is not RoundState.PENDING
             if round_.state is RoundState.WON:
-                return attempt.lacks_votes  # `_await_votes` asks for them again
+                return attempt.lacks_votes  # `_await_votes` requests them again
             return round_.state is RoundState.LOST
 
         try:
@@ -303,7 +302,7 @@ class Coordinator:
             )
         except (LockContended, QuorumLost) as error:
             raise OutcomeUnknown(
-                "others hold the lock of this key, and some drives have this write"
+                "write outcome unknown: some drives accepted it, but another writer holds the lock"
             ) from error
         attempt.send_skipped(deadline=deadline)
         return LockedKey(resource, b"", held)
@@ -311,7 +310,7 @@ class Coordinator:
     async def _check_condition(
         self, view: SetView, key: bytes, condition: Condition, deadline: float
     ) -> bytes:
-        """Judges on a resolved version; -> the base. Fences first where the base is above that version."""
+        """Checks the condition on the resolved version and returns the base. Fences first if the base is higher."""
         fence = b""
         for _attempt in range(COMMIT_ATTEMPTS):
             found: LookupResult = await self._lookup.find(view, key, fence=fence, deadline=deadline)
@@ -323,7 +322,7 @@ class Coordinator:
             if base == judged or agreeing >= view.read_quorum:
                 return base
             fence = base
-        raise LockContended("the key is written by others too fast")
+        raise LockContended("too many concurrent writes to this key")
 
     async def _base_after_move(
         self,
@@ -334,9 +333,9 @@ class Coordinator:
         skip_absent: bool,
         deadline: float,
     ) -> bytes | None:
-        """The base of the first write in a key's new home, by the rules of tests/model/move_model.py.
+        """Returns the base of the first write in a key's new erasure set (see tests/model/move_model.py).
 
-        None: a delete finds nothing in either home.
+        Returns None if a delete finds nothing in either set.
         """
         if skip_absent:
             found = await self._lookup.locate(view, key, former, deadline=deadline)
@@ -358,21 +357,23 @@ class Coordinator:
             if sum(state.highest >= base for state in found.answers.values()) >= view.read_quorum:
                 condition(_live_record(left.record))
                 return base
-            fence = base  # nothing may come in below it; then look again
-        raise LockContended("the key is written by others too fast")
+            fence = base  # block commits below the base, then read again
+        raise LockContended("too many concurrent writes to this key")
 
     # ---- commit and after -----------------------------------------------------------------------
     def _send(self, attempt: CommitAttempt, deadline: float) -> None:
         reachable = self._cluster.reachable(attempt.view)
         able = sum(len(attempt.slots_of(member)) for member in reachable)
         view, k, quorum = attempt.view, attempt.record.k, attempt.quorum
-        # Those that lack the data get it while the write is open (`_completed_by_lookup`).
+        # Drives without the data receive it while the write is in doubt (`_completed_by_lookup`).
         if able < quorum and not self._cluster.can_reconstruct(view, able, k, quorum):
-            raise QuorumLost(f"{able} drives can take the write, {quorum} are needed")
+            raise QuorumLost(
+                f"no write quorum: {able} of {view.n} drives available, {quorum} needed"
+            )
         attempt.send(reachable, deadline=deadline)
 
     async def conclude(self, attempt: CommitAttempt, locked: LockedKey, deadline: float) -> bool:
-        """True: acknowledged. False: dead for ever, try anew. Raises when the outcome is unknown."""
+        """Returns True if the attempt is committed and False if it is permanently dead. Raises if it is in doubt."""
         view = attempt.view
         if not attempt.accepted:
             await self._await_votes(attempt, lambda: attempt.is_decided, b"", deadline)
@@ -392,7 +393,7 @@ class Coordinator:
                     STRAGGLER_TIMEOUT_S,
                 )
                 if attempt.pending and not comfortable():
-                    # Somebody keeps silent: the client's next write of this key must not wait for that.
+                    # A node is unresponsive. The client's next write of this key must not wait for it.
                     self.locks.unlock(locked)
             self._observer.stripe_margin(view.index, len(attempt.yes) - attempt.record.k)
             if attempt.pending:
@@ -410,7 +411,7 @@ class Coordinator:
     async def _await_votes(
         self, attempt: CommitAttempt, enough: Callable[[], bool], lock: bytes, deadline: float
     ) -> None:
-        """Waits for the votes; those that were lost are asked for again, with `lock` where it is to be won yet."""
+        """Waits for the votes and requests lost ones again, with `lock` if the lock is still to be won."""
         clock = self._clock
         until = min(deadline, attempt.began + COMMIT_RESEND_WINDOW_S)
         for pause_s in COMMIT_RESEND_DELAYS_S:
@@ -430,14 +431,14 @@ class Coordinator:
     async def _wait(
         self, attempt: CommitAttempt, enough: Callable[[], bool], deadline: float
     ) -> None:
-        """Until `enough()`; for the quiet only where no living drive that the upload left out can be brought in."""
+        """Waits until `enough()`. Waits for quiet nodes only if the upload left out no online drive."""
         if attempt.has_unstaged_members:
             await attempt.all_but(self._cluster.is_quiet, enough)
         else:
             await attempt.until(enough, deadline - self._clock.monotonic())
 
     async def _completed_by_lookup(self, attempt: CommitAttempt, deadline: float) -> bool:
-        """Whether a reader finds a write that lacks votes: it brings the data to drives that the upload left out."""
+        """Returns whether a lookup completes an in-doubt write by rebuilding its data on the drives left out."""
         if not attempt.has_unstaged_members:
             return False
         with contextlib.suppress(Unavailable, TimeoutError):
@@ -449,7 +450,7 @@ class Coordinator:
         return False
 
     async def _finish_later(self, attempt: CommitAttempt, locked: LockedKey) -> None:
-        """A node that keeps silent holds up the commit notification, which names who missed the write, not the lock."""
+        """Waits for late votes, because the commit notification lists the missed slots. Releases the lock earlier."""
         if locked.is_held:
             self.locks.linger(locked)
             await attempt.until(lambda: not attempt.pending, UNLOCK_DELAY_S)
@@ -468,7 +469,7 @@ class Coordinator:
         deadline: float,
         decided: CommitAttempt | None = None,
     ) -> None:
-        """The lock goes, and the word that an attempt is decided."""
+        """Releases the lock and, for a `decided` attempt, sends the commit notification."""
         deadline = max(deadline, self._clock.monotonic() + FINISH_TIMEOUT_S)
         word = messages.Finish(release=locked.release)
         if decided is not None:
@@ -487,5 +488,5 @@ class Coordinator:
 
 
 def _live_record(record: Record | None) -> Record | None:
-    """What a condition is asked about."""
+    """Returns the record as a condition sees it: None for a tombstone."""
     return None if record is None or record.kind == Kind.TOMBSTONE else record

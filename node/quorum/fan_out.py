@@ -1,7 +1,7 @@
-"""Waiting for enough of many answers, with bounds and without a task for each.
+"""Waits for enough responses to concurrent requests, with a timeout and without a task per request.
 
-One ordered place for all fan-outs of the object layer: results come in the order of their arrival,
-what is still pending when the wait ends is left running and its error is consumed.
+Results are kept in order of arrival. Requests still pending when a wait ends keep running; their errors are
+consumed.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from node.errors import DeadlineExceeded
 
 K = TypeVar("K", bound=Hashable)
 T = TypeVar("T")
-_LOOK_S = 0.05  # how often `all_but` looks who is silent
+_LOOK_S = 0.05  # how often `all_but` checks for unresponsive nodes
 
 
 def _never() -> bool:
@@ -23,12 +23,12 @@ def _never() -> bool:
 
 
 class FanOut(Generic[K, T]):
-    """Answers by key. Futures may be added while others are waited for."""
+    """Collects the results of futures by key. Futures may be added during a wait."""
 
     def __init__(
         self, took: Callable[[K, float], None] | None = None, monotonic: Callable[[], float] = float
     ) -> None:
-        """`took(key, seconds)` hears how long each answer took by `monotonic`; one that fails at once says nothing."""
+        """`took(key, seconds)` receives the latency of each success or timeout, measured by `monotonic`."""
         self.results: dict[K, T] = {}
         self.errors: dict[K, BaseException] = {}
         self.pending: set[K] = set()
@@ -39,7 +39,7 @@ class FanOut(Generic[K, T]):
         self._enough: Callable[[], bool] = _never
 
     def add(self, key: K, future: asyncio.Future[T]) -> None:
-        """A further answer to wait for; its key is new, or the one of an answer that came before."""
+        """Adds a future. Its key must not be pending."""
         assert key not in self.pending
         self.pending.add(key)
         if future.done():
@@ -52,11 +52,11 @@ class FanOut(Generic[K, T]):
             self.add(key, future)
 
     async def until(self, enough: Callable[[], bool], timeout_s: float) -> bool:
-        """Waits until `enough()` or until nothing is pending (-> `enough()`), or the time is up (-> False)."""
+        """Waits until `enough()` holds or nothing is pending, and returns `enough()`. Returns False on timeout."""
         if enough():
             return True
         if not self.pending:
-            return enough()  # asking may have brought answers that were there at once
+            return enough()  # the first call may have added futures that were already done
         if timeout_s <= 0:
             return False
         assert self._waiter is None
@@ -67,12 +67,12 @@ class FanOut(Generic[K, T]):
             return await waiter
         finally:
             timer.cancel()
-            self._waiter, self._enough = None, _never  # what it asks may hold this fan-out
+            self._waiter, self._enough = None, _never  # `enough` may refer to this object
 
     async def all_but(
         self, silent: Callable[[K], bool], enough: Callable[[], bool] = _never
     ) -> None:
-        """Waits until `enough()`, or for all answers but those of who is `silent` by now. Futures must be bounded."""
+        """Waits until `enough()` holds or only `silent` keys are pending. The futures must have deadlines."""
         while not enough() and not all(map(silent, self.pending)):
             await self.until(enough, _LOOK_S)
 

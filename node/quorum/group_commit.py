@@ -1,16 +1,15 @@
-"""Writes of many keys of one set that travel together: a message to each node and step, not one for each key.
+"""Commits many keys of one erasure set as a group, with one message per node and step instead of one per key.
 
-Theory of operation. Each key keeps its own register at the drives, its own epoch and its own attempt, with the rules
-and the outcome of a single write (node.quorum.coordinator). Only the messages are shared, and what the drives of a node
-get in one message they sync as one.
+Each key keeps its own register, epoch and attempt, with the rules and outcomes of a single write
+(node.quorum.coordinator). Only the messages are shared, and a drive syncs the commits of one message together.
 
-    lock      the locks of all keys at once: a server grants all of them or none, so nobody waits holding some
-    read      one question to each node (Lookup.find_many); what is not resolved is left out
-    commit    each record on the base that was read: where somebody wrote meanwhile, the drives refuse it
-    decided   one word to each drive
+    lock      all keys together: a server grants all or none, so no writer waits while holding some
+    read      one request per node (Lookup.find_many); unresolved keys are left out
+    commit    each record on the base that was read; the drives refuse it if the key was written since
+    notify    one commit notification per drive
 
-What is left out, or refused for good, is for a single write, which knows more ways. Votes that were lost are asked for
-again, key by key, as a single write does it; an outcome that stays open is reported as such, and nothing is tried anew.
+Keys that are left out or permanently refused fall back to single writes. Lost votes are requested again per key, as
+in a single write. An outcome that stays in doubt is reported and not retried.
 """
 
 from __future__ import annotations
@@ -44,7 +43,7 @@ Name = tuple[str, str]  # bucket and key
 
 @dataclass(frozen=True, slots=True)
 class PlannedWrite:
-    """A record that is to replace what was found of its key. `source`: as in verbs.CommitCopy."""
+    """A record that is to replace the version at `base`. For `source`, see drive_ops.CommitCopy."""
 
     name: Name
     make: RecordFactory
@@ -56,7 +55,7 @@ Outcome = Record | HoldfastError
 
 
 class GroupCommitter:
-    """Commits many records."""
+    """Commits many records with shared messages."""
 
     def __init__(self, cluster: Cluster, lookup: Lookup, writer: Coordinator) -> None:
         self._cluster = cluster
@@ -67,16 +66,16 @@ class GroupCommitter:
     async def commit(
         self, view: SetView, drafts: Sequence[PlannedWrite], *, deadline: float
     ) -> list[Outcome]:
-        """What became of each: its record; Overtaken, where it is dead for ever; or why nobody knows."""
+        """Returns for each write its record, Overtaken if it is permanently dead, or another error."""
         if not drafts:
             return []
         attempts = [self._attempt(view, draft) for draft in drafts]
         able = self._cluster.reach(view).slots
         needed = max(attempt.quorum for attempt in attempts)
         if able < needed:
-            return [QuorumLost(f"{able} drives can take the writes, {needed} are needed")] * len(
-                attempts
-            )
+            return [
+                QuorumLost(f"no write quorum: {able} of {view.n} drives available, {needed} needed")
+            ] * len(attempts)
         votes = _Votes(self._cluster, view, attempts, deadline)
         await votes.until(lambda: all(attempt.is_decided for attempt in attempts), deadline)
         await votes.stragglers()
@@ -101,7 +100,7 @@ class GroupCommitter:
     async def replace(
         self, view: SetView, drafts: Mapping[int, PlannedWrite], *, deadline: float
     ) -> dict[int, Outcome]:
-        """`commit` by number; those that are dead for ever are left out."""
+        """Runs `commit` on numbered writes. Omits those that are permanently dead."""
         outcomes = await self.commit(view, list(drafts.values()), deadline=deadline)
         return {
             number: outcome
@@ -112,7 +111,7 @@ class GroupCommitter:
     async def forget(
         self, view: SetView, names: Sequence[Name], generation: int = 0, *, deadline: float
     ) -> list[Name]:
-        """Tombstones for what nobody else writes, so without locks; -> what is left for single writes."""
+        """Deletes keys that have no other writer, without locks. Returns the names that need a single write."""
         left: list[Name] = []
         make = tombstone(int(self._clock.now() * 1e9), generation)
         for at in range(0, len(names), GROUP_DELETE_KEYS):
@@ -133,7 +132,7 @@ class GroupCommitter:
         return left
 
     async def _concluded(self, attempts: Sequence[CommitAttempt], deadline: float) -> list[Outcome]:
-        """Of those whose fate the votes left open."""
+        """Concludes in-doubt attempts as single writes."""
         limit = asyncio.Semaphore(SINGLE_WRITE_CONCURRENCY)
 
         async def conclude(attempt: CommitAttempt) -> Outcome:
@@ -153,12 +152,12 @@ class GroupCommitter:
     async def _decide_later(
         self, view: SetView, accepted: Sequence[CommitAttempt], votes: _Votes
     ) -> None:
-        """Late votes are waited for, since the word names who missed a write."""
+        """Waits for late votes first, because the commit notification lists the slots that missed a write."""
         await votes.until(lambda: False, self._clock.monotonic() + FINISH_TIMEOUT_S)
         self._decide(view, accepted)
 
     def _decide(self, view: SetView, accepted: Sequence[CommitAttempt]) -> None:
-        """What a power-off keeps from being said here is found by the resolver."""
+        """Sends the commit notifications. The resolver finds any that a power failure prevents."""
         if not accepted:
             return
         marks = []
@@ -177,7 +176,7 @@ class GroupCommitter:
 def tombstone(
     now_ns: int, generation: int, system: Mapping[str, str] = NO_SETTINGS
 ) -> RecordFactory:
-    """`system`: its annotations."""
+    """Returns a factory of tombstones with the annotations `system`."""
 
     def make(epoch: bytes, base: bytes) -> Record:
         gone = records.tombstone(epoch, base, now_ns, generation)
@@ -191,7 +190,7 @@ def _is_gone(record: Record | None) -> bool:
 
 
 class _Votes:
-    """What the nodes answer to one message that has the commits of all `attempts`."""
+    """Sends the commits of all `attempts` in one message per node and collects the votes."""
 
     def __init__(
         self, cluster: Cluster, view: SetView, attempts: Sequence[CommitAttempt], deadline: float
@@ -213,7 +212,7 @@ class _Votes:
         return bool(self._fan_out.pending)
 
     async def until(self, enough: Callable[[], bool], deadline: float) -> None:
-        """Waits until `enough()`, asked after each answer, or nothing is to come, or the time is up."""
+        """Waits until `enough()` holds after a response, no response is pending or the deadline passes."""
 
         def evaluated() -> bool:
             self._take()
@@ -225,7 +224,7 @@ class _Votes:
                     attempt.response_lost(node, error)
 
     async def stragglers(self) -> None:
-        """An acknowledgement waits a moment for those who are well: so fewer drives miss something."""
+        """Waits briefly for responsive nodes before the acknowledgement, so that fewer drives miss a write."""
         quiet, fan_out = self._cluster.is_quiet, self._fan_out
         await self.until(
             lambda: all(map(quiet, fan_out.pending)),

@@ -1,7 +1,8 @@
-"""The lock of a key: taken together with what its drives say of it, given back with the notification that ends a write.
+"""Takes and releases the write locks of keys.
 
-Messages carry both, so a write that finds the key free pays nothing for its lock. Where others hold it, the
-write waits in the queue (locks.driver), and its highest epochs are read behind the lock.
+The lock request travels with the read of the highest epochs, and the release with the commit notification, so an
+uncontended lock costs no message. A contended write queues (locks.driver) and reads the epochs once it has the
+lock.
 """
 
 from __future__ import annotations
@@ -30,20 +31,18 @@ from node.quorum.sets import SYSTEM_BUCKET, Cluster, Reachability, SetMember, Se
 
 
 class LockTimeoutObserver(Protocol):
-    """What is counted about the locks of keys."""
+    """Metrics of key locks."""
 
     def lock_timeout(self, operation: str) -> None:
-        """No quorum for a key's lock; `operation` is a class of lock_class."""
+        """Counts a lock that had no quorum. `operation` is a result of `lock_class`."""
         ...
 
 
 class LockedKey(msgspec.Struct):
-    """A key whose lock is held, and what is known of its highest epochs."""
+    """A held key lock and the highest epochs known for the key."""
 
     resource: str
-    release: (
-        bytes  # encoded Release, b"" when `held` is released instead, or nothing is held any more
-    )
+    release: bytes  # encoded Release; b"" if `held` is released instead or nothing is held
     held: HeldLock | None = None
     states: dict[int, drive_ops.State] = {}
     highest: bytes = ep.ZERO
@@ -54,7 +53,7 @@ class LockedKey(msgspec.Struct):
 
 
 class KeyLocks:
-    """The locks that this node takes for its writes."""
+    """Manages the locks that this node takes for its writes."""
 
     def __init__(
         self,
@@ -66,7 +65,7 @@ class KeyLocks:
         observer: LockTimeoutObserver,
         first_owner: int = 0,
     ) -> None:
-        """`first_owner`: where the numbers of this process's locks begin; another process of the node has others."""
+        """`first_owner` is where this process's owner numbers start. Each process of a node has its own range."""
         self._cluster = cluster
         self._clock = cluster.clock
         self._lookup = lookup
@@ -75,12 +74,12 @@ class KeyLocks:
         self._incarnation = incarnation
         self._observer = observer
         self._owner_count = first_owner
-        self._lingering: dict[str, LockedKey] = {}  # acknowledged; the unlock waits for late votes
+        self._lingering: dict[str, LockedKey] = {}  # acknowledged, waiting for late votes
 
     def requests(self, resource: str, deadline: float) -> tuple[bytes, bytes]:
-        """(acquire, release), encoded, of an owner of its own."""
+        """Returns encoded (acquire, release) requests for a new lock owner."""
         if self._lingering and (before := self._lingering.get(resource)) is not None:
-            self.unlock(before)  # it travels ahead of what follows
+            self.unlock(before)  # the release travels ahead of the new request
         self._owner_count += 1
         owner = Owner(self._cluster.me, self._incarnation, self._owner_count)
         resources = (resource,)
@@ -92,9 +91,9 @@ class KeyLocks:
     async def take(
         self, view: SetView, key: bytes, name: tuple[str, str], epochs: bool, deadline: float
     ) -> LockedKey:
-        """`epochs`: read the highest ones as well; who judges a condition reads behind the lock."""
+        """Locks a key and, with `epochs`, reads its highest epochs. Conditional writers read after locking."""
         if not view.by_node.keys() <= set(self._cluster.lock_servers):
-            # A pool that comes or goes: its nodes grant no locks, so its highest epochs are read behind the lock.
+            # Nodes of a pool that is joining or draining grant no locks, so the epochs are read after locking.
             return await self.take_in_queue(view, key, name, epochs, deadline)
         bound = min(LOCK_ATTEMPT_S, deadline - self._clock.monotonic())
         resource = resource_of(name)
@@ -121,8 +120,8 @@ class KeyLocks:
         try:
             won = await fan_out.until(lambda: enough() or round_.contended, bound)
             if won and round_.state is RoundState.PENDING:
-                # Others want it, too. Who is well says at once what it thinks of that; to wait for
-                # one that is dark would cost both of us the whole attempt.
+                # The lock is contended. Healthy servers respond immediately, and waiting for an offline one would
+                # cost both writers the whole attempt.
                 won = await fan_out.until(enough, min(bound, LOCK_LATE_S))
         except asyncio.CancelledError:
             self.release(round_.close(), release, deadline)
@@ -140,15 +139,16 @@ class KeyLocks:
         if not lost_to_others and not reachable:
             self._observer.lock_timeout(lock_class(name))
             raise QuorumLost(
-                f"no quorum for the lock and the drives of this key: "
-                f"{len(round_.granted)} lock servers and {len(states)} drives answered"
+                f"no quorum to lock the key: {len(round_.granted)} lock servers granted, "
+                f"{round_.quorum} needed; {len(states)} drives responded, {view.read_quorum} "
+                "needed"
             )
         return await self.take_in_queue(view, key, name, epochs, deadline, taken=lost_to_others)
 
     async def wait_in_queue(
         self, resource: str, cls: str, *, taken: bool = False, deadline: float
     ) -> HeldLock:
-        """A lock that others may hold (`taken`: do), with the retries of the policy. QuorumLost, LockContended."""
+        """Queues for a lock, with retries. `taken`: it is known to be held. Raises QuorumLost or LockContended."""
         return await self._wait_in_queue((resource,), cls, taken=taken, deadline=deadline)
 
     async def _wait_in_queue(
@@ -157,12 +157,12 @@ class KeyLocks:
         try:
             return await self._locks.acquire(resources, LockMode.WRITE, deadline, cls, taken=taken)
         except LockTimeout as error:
-            raise QuorumLost("no quorum of lock servers answered in time") from error
+            raise QuorumLost("timed out waiting for a quorum of lock servers") from error
         except LockError as error:
             raise LockContended("the key is locked by other writers") from error
 
     async def take_all(self, resources: Collection[str], deadline: float) -> HeldLock:
-        """Many locks at once: a server grants all of them or none. QuorumLost, LockContended."""
+        """Takes many locks; each server grants all or none. Raises QuorumLost or LockContended."""
         for resource in self._lingering.keys() & set(resources):
             self.unlock(self._lingering[resource])
         return await self._wait_in_queue(resources, "object", taken=False, deadline=deadline)
@@ -177,9 +177,7 @@ class KeyLocks:
         *,
         taken: bool = False,
     ) -> LockedKey:
-        """Somebody else holds the lock (`taken`), or the attempt timed out; the highest epochs are read behind the
-        lock.
-        """
+        """Queues for a lock that is held (`taken`) or that timed out, then reads the highest epochs if `epochs`."""
         held = await self.wait_in_queue(
             resource_of(name), lock_class(name), taken=taken, deadline=deadline
         )
@@ -230,14 +228,14 @@ class KeyLocks:
         return locked
 
     def unlock(self, locked: LockedKey) -> None:
-        """The lock alone goes; `_finish` has more to say later."""
+        """Releases the lock ahead of the commit notification."""
         if locked.release:
             deadline = self._clock.monotonic() + FINISH_TIMEOUT_S
             self.release(self._cluster.not_dead(), locked.release, deadline)
         self.let_go(locked)
 
     def linger(self, locked: LockedKey) -> None:
-        """Its write is acknowledged, and its unlock waits a moment; this node's next write of the key does not."""
+        """Defers the unlock of an acknowledged write. This node's next write of the key releases it immediately."""
         self._lingering[locked.resource] = locked
 
     def let_go(self, locked: LockedKey) -> None:
@@ -250,7 +248,7 @@ class KeyLocks:
 
 
 def round_of(reach: Reachability) -> Round:
-    """One in which the living lock servers are asked; the others count as failed."""
+    """Returns a lock round in which offline lock servers already count as failed."""
     round_ = Round(reach.all_lock_servers, LockMode.WRITE)
     online_members = {member.node for member in reach.lock_servers}
     for node in round_.to_ask():
@@ -264,7 +262,7 @@ def resource_of(name: tuple[str, str]) -> str:
 
 
 def lock_class(name: tuple[str, str]) -> str:
-    """The class that metrics count a key's lock under: object, bucket, iam or config; never the key itself."""
+    """Returns the metric label for a key's lock: object, bucket, iam or config, never the key itself."""
     bucket, key = name
     if bucket != SYSTEM_BUCKET or key.startswith(("multipart/", "part/")):
         return "object"

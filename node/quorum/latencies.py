@@ -1,20 +1,15 @@
-"""How fast each node answers, who is slow, and how long a healthy answer takes at the most.
+"""Tracks the response latency of each node, detects slow nodes and derives adaptive timeouts.
 
-Theory of operation. Whoever asks nodes notes how long each answer took, by class of work: the newest
-SPEED_SAMPLES of each node and class are kept. `evaluate`, called twice a second, compares them. A node is slow
-while half of its answers take SLOW_FACTOR times what is typical of the others, three judgements in a row:
-one pause of a busy machine is none. Others are then preferred to it, so that little is heard of it; after
-SLOW_KEEP_S it is tried again, and one judgement is enough to put it off for as long once more, or to end it.
+The newest SPEED_SAMPLES latencies are kept per node and request kind, including this node's own, and `evaluate`
+compares them twice a second. A node is slow if its median is SLOW_FACTOR times the typical median in three
+consecutive evaluations, so that one pause of a busy machine does not count. Other nodes are then preferred. After
+SLOW_KEEP_S it is tried again, and a single evaluation either renews or clears its status. `late_after_s` is twice
+the slowest recent response of a typical node, between the floor and ceiling of the request kind. A slow node is not
+typical, so it never raises that timeout.
 
-`late_after_s` is when an answer counts as late: twice the slowest one of late of a typical node, between the
-floor and the ceiling of its class. A slow node never widens it, since it is not typical.
-
-This node's own drives are judged like everybody else's.
-
-Where sites are named, the nodes of one site are compared, as seen from here: distance makes nobody slow, and the
-bound of a far site has the way there in it. Nor is a node slow that still answers before most of the others do, since
-these would be asked in its place. One that is alone at its site is slow for nobody; that it does worse than it used
-to is found by node.observe.condition.
+With sites, nodes are compared within their site, so distance does not make a node slow and the timeout of a remote
+site includes the round trip. A node that is faster than most nodes overall is not slow either, because those would
+replace it. A node alone at its site is never slow; node.observe.condition detects when it degrades.
 """
 
 from __future__ import annotations
@@ -36,20 +31,20 @@ from node.limits import (
 )
 from node.runtime.ports import Clock
 
-SPEED_SAMPLES = 64  # answers of a node that are remembered, by class of work
-SLOW_FLOOR_S = 0.002  # and at least so much longer
-_STREAK = 3  # judgements in a row
-_FEWEST = 4  # new answers that a judgement needs
+SPEED_SAMPLES = 64  # per node and request kind
+SLOW_FLOOR_S = 0.002  # a slow node must also be this much slower in absolute terms
+_STREAK = 3  # consecutive evaluations
+_FEWEST = 4  # new samples that an evaluation needs
 _LATE_FACTOR = 2.0
 
 
 class RequestKind(enum.StrEnum):
-    """Classes of work whose answers are alike."""
+    """Kinds of request whose latencies are comparable."""
 
     READ = "read"  # the records of a key
     COMMIT = "commit"
     FETCH = "fetch"  # the shards of a stripe, from a node
-    STORE = "store"  # the same, to a node
+    STORE = "store"  # the shards of a stripe, to a node
 
 
 CEILINGS_S = {
@@ -58,8 +53,8 @@ CEILINGS_S = {
     RequestKind.FETCH: SHARD_READER_LAG_S,
     RequestKind.STORE: STRAGGLER_TIMEOUT_S,
 }
-# To ask others costs them work, so it is not done lightly. The others bound only what is waited for from nodes
-# that are quiet or slow.
+# A hedged read costs other nodes work, so it has a higher floor. The other timeouts only limit the wait for quiet
+# or slow nodes.
 _FLOORS_S = dict.fromkeys(RequestKind, SLOW_FLOOR_S) | {RequestKind.READ: HEDGE_FLOOR_S}
 
 
@@ -72,14 +67,14 @@ class LatencyObserver(Protocol):
 
 
 class _Samples:
-    """The newest answers of one node and class."""
+    """The newest latencies of one node and request kind."""
 
     __slots__ = ("count", "evaluated", "seconds", "streak")
 
     def __init__(self) -> None:
         self.seconds: deque[float] = deque(maxlen=SPEED_SAMPLES)
         self.count = 0
-        self.evaluated = 0  # of `count`, when they were last judged
+        self.evaluated = 0  # `count` at the last evaluation
         self.streak = 0
 
 
@@ -94,29 +89,25 @@ class LatencyTracker:
             work: {} for work in RequestKind
         }  # by site
         self._slow_until: dict[tuple[str, RequestKind], float] = {}
-        self.slow: frozenset[str] = frozenset()  # as of the last judgement
+        self.slow: frozenset[str] = frozenset()  # as of the last evaluation
 
     def note(self, work: RequestKind, node: str, seconds: float) -> None:
-        """An answer came."""
+        """Records the latency of one response."""
         answers = self._answers[work][node]
         answers.seconds.append(seconds)
         answers.count += 1
 
     def is_slow(self, node: str) -> bool:
-        """As of the last judgement."""
         return node in self.slow
 
     def late_after_s(self, work: RequestKind, nodes: Iterable[str] | None = None) -> float:
-        """How long to wait for an answer before others are asked or it is done without.
-
-        `nodes`: those that are waited for, since the farthest of them counts; None: any.
-        """
+        """Returns how long to wait for `nodes` (None: any) before hedging or giving up. The farthest site counts."""
         known = self._bounds_s[work]
         sites, ceiling_s = known if nodes is None else map(self._site_of, nodes), CEILINGS_S[work]
         return max(map(known.get, sites, repeat(ceiling_s)), default=ceiling_s)
 
     def evaluate(self, observer: LatencyObserver) -> None:
-        """Twice a second."""
+        """Updates the timeouts and the set of slow nodes. Called twice a second."""
         now = self._clock.monotonic()
         for work, by_node in self._answers.items():
             usual = {n: statistics.median(a.seconds) for n, a in by_node.items() if a.seconds}
@@ -136,7 +127,7 @@ class LatencyTracker:
     def _evaluate_site(
         self, work: RequestKind, site: str, usual: Mapping[str, float], others_s: float, now: float
     ) -> None:
-        """`usual`: what each node of the site usually takes; `others_s`: what is typical of all nodes."""
+        """`usual` has the median of each node of the site; `others_s` is the typical median of all nodes."""
         by_node = self._answers[work]
         typical_s = statistics.median_low(usual.values())
         slowest = statistics.median_low(max(by_node[node].seconds) for node in usual)
@@ -147,7 +138,7 @@ class LatencyTracker:
             if answers.count - answers.evaluated < _FEWEST:
                 continue
             answers.evaluated = answers.count
-            # The typical node may be this one, whose answers need no round trip.
+            # The typical node may be this one, whose responses need no round trip.
             if usual_s <= max(typical_s + SLOW_FLOOR_S, SLOW_FACTOR * typical_s, others_s):
                 answers.streak = 0
                 self._slow_until.pop((node, work), None)

@@ -1,10 +1,8 @@
-"""This node as a member of its sets: what a coordinator, here or at a peer, asks of its drives and lock server.
+"""Executes the requests of local and remote coordinators on this node's drives and lock server.
 
-Every answer comes in a bounded time: once half of the drives have answered, the others get LATE_DRIVE_S
-more, so one slow drive never hides what its neighbours said.
-
-Answers are futures without a task behind them; `made` turns what the drives said into what the future
-gives (a peer's handler encodes there).
+Once half of the drives have responded, the others get LATE_DRIVE_S more, so one slow drive never holds back the
+rest. Responses are futures without a task. `made` converts the drive replies into the future's result, which lets a
+peer handler encode them there.
 """
 
 from __future__ import annotations
@@ -24,24 +22,24 @@ from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.epoch_cache import EpochCache
 
-BATCH_STRAGGLER_TIMEOUT_S = 1.0  # the same, where it was asked many things in one message
-NOTIFY_BATCH_DELAY_S = 0.02  # how long a member gathers "decided" flags before it tells its drives
-NOTIFY_PIGGYBACK_S = 0.03  # how long they then wait for a verb to travel with
+BATCH_STRAGGLER_TIMEOUT_S = 1.0  # replaces LATE_DRIVE_S for a batch of operations
+NOTIFY_BATCH_DELAY_S = 0.02  # commit notifications are collected for this long
+NOTIFY_PIGGYBACK_S = 0.03  # and then wait this long for a commit to travel with
 NOTIFY_BATCH_SIZE = 256
 T = TypeVar("T")
 Replies = tuple[bytes, ...]
 
-# What a drive does at once, without a file: many of a kind travel in one message to it.
+# Operations that touch no shard file, so that many can be sent to a drive in one message.
 _BATCHABLE = frozenset(
     {"Read", "Fence", "Commit", "CommitCopy", "Decided", "Repair", "Repaired", "Enqueue"}
 )
 _UNKNOWN_OP = drive_ops.encode(
-    drive_ops.Failed(drive_ops.DriveFault.BAD_REQUEST, "no verb of a drive")
+    drive_ops.Failed(drive_ops.DriveFault.BAD_REQUEST, "unknown drive operation")
 )
 
 
 class LocalMember:
-    """Answers for this node's drives and its lock server."""
+    """This node's side of the commit protocol, as a member of its erasure sets."""
 
     def __init__(self, gate: DriveGate, locks: LockServer, epochs: EpochCache) -> None:
         self._gate = gate
@@ -51,14 +49,14 @@ class LocalMember:
         self._decided: dict[tuple[bytes, ...], list[drive_ops.Mark]] = {}  # by drives
         self._decided_until = 0.0
         self._decided_timer: asyncio.TimerHandle | None = None
-        self._decided_due = False  # they go with the next verbs
+        self._decided_due = False  # the notifications go with the next commit
 
     def prepare(
         self, ask: messages.Prepare, lock: LockReply | None = None, *, deadline: float
     ) -> asyncio.Future[bytes]:
-        """Lock, then read, in this order: what is read is not older than the grant. -> an encoded Prepared.
+        """Locks the key and then reads it, so the read is not older than the grant. Returns an encoded Prepared.
 
-        `lock`: the lock server's answer, once it has come.
+        `lock` is the lock server's reply, once it has arrived.
         """
         said = b""
         if ask.lock:
@@ -79,9 +77,10 @@ class LocalMember:
     def commit(
         self, ask: messages.CommitRequest, lock: LockReply | None = None, *, deadline: float
     ) -> asyncio.Future[bytes]:
-        """With a lock request the drives are asked only where it is granted at once. -> encoded Replies.
+        """Commits on this node's drives and returns encoded Replies.
 
-        Nobody waits in the queue with data in hand: who does not get the lock now comes again.
+        With a lock request, the drives are contacted only if the lock is granted immediately. A commit never queues
+        with its data; the coordinator sends it again.
         """
         said = b""
         if ask.lock:
@@ -92,7 +91,7 @@ class LocalMember:
             if type(answer) is not Granted:
                 return _completed(messages.Replies((), said))
         if self._decided_due:
-            self._flush_notifications()  # drives that are woken anyway
+            self._flush_notifications()  # the drives are woken anyway
         return self._gate.together(
             [
                 (drive, drive_ops.encode(drive_ops.Commit(ask.key, ask.record, shard, ask.view)))
@@ -106,7 +105,7 @@ class LocalMember:
     def _after_lock(
         self, answer: asyncio.Future[LockReply], go_on: Callable[[LockReply], asyncio.Future[bytes]]
     ) -> asyncio.Future[bytes]:
-        """The caller waits in the queue for the lock, or the lock server is another process."""
+        """Continues after a deferred lock reply: the caller is queued, or the lock server is another process."""
 
         async def wait() -> bytes:
             return await go_on(await answer)
@@ -123,7 +122,7 @@ class LocalMember:
         *,
         deadline: float,
     ) -> asyncio.Future[T]:
-        alike = len({op[1:2] for _, op in items}) == 1  # by their tags
+        alike = len({op[1:2] for _, op in items}) == 1  # compares the type tags
         name = operation_of(items[0][1]) if alike else None
         if name in _BATCHABLE and len(dict(items)) < len(items):
             return self._several(items, made, name, deadline)
@@ -141,7 +140,7 @@ class LocalMember:
         name: str,
         deadline: float,
     ) -> asyncio.Future[T]:
-        """Verbs of one kind, many for a drive: each drive gets its own in one message."""
+        """Runs operations of one kind, with one message per drive."""
         places: dict[bytes, list[int]] = {}
         for index, (drive, _) in enumerate(items):
             places.setdefault(drive, []).append(index)
@@ -169,7 +168,7 @@ class LocalMember:
     async def _mixed(
         self, items: Sequence[tuple[bytes, bytes]], made: Callable[[Replies], T], deadline: float
     ) -> T:
-        """Verbs of several kinds, each under its own policy row."""
+        """Runs operations of several kinds, each under its own timeout policy."""
         found = [_UNKNOWN_OP] * len(items)
         kinds: dict[str, list[int]] = {}
         for index, (_, op) in enumerate(items):
@@ -185,12 +184,12 @@ class LocalMember:
                 found[index] = answer
         return made(tuple(found))
 
-    # ---- decided -------------------------------------------------------------------------------------
+    # ---- commit notifications ----
     def finish(self, ask: messages.Finish, *, deadline: float) -> None:
-        """Nobody waits for it: a flag that is lost is found again by the resolver.
+        """Handles a one-way FINISH message. The resolver recovers a lost one.
 
-        The lock goes at once; the flags of some milliseconds reach each drive as one verb, with a commit
-        if one comes soon.
+        The lock is released immediately. Notifications are batched for a few milliseconds into one operation per
+        drive, and travel with a commit if one arrives soon.
         """
         if ask.release:
             self._locks.notify_encoded(ask.release)

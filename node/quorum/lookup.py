@@ -1,11 +1,10 @@
-"""Finding the version of a key: quorum reads, judging, and resolving what nobody has decided yet.
+"""Finds the current version of a key with a quorum read, and resolves in-doubt writes that it encounters.
 
-Theory of operation. Ask this node's drives and enough others for R answers; ask more nodes when an
-answer is late (hedge) or when the judgement needs them. node.protocol.read_rules says what the answers mean.
-An UNKNOWN version is resolved here, whoever met it: completed forward under its own epoch and base when
-k shards of it were seen, otherwise fenced at R drives or more and judged again, otherwise refused
-with 503. Fencing is tried only when the plain answers leave the version short of its quorum, since
-a vain fence costs availability. The older version is never served meanwhile.
+A lookup queries this node's drives and enough others for R responses. It adds nodes when a response is late (a
+hedged read) or inconclusive; node.protocol.read_rules interprets the responses. An UNKNOWN version is completed
+under its own epoch and base if k of its shards were seen. Otherwise it is fenced on at least R drives and evaluated
+again, or else the read fails with 503. A fence is tried only if the plain responses leave the version short of its
+quorum, because a futile fence costs availability. The older version is never served in the meantime.
 """
 
 from __future__ import annotations
@@ -35,14 +34,14 @@ from node.quorum.sets import Cluster, SetMember, SetView
 _highest = attrgetter("highest")
 
 _RESOLVE_ROUNDS = 6
-_ROUNDS_BEFORE_WAITING = 2  # judgements without the late ones before these are waited for again
-_TIMES_AGAIN = 3  # that silent drives are asked by themselves, where the others do not suffice,
-_AGAIN_S = 1.0  # and how long they may take each time
+_ROUNDS_BEFORE_WAITING = 2  # evaluations without stragglers before waiting for them again
+_TIMES_AGAIN = 3  # retries of unresponsive drives when the others do not suffice
+_AGAIN_S = 1.0  # timeout of each retry
 
 
 @dataclass(slots=True)
 class LookupResult:
-    """What a lookup found. `record` None: absent. Tombstones are given as they are."""
+    """The result of a lookup. `record` is None if the key is absent; a tombstone is returned as it is."""
 
     view: SetView
     key: bytes
@@ -55,11 +54,11 @@ class LookupResult:
 
     @property
     def highest(self) -> bytes:
-        """The highest epoch of all answers: the base of a write on what was found."""
+        """The highest epoch in any response, which is the base for a write on top of this result."""
         return max(map(_highest, self.answers.values()), default=ep.ZERO)
 
     def shards(self) -> dict[int, drive_ops.Shard]:
-        """The framed inline shards that holders sent, by slot."""
+        """Returns the framed inline shards that the holders sent, by slot."""
         assert self.record is not None
         epoch, answers = self.record.epoch, self.answers
         return {
@@ -71,15 +70,15 @@ class LookupResult:
 
 
 class CommitForwarder(Protocol):
-    """Brings a version's shards to drives that lack them (node.repair.key_repair)."""
+    """Completes in-doubt writes on drives that missed them (node.repair.key_repair)."""
 
     async def forward(self, found: LookupResult, slots: frozenset[int], *, deadline: float) -> None:
-        """Stage or rebuild the shards of an in-doubt version at `slots` and send its own commit."""
+        """Rebuilds the shards of an in-doubt version at `slots` and resends its original commit."""
         ...
 
 
 class _Responses(msgspec.Struct):
-    """The answers of one lookup so far."""
+    """The drive responses that one lookup has collected."""
 
     view: SetView
     key: bytes
@@ -87,10 +86,10 @@ class _Responses(msgspec.Struct):
     quorums: dict[bytes, int] = {}
     encoded: dict[bytes, bytes] = {}
     decoded: dict[bytes, Record] = {}
-    cleared: dict[int, bytes] = {}  # rule 0, see `evaluate_responses`
+    cleared: dict[int, bytes] = {}  # rule 0 of node.protocol.read_rules
 
     def take(self, answers: Iterable[tuple[int, drive_ops.Reply]]) -> None:
-        """What drives said, by slot."""
+        """Adds (slot, reply) pairs."""
         for slot, state in answers:
             if not isinstance(state, drive_ops.State):
                 continue
@@ -103,7 +102,7 @@ class _Responses(msgspec.Struct):
                     self.encoded[entry.epoch] = entry.record
 
     def clear(self, epoch: bytes) -> list[int]:
-        """Rule 0: -> the slots to ask again; what the others said of their floors is answered up to `epoch`."""
+        """Applies rule 0: returns the slots to query again, and clears the floors of the others up to `epoch`."""
         again = [
             slot
             for slot, state in self.states.items()
@@ -118,7 +117,7 @@ class _Responses(msgspec.Struct):
     def evaluate(self) -> Verdict:
         quorums = self.quorums
         if len(quorums) == 1:
-            # Nearly always all hold one decided version, and no rule has anything to weigh.
+            # Fast path: nearly always, all drives hold the same committed version.
             flags = [entry.decided for state in self.states.values() for entry in state.entries]
             if len(flags) == len(self.states) and any(flags):
                 (epoch,), unanswered = quorums, self.view.n - len(flags)
@@ -136,7 +135,7 @@ class _Responses(msgspec.Struct):
 
 
 class Lookup:
-    """Finds versions."""
+    """Performs quorum reads of keys."""
 
     def __init__(
         self,
@@ -147,8 +146,8 @@ class Lookup:
         self._cluster = cluster
         self._clock = cluster.clock
         self._took = partial(cluster.latencies.note, RequestKind.READ)
-        self._forwarder = forwarder  # a function, because the forwarder is built on this object
-        self.hedged = hedged  # counts hedged requests
+        self._forwarder = forwarder  # set later: the repairer needs this Lookup
+        self.hedged = hedged  # counts hedged reads
 
     async def find(
         self,
@@ -161,16 +160,19 @@ class Lookup:
         resolve: bool = True,
         deadline: float,
     ) -> LookupResult:
-        """The resolved version of a key; QuorumLost or Undecided (503) when it cannot be known now.
+        """Returns the resolved version of a key. Raises QuorumLost or Undecided (503) if it cannot be determined.
 
-        `inline`: collect k inline shards with it. `everywhere`: wait for all reachable members.
-        `fence`: raise every answering drive's highest epoch to this epoch first (a conditional writer's fence).
+        `inline`: also collect k inline shards. `everywhere`: wait for all reachable members. `fence`: first raise
+        the highest epoch of every responding drive to this epoch, for a conditional write.
         """
         asked = _Responses(view, key)
         fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
         queue = self._cluster.reachable(view)
         if self._cluster.reach(view).slots < view.read_quorum:
-            raise QuorumLost("too few drives are reachable to read")
+            raise QuorumLost(
+                "no read quorum: {self._cluster.reach(view).slots} of {view.n} drives reachable, "
+                "{view.read_quorum} needed"
+            )
         question = drive_ops.Fence(key, fence) if fence else drive_ops.Read(key, inline)
         op = drive_ops.encode(question)
         wanted = view.n if everywhere else view.read_quorum
@@ -194,11 +196,11 @@ class Lookup:
                 if inline and not self._readable(found):
                     if self._more(queue, fan_out) and self._clock.monotonic() < deadline:
                         wanted = view.n
-                        # Their shards are needed: the quiet are waited for, or this would go round for ever.
+                        # Their shards are needed, so wait for quiet nodes too. Otherwise this would loop forever.
                         late_rounds = max(late_rounds, _ROUNDS_BEFORE_WAITING)
                         continue
                     if not found.shards():
-                        # They answered a fence, which brings no shards along.
+                        # The response to a fence carries no shards.
                         await self._query_slots(
                             asked, sorted(found.holders), drive_ops.Read(key, True), deadline
                         )
@@ -218,12 +220,12 @@ class Lookup:
                 await self._query_slots(asked, again, drive_ops.Read(key, True), deadline)
                 continue
             if self._clock.monotonic() >= deadline:
-                raise DeadlineExceeded("the newest write of this key could not be resolved in time")
+                raise DeadlineExceeded("timed out resolving an in-doubt write of this key")
             if queue:
                 wanted = view.n
                 continue
             if fan_out.pending:
-                # The late ones may be dark, and then nothing comes from them until their death is known.
+                # The stragglers may be offline, and then nothing arrives until the failure detector declares it.
                 late_rounds += 1
                 await self._try_without_stragglers(
                     asked, verdict, forwarded, resolve and late_rounds > 1, deadline
@@ -232,15 +234,15 @@ class Lookup:
                 continue
             resolving_rounds += 1
             if not resolve or resolving_rounds > _RESOLVE_ROUNDS:
-                raise Undecided("the newest write of this key is not decided")
+                raise Undecided("the latest write of this key is in doubt")
             await self.resolve(asked, verdict, forwarded, deadline)
 
     async def find_plain(
         self, view: SetView, keys: Sequence[bytes], *, deadline: float
     ) -> dict[bytes, LookupResult]:
-        """The versions of many keys, without their data, for one question to each living drive.
+        """Returns the versions of many keys, without data, using one request per online drive.
 
-        Those whose answers leave anything open (too few, undecided, moving) are left out, and are for `find`.
+        Omits keys that need `find`: too few responses, an in-doubt write or a placement change.
         """
         asked = {key: _Responses(view, key) for key in keys}
         await self._query_many(view, asked, self._cluster.online_members(view), deadline)
@@ -249,9 +251,9 @@ class Lookup:
     async def find_many(
         self, view: SetView, keys: Sequence[bytes], *, whole: bool = False, deadline: float
     ) -> dict[bytes, LookupResult]:
-        """The same for a client who waits: R drives are asked, and the others where that leaves anything open.
+        """Like `find_plain`, for a waiting client: queries R drives first and the rest only for unresolved keys.
 
-        `whole`: only versions that k drives were seen to hold.
+        `whole`: return only versions that k drives were seen to hold.
         """
         asked = {key: _Responses(view, key) for key in keys}
         members, first, promised = self._cluster.reachable(view), 0, 0
@@ -286,7 +288,7 @@ class Lookup:
                 one.take([(slot, state)])
 
     def _resolved(self, every: Iterable[_Responses]) -> dict[bytes, LookupResult]:
-        """Of those whose answers leave nothing open."""
+        """Returns the results of the keys whose responses are conclusive."""
         found: dict[bytes, LookupResult] = {}
         for asked in every:
             view, key = asked.view, asked.key
@@ -307,7 +309,7 @@ class Lookup:
     async def states(
         self, view: SetView, key: bytes, *, deadline: float
     ) -> dict[int, drive_ops.State]:
-        """What R drives or more say of a key, for who needs no verdict on it. QuorumLost."""
+        """Returns the raw register states of a key from at least R drives. Raises QuorumLost."""
         asked = _Responses(view, key)
         fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
         question, wanted = drive_ops.Read(key), view.read_quorum
@@ -332,24 +334,23 @@ class Lookup:
         inline: bool = False,
         deadline: float,
     ) -> LookupResult:
-        """The version of a key wherever it lies: at home, or in the previous placement that it may not have left
-        yet.
-        """
+        """Returns the version of a key from its owning erasure set or, if it has not moved yet, from `former`."""
         found = await self.find(view, key, inline=inline, deadline=deadline)
         if found.record is not None or former is None:
             return found
         left = await self.find(former, key, inline=inline, deadline=deadline)
         if left.record is not None and left.record.kind != Kind.TOMBSTONE:
             return left
-        # In neither: it may have come home between the two.
+        # It may have been relocated between the two reads.
         return await self.find(view, key, inline=inline, deadline=deadline)
 
     async def freeze(
         self, former: SetView, key: bytes, *, inline: bool = False, deadline: float
     ) -> LookupResult:
-        """What a key's previous placement holds, once no write that began before the change can succeed there any more.
+        """Fences a key in its previous erasure set, so that no older write can succeed there, and returns its
+        version.
 
-        Whoever reads there by the old placement meets the fence, and learns of the new one. QuorumLost.
+        A reader that uses the old placement sees the fence and learns of the new one. Raises QuorumLost.
         """
         horizon = ep.horizon(former.revision)
         found = await self.find(
@@ -357,7 +358,10 @@ class Lookup:
         )
         frozen = sum(state.highest >= horizon for state in found.answers.values())
         if frozen <= former.n - former.read_quorum:
-            raise QuorumLost(f"{frozen} of {former.n} drives closed the key's previous placement")
+            raise QuorumLost(
+                f"cannot fence the key in its previous erasure set: {frozen} of {former.n} drives "
+                f"responded, {former.n - former.read_quorum + 1} needed"
+            )
         return found
 
     @staticmethod
@@ -375,9 +379,9 @@ class Lookup:
         *,
         wait_for_slow: bool,
     ) -> None:
-        """Until `wanted` drives answered or nobody is left; a late answer makes it ask the others.
+        """Queries nodes until `wanted` drives have responded or none is left, hedging when a response is late.
 
-        `wait_for_slow`: beyond the quorum, wait for nodes that are quiet or slow as for all others.
+        `wait_for_slow`: beyond the quorum, wait for quiet and slow nodes like any other.
         """
         view = asked.view
 
@@ -411,7 +415,7 @@ class Lookup:
             left = deadline - self._clock.monotonic()
             late_s = self._cluster.latencies.late_after_s(RequestKind.READ, fan_out.pending)
             bound = min(left, late_s) if queue else left
-            # The quorum is enough to judge; the rest of `wanted` gets the adaptive bound only.
+            # The quorum is enough to evaluate. The rest of `wanted` gets only the adaptive timeout.
             if len(asked.states) >= view.read_quorum:
                 bound = min(left, late_s)
             if await fan_out.until(done, bound):
@@ -427,17 +431,16 @@ class Lookup:
         view = asked.view
         if len(asked.states) < view.read_quorum:
             raise QuorumLost(
-                f"{len(asked.states)} of {view.n} drives answered, "
-                f"{view.read_quorum} are needed to read"
+                f"no read quorum: {len(asked.states)} of {view.n} drives responded, {view.read_quorum} needed"
             )
 
     async def _retry_missing(
         self, asked: _Responses, op: drive_ops.DriveOp, deadline: float
     ) -> bool:
-        """Once more those that did not answer. -> whether there were any.
+        """Queries the drives that did not respond again. Returns whether there were any.
 
-        A busy drive that stays behind its neighbours counts as silent there (node.quorum.local_member). Asked by
-        itself it has nobody to stay behind.
+        A node omits a busy drive that lags behind its other drives (node.quorum.local_member). Queried alone, the
+        drive has none to lag behind.
         """
         silent = [
             slot
@@ -488,7 +491,7 @@ class Lookup:
         *,
         wait_for_slow: bool = False,
     ) -> None:
-        """Nobody can answer in their place, so the slow are waited for. `wait_for_slow`: the silent as well."""
+        """Queries specific slots, so it waits for slow nodes. `wait_for_slow`: wait for unresponsive ones too."""
         wanted = dict.fromkeys(slots, (op,))
         without = None if wait_for_slow else self._cluster.is_unresponsive
         told = await call_slots(
@@ -504,9 +507,11 @@ class Lookup:
         resolve: bool,
         deadline: float,
     ) -> None:
-        """Who answered is asked once more, since a writer may have been half-way; then a step of resolving."""
+        """Takes a resolution step if `resolve`. Otherwise rereads the drives, because a write may have been in
+        flight.
+        """
         if resolve:
-            with contextlib.suppress(Undecided):  # the late ones may still make the difference
+            with contextlib.suppress(Undecided):  # the stragglers may still decide it
                 await self.resolve(asked, verdict, forwarded, deadline)
                 return
         await self._query_slots(
@@ -516,10 +521,11 @@ class Lookup:
     async def resolve(
         self, asked: _Responses, verdict: Verdict, forwarded: set[bytes], deadline: float
     ) -> None:
-        """One step towards a decision on `verdict.epoch`; the caller judges again. Undecided if none is possible.
+        """Takes one step to resolve `verdict.epoch`, after which the caller evaluates again. Raises Undecided if
+        stuck.
 
-        `forwarded`: epochs that were sent on already. Drives that refused one for another reason than its
-        base (a bucket that is gone, no space) would refuse it again; then only a fence resolves it.
+        `forwarded` has the epochs that were already resent. Drives that refused one for a reason other than its
+        base (deleted bucket, no space) would refuse it again, so only a fence can resolve it.
         """
         record = asked.decoded[verdict.epoch]
         quorum = asked.quorums[verdict.epoch]
@@ -536,7 +542,7 @@ class Lookup:
                 if slot not in verdict.holders and state.highest <= record.base
             )
             found = self._found(asked, verdict)
-            with contextlib.suppress(QuorumLost):  # too few of its shards are whole: fence it next
+            with contextlib.suppress(QuorumLost):  # too few intact shards: fence it next
                 await self._forwarder().forward(found, acceptors, deadline=deadline)
             await self._query_slots(
                 asked, sorted(asked.states), drive_ops.Read(asked.key, True), deadline
@@ -549,4 +555,4 @@ class Lookup:
                 asked, slots, drive_ops.Fence(asked.key, verdict.epoch), deadline
             )
             return
-        raise Undecided("the newest write of this key is not decided")
+        raise Undecided("the latest write of this key is in doubt")

@@ -1,7 +1,7 @@
-"""What coordinators and members of a set say to each other (node.rpc.methods PREPARE, COMMIT, FINISH, VERBS).
+"""Defines the messages between coordinators and set members (RPC methods PREPARE, COMMIT, FINISH and VERBS).
 
-A message names the drives of one node; the answer has one encoded node.protocol.drive_ops reply a drive,
-in the same order. Verbs and records travel as bytes that the member passes on without decoding.
+A request lists drives of one node, and the response has one encoded node.protocol.drive_ops reply per drive, in the
+same order. Operations and records travel as bytes that the member passes on without decoding.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from node.protocol.drive_ops import Shard
 
 
 class Prepare(msgspec.Struct, array_like=True, frozen=True):
-    """Lock the key, then read it at these drives: one round for both. `lock` is a locks.messages request."""
+    """Locks the key and then reads it on these drives, in one round. `lock` is a locks.messages request."""
 
     lock: bytes
     key: bytes
@@ -20,27 +20,27 @@ class Prepare(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Prepared(msgspec.Struct, array_like=True, frozen=True):
-    """`lock`: the lock server's answer; `states`: empty when the lock was refused."""
+    """The response to Prepare. `lock` is the lock server's reply; `states` is empty if it refused."""
 
     lock: bytes
     states: tuple[bytes, ...] = ()
 
 
 class CommitRequest(msgspec.Struct, array_like=True, frozen=True):
-    """One commit at these drives: (drive id, framed inline shard or b"").
+    """Commits one record on `drives`, each given as (drive id, framed inline shard or b"").
 
-    `lock`: b"" or a locks.messages request; then the drives are asked only where the lock is granted.
+    If `lock` has a locks.messages request, the drives are contacted only if the lock is granted.
     """
 
     key: bytes
     record: bytes
     drives: tuple[tuple[bytes, Shard], ...]
-    view: int = 0  # of the set, as the sender knows it now
+    view: int = 0  # the set's view number, as the sender knows it
     lock: bytes = b""
 
 
 class Finish(msgspec.Struct, array_like=True, frozen=True):
-    """One way: the epoch is decided (b"": it is not, only unlock); `release` is a locks.messages request or b""."""
+    """A one-way commit notification (`epoch` b"": only unlock). `release` is a locks.messages request or b""."""
 
     key: bytes = b""
     epoch: bytes = b""
@@ -52,30 +52,30 @@ class Finish(msgspec.Struct, array_like=True, frozen=True):
 
 
 class DriveOpsRequest(msgspec.Struct, array_like=True, frozen=True):
-    """(drive id, encoded verb) each."""
+    """Runs drive operations, each given as (drive id, encoded operation)."""
 
     items: tuple[tuple[bytes, bytes], ...]
 
 
 class Replies(msgspec.Struct, array_like=True, frozen=True):
-    """`lock`: the lock server's answer to a commit that asked for one; `replies` is empty when it refused."""
+    """Drive replies, and the lock server's reply if a commit requested the lock. `replies` is empty if it refused."""
 
     replies: tuple[bytes, ...]
     lock: bytes = b""
 
 
 class ZeroCopyReplies(msgspec.Struct, array_like=True, frozen=True):
-    """Replies, as views of their message: those to a read may have shards in them."""
+    """Replies decoded as views of their message, because read replies may contain shards."""
 
     replies: tuple[memoryview, ...]
 
 
 class ShardWriteHeader(msgspec.Struct, array_like=True, frozen=True):
-    """Opens a shard upload: this node's rows of every stripe, each row a frame (checksum + block).
+    """Opens a shard upload, which carries one node's rows of every stripe, each as a frame (checksum + block).
 
-    `rows`: (drive id, shard file header); an empty drive id: the row travels, nobody writes it.
-    Stripe i's rows follow each other in this order, `size` bytes of data in stripes of `stripe_bytes`
-    over k data shards (erasure.stripe.StripeLayout gives each frame's length).
+    `rows` has (drive id, shard file header); a row with an empty drive id is sent but not written. Each stripe's
+    rows arrive in this order. The data is `size` bytes in stripes of `stripe_bytes` over k data shards
+    (erasure.stripe.StripeLayout gives the frame lengths).
     """
 
     data_id: bytes

@@ -1,7 +1,7 @@
-"""An erasure set as a coordinator sees it, and the messages to its members.
+"""Gives a coordinator its view of the erasure sets and sends requests to their members.
 
-A slot is a position in the set; slots of one node follow each other. Every request to a node names
-the drives it means by id, so a replaced drive never answers for the one that was there before.
+A slot is a position in a set, and the slots of one node are consecutive. Requests identify drives by id, so a
+replacement drive never responds for its predecessor.
 """
 
 from __future__ import annotations
@@ -33,21 +33,17 @@ from node.rpc.methods import Method
 from node.runtime.ports import Clock
 
 SYSTEM_BUCKET = records.SYSTEM_BUCKET
-DRIVES_ONLINE = "drives_online"  # in heartbeats: a mask of the node's drives, by index
-DRIVES_REBUILDING = (
-    "drives_filling"  # in heartbeats: likewise, those that were replaced and are being filled
-)
-DRIVES_AVOIDED = (
-    "drives_avoided"  # in heartbeats: likewise, those that do badly or are out: reads prefer others
-)
-VIEW = "view"  # in heartbeats: how often drives of the cluster were replaced, as the node knows
-CLIENTS = "clients"  # in heartbeats: client requests of the node in the last half second
+DRIVES_ONLINE = "drives_online"  # heartbeat field: bit mask of the node's drives
+DRIVES_REBUILDING = "drives_filling"  # heartbeat field: mask of drives being rebuilt
+DRIVES_AVOIDED = "drives_avoided"  # heartbeat field: mask of drives that reads avoid
+VIEW = "view"  # heartbeat field: number of drive replacements that the node knows of
+CLIENTS = "clients"  # heartbeat field: client requests in the last half second
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
 class SetMember:
-    """One node of a set: its slots and their drives, in order."""
+    """One node of an erasure set, with its slots and their drives in order."""
 
     node: str
     slots: tuple[int, ...]
@@ -57,28 +53,28 @@ class SetMember:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reachability:
-    """Whom requests of a set can ask, from one change of a node's state to the next."""
+    """The nodes that requests to a set can reach. Valid until a node's status changes."""
 
-    online_members: tuple[SetMember, ...]  # in the set's order
-    nearest: tuple[SetMember, ...]  # the same: this node, its site, the others
-    slots: int  # of these
+    online_members: tuple[SetMember, ...]  # in set order
+    nearest: tuple[SetMember, ...]  # online members: this node, its site, the rest
+    slots: int  # number of slots of online members
     all_lock_servers: tuple[str, ...]
-    lock_servers: tuple[SetMember, ...]  # the living ones, each with its drives of the set
-    can_lock: bool  # they are a majority
-    not_dead: tuple[SetMember, ...]  # all nodes that may hear what is said one way
+    lock_servers: tuple[SetMember, ...]  # online ones, with their drives in the set
+    can_lock: bool  # the online lock servers are a majority
+    not_dead: tuple[SetMember, ...]  # recipients of one-way messages
 
 
 class SetView:
-    """One erasure set, indexed the ways a coordinator needs it.
+    """A snapshot of one erasure set, indexed for a coordinator.
 
-    A request keeps the view that it began with, and by it the placement of that moment: `revision`, and the homes
-    that keys may still lie in. Cluster.oldest_revision tells by it what is under way.
+    A request keeps the view that it started with, and so the placement of that moment: `revision` and the previous
+    sets of keys. Cluster.oldest_revision uses the live views to detect requests in flight.
     """
 
     def __init__(self, erasure_set: ErasureSet, topology: Topology) -> None:
         self._topology = topology
         self.revision = topology.revision
-        self.horizon = ep.horizon(self.revision + 1)  # epochs from here on are of later ones
+        self.horizon = ep.horizon(self.revision + 1)  # first epoch of later placements
         self.index = erasure_set.index
         self.number = erasure_set.view
         self.geometry: Geometry = erasure_set.geometry
@@ -99,11 +95,11 @@ class SetView:
         )
         self.by_node = {member.node: member for member in self.members}
         self.drives_per_node = len(self.members[0].slots)
-        # By a record's rotation: the shard at each slot.
+        # Indexed by a record's rotation, then by slot: the shard number.
         self.shards = _shards_by_rotation(self.drives_per_node, self.n)
         self.read_quorum = self.n - self.n // 2
-        self.moving = topology.former_weights is not None  # keys may lie in a previous placement
-        self.reach: tuple[int, Topology, Reachability] | None = None  # kept by Cluster.reach
+        self.moving = topology.former_weights is not None  # keys may be in a previous set
+        self.reach: tuple[int, Topology, Reachability] | None = None  # cache of Cluster.reach
         sites = [topology.sites.get(node, "") for node in self.node_of]
         self.slots_by_site = tuple(
             frozenset(slot for slot in range(self.n) if sites[slot] == site)
@@ -111,7 +107,7 @@ class SetView:
         )
 
     def previous_placement(self, bucket: str, key: str) -> SetView | None:
-        """The other set in which a key that belongs here may still lie."""
+        """Returns the previous erasure set that may still hold a key of this set."""
         if not self.moving:
             return None
         found = self._topology.previous_placement(bucket, key)
@@ -121,7 +117,7 @@ class SetView:
         return self.system_geometry if bucket == SYSTEM_BUCKET else self.geometry
 
     def shard_at(self, slot: int, turned: int) -> int:
-        """The shard that a record with rotation `turned` has at `slot`."""
+        """Returns the shard number at `slot` for a record with rotation `turned`."""
         return self.shards[turned % self.n][slot]
 
 
@@ -138,7 +134,7 @@ class LocalState:
 
 
 class Cluster:
-    """The sets of the cluster and how to reach their members."""
+    """Maps keys to erasure sets and sends requests to the members of a set."""
 
     def __init__(
         self,
@@ -167,29 +163,29 @@ class Cluster:
         self._tasks: set[asyncio.Future[Any]] = set()
 
     def update(self, topology: Topology) -> None:
-        """Drives were replaced, or pools changed: requests that begin from now on mean the new ones."""
+        """Applies a drive replacement or pool change to all requests that start from now on."""
         self._earlier = [seen for seen in self._earlier if seen() is not None]
         self._earlier += [weakref.ref(view) for view in getattr(self, "views", ())]
         self.nodes = topology.nodes
         self.lock_servers = topology.lock_servers
         self.topology = topology
-        # Nothing belongs to a pool that waits for its share, or was drained: its nodes may be dark.
+        # A pool that is waiting for its share or was drained owns no keys, and its nodes may be offline.
         self.views = tuple(SetView(s, topology) for s in topology.sets if topology.holds(s.pool))
         self._by_index = {view.index: view for view in self.views}
 
     def view(self, bucket: str, key: str) -> SetView:
-        """The set that a key belongs to."""
+        """Returns the erasure set that owns a key."""
         if len(self.views) == 1:
             return self.views[0]
         return self._by_index[self.topology.home(bucket, key).index]
 
     @property
     def moving(self) -> bool:
-        """Whether keys may lie in a previous placement."""
+        """Whether keys may still be in a previous erasure set."""
         return self.topology.former_weights is not None
 
     def oldest_revision(self) -> int:
-        """Of the placements that requests of this node still go by."""
+        """Returns the oldest placement revision that a request on this node still uses."""
         alive = (seen() for seen in self._earlier)
         own = min(
             (view.revision for view in alive if view is not None), default=self.topology.revision
@@ -197,16 +193,16 @@ class Cluster:
         return min(own, self.worker_revisions()[1])
 
     def view_number_of(self, view: SetView) -> int:
-        """How often drives of a set were replaced, as this node knows by now."""
+        """Returns the current number of drive replacements in a set, as far as this node knows."""
         return self._by_index.get(view.index, view).number
 
     def check_placement(self, highest: bytes, view: SetView) -> None:
-        """PlacementChanged where a drive has heard of a newer placement than `view` goes by."""
-        if highest >= view.horizon:  # heartbeats tell this node within a moment
-            raise PlacementChanged("objects are moving to other drives; try again")
+        """Raises PlacementChanged if a drive has seen a newer placement than that of `view`."""
+        if highest >= view.horizon:  # heartbeats update this node shortly
+            raise PlacementChanged("objects are being relocated to other drives; try again")
 
     def is_leader(self) -> bool:
-        """Whether this node does what one does for all: the first of those alive. Two may think so for a moment."""
+        """Returns whether this is the first online node, which runs cluster-wide jobs. Two may briefly both be."""
         alive = {self.me, *self.membership.alive()}
         return next(node for node in self.nodes if node in alive) == self.me
 
@@ -220,7 +216,7 @@ class Cluster:
         return None
 
     def supports(self, level: int) -> bool:
-        """Whether this node and all that it ever heard of are of a feature level (node.config.feature_levels)."""
+        """Returns whether this node and every node it has ever seen support a feature level."""
         if level <= OLDEST:
             return True
         told = [state.versions for state in self.membership.states() if state.versions]
@@ -228,7 +224,7 @@ class Cluster:
         return min([mine, *(versions.get(LEVEL, OLDEST) for versions in told)]) >= level
 
     def reach(self, view: SetView) -> Reachability:
-        """As of now."""
+        """Returns the members of a set that can be reached now."""
         known, changes = view.reach, self.membership.changes
         if known is None or known[0] != changes or known[1] is not self.topology:
             known = view.reach = changes, self.topology, self._reach(view)
@@ -254,73 +250,73 @@ class Cluster:
         )
 
     def online_members(self, view: SetView) -> list[SetMember]:
-        """Members not known dead, in the set's order."""
+        """Returns the online members in set order."""
         return list(self.reach(view).online_members)
 
     def reachable(self, view: SetView) -> list[SetMember]:
-        """The living ones in the order to ask them: this node, its site, the others; quiet and slow ones last."""
+        """Returns the online members by preference: this node, its site, the rest; quiet and slow ones last."""
         found = list(self.reach(view).nearest)
         if last := self._deprioritized_nodes():
             found.sort(key=lambda member: member.node in last)
         return found
 
     def all_responsive(self, view: SetView) -> bool:
-        """Whether no member is dead, or silent so that it may be."""
+        """Returns whether every member is online and none is unresponsive."""
         all_live = self.reach(view).slots == view.n
         return all_live and view.by_node.keys().isdisjoint(self.membership.quiet())
 
     def not_dead(self) -> tuple[str, ...]:
-        """Every node that may hear what is said one way."""
+        """Returns the nodes that are not declared offline, which receive one-way messages."""
         return tuple(n for n in self.nodes if n == self.me or not self.membership.is_dead(n))
 
     def is_quiet(self, node: str) -> bool:
-        """Whether nobody waits for a node: it has kept silent for a while, or is known to be slow."""
+        """Returns whether requests should not wait for a node, because it is unresponsive, slow or degraded."""
         if self.latencies.is_slow(node):
             return True
         return self.is_unresponsive(node) or (node != self.me and node in self.avoided_for_writes())
 
     def is_unresponsive(self, node: str) -> bool:
-        """Whether nothing was heard of a node for a while: it may be dark."""
+        """Returns whether nothing was received from a node recently. It may be offline."""
         return node != self.me and self.membership.is_quiet(node)
 
     def _deprioritized_nodes(self) -> frozenset[str]:
-        """Nodes that reads prefer others to."""
+        """Returns the nodes that reads avoid."""
         return self.latencies.slow.union(self.membership.quiet(), self.avoided_for_reads())
 
     def deprioritized_slots(self, view: SetView) -> frozenset[int]:
-        """Slots that reads leave alone while others suffice, by how the drive does or how its node does."""
+        """Returns the slots that reads avoid while others suffice, because the drive or its node is degraded."""
         found = self._masked(view, DRIVES_AVOIDED, self.own_avoided)
         last = self._deprioritized_nodes()
         return found.union(*(m.slots for m in view.members if m.node in last))
 
     def can_reconstruct(self, view: SetView, held: int, k: int, needed: int) -> bool:
-        """Whether data that `held` drives have can get to as many as are needed, out of k shards of it."""
+        """Returns whether data on `held` drives can be rebuilt from k shards onto `needed` drives."""
         return held >= k and len(self.online(view)) >= needed
 
     def online(self, view: SetView) -> frozenset[int]:
-        """Slots whose drive serves, as its node's heartbeats say."""
+        """Returns the slots whose drive is online, according to heartbeats."""
         return self._masked(view, DRIVES_ONLINE, self.own_drives)
 
     def filling(self, view: SetView) -> frozenset[int]:
-        """Slots whose drive was replaced and is being filled, as its node's heartbeats say."""
+        """Returns the slots whose drive is being rebuilt, according to heartbeats."""
         return self._masked(view, DRIVES_REBUILDING, self.own_rebuilding)
 
     def current(self, view: SetView) -> SetView:
-        """The same set as it is now; the one given where its pool was removed meanwhile."""
+        """Returns the latest view of the same set, or `view` itself if its pool was removed."""
         return self._by_index.get(view.index, view)
 
     @property
     def view_number(self) -> int:
-        """How often drives were replaced, as this process knows it."""
+        """The number of drive replacements that this process knows of."""
         return sum(view.number for view in self.views)
 
     @property
     def node_view_number(self) -> int:
-        """The same as every process of this node knows it."""
+        """The number of drive replacements that every process of this node knows of."""
         return min(self.view_number, self.worker_revisions()[0])
 
     def views_agree(self) -> bool:
-        """Whether every living node has heard of every replacement that this one knows."""
+        """Returns whether every online node knows of every drive replacement that this one does."""
         if self.node_view_number < self.view_number:
             return False
         alive = set(self.membership.alive())
@@ -340,7 +336,7 @@ class Cluster:
         return frozenset(found)
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
-        """Runs on; its error is consumed by whoever gathers it."""
+        """Runs `work` as a background task. An exception that is never awaited is not logged."""
         task = asyncio.ensure_future(work)
         self._tasks.add(task)
         task.add_done_callback(self._finished)
@@ -355,7 +351,7 @@ class Cluster:
     def prepare(
         self, member: SetMember, key: bytes, lock: bytes, *, epochs: bool = True, deadline: float
     ) -> asyncio.Future[bytes]:
-        """`epochs`: read the highest ones, too. -> an encoded Prepared."""
+        """Sends PREPARE and returns an encoded Prepared. `epochs`: also read the highest epochs."""
         ask = messages.Prepare(lock, key, member.drives if epochs else ())
         if member.node == self.me:
             return self.member.prepare(ask, deadline=deadline)
@@ -364,7 +360,7 @@ class Cluster:
     def commit(
         self, member: SetMember, ask: messages.CommitRequest, *, deadline: float
     ) -> asyncio.Future[bytes]:
-        """-> encoded Replies."""
+        """Sends COMMIT and returns encoded Replies."""
         if member.node == self.me:
             return self.member.commit(ask, deadline=deadline)
         return self.peers.call(member.node, Method.COMMIT, messages.encode(ask), deadline=deadline)
@@ -376,7 +372,7 @@ class Cluster:
             return self.member.run_ops(items, tuple, deadline=deadline)
         return self.peers.call(  # type: ignore[return-value]
             member.node,
-            Method.VERBS,
+            Method.DRIVE_OPS,
             messages.encode(messages.DriveOpsRequest(items)),
             deadline=deadline,
         )
@@ -384,7 +380,7 @@ class Cluster:
     def finish(
         self, members: Iterable[SetMember], word: messages.Finish, *, deadline: float
     ) -> None:
-        """One way to each, with its own drives: the epoch is decided, the lock may go."""
+        """Sends the commit notification and lock release to each member, addressed to its own drives."""
         for member in members:
             ask = msgspec.structs.replace(word, drives=member.drives)
             if member.node == self.me:
@@ -395,7 +391,7 @@ class Cluster:
     def notify_slots(
         self, view: SetView, slots: Collection[int], *told: drive_ops.DriveOp, deadline: float
     ) -> None:
-        """Verbs whose answers nobody needs: what they would have changed is found again by the jobs."""
+        """Sends operations and ignores their replies. Background jobs recover from a lost one."""
         encoded = [drive_ops.encode(op) for op in told]
         for member in self.reachable(view):
             drives = [view.drive_of[slot] for slot in member.slots if slot in slots]

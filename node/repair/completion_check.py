@@ -1,10 +1,9 @@
-"""When repair may be called complete: when a census that began after the last of its work found nothing short.
+"""Confirms that repair is complete with a redundancy scan that starts after the last repair and finds nothing.
 
-Theory of operation. Something happened (a repair, a drive that was filled, a node or drive that came back) makes
-the last census worth nothing. The first living node of the list then takes a new one as soon as the queues have
-run dry and every drive is there. What it finds short goes into the repair queue of the drives that hold it,
-and so on, until a census finds nothing: repair ends on a count of shards, never on the absence of errors.
-The share of the time that goes into censuses is bounded by SCAN_INTERVAL_FACTOR.
+A repair, a drive rebuild or the return of a node or drive invalidates the last scan. The first online node then
+starts a new one once the queues have drained and every drive is online. Degraded keys go into the repair queues of
+their holders, and this repeats until a scan finds none: repair ends on a shard count, never on the absence of
+errors. SCAN_INTERVAL_FACTOR limits the share of time spent scanning.
 """
 
 from __future__ import annotations
@@ -20,11 +19,9 @@ from node.quorum.sets import Cluster
 from node.repair.queue import RepairQueue
 from node.repair.redundancy_scan import DegradedKey, RedundancyReport, RedundancyScanner
 
-MIN_SCAN_INTERVAL_S = 15.0  # between two censuses that prove repair
-SCAN_INTERVAL_FACTOR = (
-    9.0  # and so many times what the last one took: a tenth of the time at the most
-)
-CAUGHT_UP_AGE_S = 10.0  # repair has caught up when nothing in its queue is older
+MIN_SCAN_INTERVAL_S = 15.0  # between two automatic scans
+SCAN_INTERVAL_FACTOR = 9.0  # times the last scan's duration: at most a tenth of the time
+CAUGHT_UP_AGE_S = 10.0  # repair has caught up when no queue entry is older
 
 
 class CompletionObserver(Protocol):
@@ -32,7 +29,7 @@ class CompletionObserver(Protocol):
 
 
 class CompletionCheck:
-    """One node's part in it."""
+    """Starts redundancy scans after repair and queues the degraded keys that they find."""
 
     def __init__(
         self,
@@ -43,7 +40,7 @@ class CompletionCheck:
         observer: CompletionObserver,
         log: Log,
     ) -> None:
-        """`filling`: whether any node is known to fill a drive."""
+        """`filling` returns whether any node is known to be rebuilding a drive."""
         self._cluster = cluster
         self._clock = cluster.clock
         self._census = census
@@ -57,7 +54,7 @@ class CompletionCheck:
         self._not_before = 0.0
 
     async def run_once(self, until: float) -> None:
-        """Requests a census when one is due, and goes on with the one under way."""
+        """Requests a scan if one is due, and continues the running one."""
         self._note_changes()
         if self._wanted and self._may_scan():
             self._wanted = False
@@ -92,14 +89,14 @@ class CompletionCheck:
             MIN_SCAN_INTERVAL_S, took_s * SCAN_INTERVAL_FACTOR
         )
         if census.whole:
-            self._log.info("a census found every object whole", objects=census.objects)
+            self._log.info("redundancy scan found all objects healthy", objects=census.objects)
             return
         self._wanted = True
         if not census.lacking:
-            return  # somebody could not be asked
+            return  # a drive did not respond
         self._observer.census_failures(len(census.lacking))
         self._log.warning(
-            "a census found objects that lack shards: they are repaired",
+            "redundancy scan found degraded objects; queueing repairs",
             lacking=len(census.lacking),
             unreadable=sum(each.unreadable for each in census.sets),
         )

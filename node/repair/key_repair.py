@@ -1,7 +1,7 @@
-"""Repair of one key: bring its resolved version, shard and all, to the slots that miss it.
+"""Repairs a key by copying its resolved version, with rebuilt shards, to the slots that are missing it.
 
-Also forwards an in-doubt version for node.quorum.lookup: its own commit, same epoch and base, to drives
-that can still accept it, after its shards were brought there where the writer had not staged them.
+It also forwards in-doubt versions for node.quorum.lookup: it rebuilds any shards that the writer did not stage, and
+resends the original commit, with the same epoch and base, to drives that can still accept it.
 """
 
 from __future__ import annotations
@@ -37,14 +37,14 @@ from node.shards.staging import Row, ShardWriters, Stripe
 from node.shards.streams import ShardSources
 from node.shards.stripe_reader import StripeReader
 
-BUSY_REPAIR_GROUP_KEYS = 2  # while clients are served, whom a longer burst would keep waiting
-REPAIR_GROUP_BYTES = 4 * MIB  # of their objects; larger ones are repaired one by one
-REPAIR_GROUP_TIMEOUT_S = 5.0  # a step without answers for so long, and they are, too
+BUSY_REPAIR_GROUP_KEYS = 2  # group size while clients are active
+REPAIR_GROUP_BYTES = 4 * MIB  # object data per group; the rest is repaired singly
+REPAIR_GROUP_TIMEOUT_S = 5.0  # after this, a group's keys are repaired singly
 
 
 @dataclass(frozen=True, slots=True)
 class RepairTask:
-    """A key, and the slots of its set that lack its version."""
+    """A key and the slots that are missing its version."""
 
     view: SetView
     key: bytes
@@ -53,16 +53,16 @@ class RepairTask:
 
 @dataclass(frozen=True, slots=True)
 class RepairResult:
-    """Slots that have the version now, and those that still lack it."""
+    """The slots that have the version after a repair (`whole`), and those still missing it (`lacking`)."""
 
     whole: frozenset[int]
     lacking: frozenset[int]
     below_floor: frozenset[int] = frozenset()
-    unreachable: frozenset[int] = frozenset()  # of `lacking`: their nodes are dead
+    unreachable: frozenset[int] = frozenset()  # those in `lacking` on offline nodes
 
 
 class KeyRepairer:
-    """Rebuilds shards."""
+    """Rebuilds the missing records and shards of keys."""
 
     def __init__(
         self,
@@ -79,9 +79,9 @@ class KeyRepairer:
         self._gate = gate
         self._arena = arena
 
-    # ---- what the lookup needs ------------------------------------------------------------------
+    # ---- forwarding ----
     async def forward(self, found: LookupResult, slots: frozenset[int], *, deadline: float) -> None:
-        """Sends an in-doubt version's own commit to `slots`; drives judge it as ever."""
+        """Resends an in-doubt version's original commit to `slots`. The drives apply the usual checks."""
         record = found.record
         assert record is not None
         shards = self.inline_shards(found, slots)
@@ -114,12 +114,12 @@ class KeyRepairer:
         bare: bool = False,
         deadline: float,
     ) -> RepairResult:
-        """Brings the resolved version of `key` to the slots of `missed` that lack it or its data.
+        """Copies the resolved version of `key` to the slots in `missed` that are missing it or its data.
 
-        A version that nobody holds any more needs nothing. `adopted`: the drives at `missed` have lost their
-        registers, so they get the promises of these slots, too, W of which must have answered (the rules
-        for a replaced drive, node.repair.rebuild). `bare`: where every drive answers that may have its data, and too
-        few of them do, the record comes alone. QuorumLost, Undecided when it cannot be done now.
+        A version that no drive holds needs no repair. `adopted`: the drives at `missed` lost their registers, so
+        they also get the promises of these slots, W of which must respond (node.repair.rebuild). `bare`: copy the
+        record alone if every drive that may have the data responds and too few have it. Raises QuorumLost or
+        Undecided.
         """
         found = await self._lookup.find(view, key, inline=True, everywhere=True, deadline=deadline)
         self._notify_holders(found)
@@ -147,11 +147,10 @@ class KeyRepairer:
         concurrency: int,
         until: float,
     ) -> dict[bytes, RepairResult | HoldfastError]:
-        """`repair` of each, or why not.
+        """Repairs each key and returns its result or error.
 
-        Those whose turn had not come at `until` (monotonic), or when repair was paused, are left out.
-
-        What is small and resolved goes together, for one message to each node and step; the rest one by one.
+        Omits keys that were not started by `until` (monotonic) or before repair was paused. Small, resolved
+        versions are repaired in groups, with one message per node and step, and the rest singly.
         """
         done: dict[bytes, RepairResult | HoldfastError] = {}
 
@@ -195,12 +194,12 @@ class KeyRepairer:
         missed: Collection[int],
         adopted: Collection[int] | None,
     ) -> dict[bytes, RepairResult]:
-        """Of those of `keys` that can be repaired like this."""
+        """Repairs the keys that qualify for a group and returns their results."""
         soon = self._clock.monotonic() + REPAIR_GROUP_TIMEOUT_S
         plans: list[tuple[LookupResult, dict[int, drive_ops.DriveOp]]] = []
         plain = await self._lookup.find_plain(view, keys, deadline=soon)
         for found in await self._with_shards(view, plain, missed, soon):
-            with contextlib.suppress(HoldfastError):  # by itself it has more ways to succeed
+            with contextlib.suppress(HoldfastError):  # a single repair has more fallbacks
                 plans.append((found, self._plan(found, missed, adopted)))
         wanted: dict[int, list[drive_ops.DriveOp]] = {}
         for _, plan in plans:
@@ -224,7 +223,7 @@ class KeyRepairer:
         missed: Collection[int],
         deadline: float,
     ) -> list[LookupResult]:
-        """Those that need no data, and up to REPAIR_GROUP_BYTES of small objects with k shards of others."""
+        """Returns the versions that need no data, and up to REPAIR_GROUP_BYTES of inline ones with k shards fetched."""
         ready: list[LookupResult] = []
         fetched: list[tuple[LookupResult, list[int]]] = []
         room = REPAIR_GROUP_BYTES
@@ -249,7 +248,7 @@ class KeyRepairer:
                     isinstance(state, drive_ops.State)
                     and state.highest == found.answers[slot].highest
                 ):
-                    found.answers[slot] = state  # else it was written again meanwhile
+                    found.answers[slot] = state  # otherwise it was overwritten meanwhile
             ready.append(found)
         return ready
 
@@ -261,7 +260,7 @@ class KeyRepairer:
         *,
         bare: bool = False,
     ) -> dict[int, drive_ops.DriveOp]:
-        """What each slot is to be told. Shard files of the version must be there before. QuorumLost."""
+        """Returns the operation for each slot. Shard files must be staged before it is sent. Raises QuorumLost."""
         record = found.record
         highest = _promised(
             found, set(missed), adopted, self._not_rebuilding(found.view) - set(missed)
@@ -271,7 +270,7 @@ class KeyRepairer:
             return (
                 dict.fromkeys(missed, promise) if adopted is not None and highest > ep.ZERO else {}
             )
-        # A replaced drive does not answer for what it lacks, so its answer is no condition.
+        # A replacement drive does not respond for keys that it is missing, so its response is not required.
         there = {slot for m in self._cluster.online_members(found.view) for slot in m.slots}
         wanted = there.intersection(missed)
         shards = {} if bare else self.inline_shards(found, wanted)
@@ -284,7 +283,7 @@ class KeyRepairer:
         }
 
     def _not_rebuilding(self, view: SetView) -> frozenset[int]:
-        """Every drive of the set that is not being filled; those that are away, too."""
+        """Returns the slots that are not being rebuilt, including offline ones."""
         return frozenset(range(view.n)) - self._cluster.filling(view)
 
     def _result(
@@ -294,7 +293,7 @@ class KeyRepairer:
         plan: Mapping[int, drive_ops.DriveOp],
         answers: Mapping[int, drive_ops.Reply],
     ) -> RepairResult:
-        """What came of a plan."""
+        """Derives the result from the replies to a plan."""
         everyone = frozenset(missed)
         if found.record is None:
             kept = frozenset(s for s, reply in answers.items() if isinstance(reply, drive_ops.Done))
@@ -315,7 +314,7 @@ class KeyRepairer:
 
     @staticmethod
     def _gone(found: LookupResult, slot: int) -> bool:
-        """A tombstone at or below the floor of a drive that holds nothing is as good as collected there."""
+        """Returns whether a tombstone counts as collected on a slot: it holds nothing and its floor covers it."""
         assert found.record is not None
         state = found.answers.get(slot)
         return (
@@ -326,7 +325,7 @@ class KeyRepairer:
         )
 
     def _notify_holders(self, found: LookupResult) -> None:
-        """Tells the holders what was judged: older versions may go, dead ones must."""
+        """Sends the verdict to the holders, which may then drop older versions and must drop dead ones."""
         record = found.record
         if record is not None:
             missing = tuple(slot for slot in range(found.view.n) if slot not in found.holders)
@@ -351,18 +350,18 @@ class KeyRepairer:
             )
 
     async def look(self, view: SetView, key: bytes, *, deadline: float) -> LookupResult:
-        """The resolved version as all reachable members have it, with its inline shards."""
+        """Returns the resolved version from all reachable members, with its inline shards."""
         return await self._lookup.find(view, key, inline=True, everywhere=True, deadline=deadline)
 
     async def resolve(self, view: SetView, key: bytes, *, deadline: float) -> LookupResult:
-        """Looks the key up everywhere, resolving what is in doubt, and spreads the verdict."""
+        """Looks the key up on all drives, resolves in-doubt writes and notifies the drives of the verdict."""
         found = await self._lookup.find(view, key, everywhere=True, deadline=deadline)
         self._notify_holders(found)
         return found
 
     @staticmethod
     def inline_shards(found: LookupResult, slots: Iterable[int]) -> dict[int, bytes]:
-        """The framed shards that belong at `slots`; {} where the version has no inline data. QuorumLost."""
+        """Returns the framed shards for `slots`, or {} if the version has no inline data. Raises QuorumLost."""
         record = found.record
         assert record is not None
         if record.kind != Kind.OBJECT or not record.inline or not record.size:
@@ -379,7 +378,7 @@ class KeyRepairer:
         try:
             data = stripes.joined(whole, record.size, record.k, record.n)
         except stripes.NotEnoughShards as error:
-            raise QuorumLost(f"too few shards are whole: {error}") from error
+            raise QuorumLost(f"too few intact shards: {error}") from error
         frames = stripes.inline_frames(data, part.data_id, record.k, record.n)
         return {slot: frames[shard] for slot, shard in wanted.items()}
 
@@ -387,7 +386,7 @@ class KeyRepairer:
     async def _rebuild_files(
         self, found: LookupResult, slots: Iterable[int], holders: set[int]
     ) -> set[int]:
-        """Rebuilds every part's shard files at `slots`; -> the slots that have them all now."""
+        """Rebuilds every part's shard files at `slots`. Returns the slots that now have all of them."""
         record, whole = found.record, set(slots)
         assert record is not None
         for part in record.parts:
@@ -474,7 +473,7 @@ class KeyRepairer:
             reader.close()
             writers.close()
 
-    # ---- asking slots ---------------------------------------------------------------------------
+    # ---- requests ----
     async def ask(
         self,
         view: SetView,
@@ -483,21 +482,21 @@ class KeyRepairer:
         *,
         without: SkipNode = None,
     ) -> dict[int, drive_ops.Reply]:
-        """Each slot its verb; the answers that came. `without`: see call_slots."""
+        """Sends one operation to each slot and returns the replies received. For `without`, see call_slots."""
         one_each = {slot: (op,) for slot, op in wanted.items()}
         told = await call_slots(self._cluster, view, one_each, deadline=deadline, without=without)
         return {slot: reply for slot, (reply,) in told.items()}
 
 
 def _has_files(record: Record | None) -> bool:
-    """Whether a version's shards are files, which have to be staged before its record."""
+    """Returns whether a version's shards are files, which must be staged before its record."""
     if record is None or record.kind != Kind.OBJECT:
         return False
     return not record.inline and bool(record.parts)
 
 
 def _is_tidy(found: LookupResult, healed: RepairResult) -> bool:
-    """Whether its drives need not be told anything: each has this version alone, as a decided one."""
+    """Returns whether no notification is needed, because every drive has only this version, marked committed."""
     if found.record is None or found.dead:
         return not found.dead
     entries = [found.answers[slot].entries for slot in found.holders]
@@ -508,10 +507,10 @@ def _is_tidy(found: LookupResult, healed: RepairResult) -> bool:
 def _promised(
     found: LookupResult, missed: set[int], adopted: Collection[int] | None, sound: frozenset[int]
 ) -> bytes:
-    """The highest epoch of the others, for a drive that has lost its own. So few answers: b"", or QuorumLost.
+    """Returns the highest epoch of the other drives. With too few responses: b"", or QuorumLost if `adopted`.
 
-    `sound`: every drive of the set that has not lost its registers. Where they are fewer than W, all of them will do:
-    the others refuse every commit that was sent before they were replaced.
+    `sound` has every drive of the set that has not lost its registers. If there are fewer than W, all of them
+    suffice, because the others refuse every commit that was sent before their replacement.
     """
     view = found.view
     others = set(range(view.n) if adopted is None else adopted) - missed
@@ -519,10 +518,13 @@ def _promised(
     if len(epochs) >= promises_needed(view) or (adopted is not None and sound <= epochs.keys()):
         return max(epochs.values())
     if adopted is not None:
-        raise QuorumLost("too few drives answer to rebuild the promises of a replaced one")
+        raise QuorumLost(
+            "cannot restore the promises of a replacement drive: {len(epochs)} drives responded, "
+            "{promises_needed(view)} needed"
+        )
     return b""
 
 
 def promises_needed(view: SetView) -> int:
-    """How many others must answer for what a lost drive may have promised: W, or all there are."""
+    """Returns how many other drives must respond to cover a lost drive's promises: W, or all if there are fewer."""
     return min(max(view.geometry.write_quorum, view.system_geometry.write_quorum), view.n - 1)

@@ -1,10 +1,9 @@
-"""Complete where parts missed different drives: what is missing is rebuilt first, then the record is committed.
+"""Completes a multipart upload whose parts are missing from different drives, by repairing the parts first.
 
-Theory of operation. A part is acknowledged by W drives, another part by W others; a record that names both can be
-accepted only where both lie, which may be fewer than W. The drives say so themselves: they answer NOT_FOUND. Then
-each part is brought to the drives that lack it, by the repair of its own record, and the attempt that failed is
-resolved as any reader would resolve it: completed under its own epoch, or proved dead. Only when it is proved dead is
-the record written again, as a new attempt; otherwise the outcome stays unknown, 503, as the protocol has it.
+Each part is acknowledged by W drives, but not the same ones, so fewer than W may have all parts. The others refuse
+the record with NOT_FOUND. Each part is then repaired through its own record, and the failed attempt is resolved as
+by any reader: completed under its own epoch or proved dead. The record is written again only if the attempt is
+proved dead. Otherwise the outcome stays unknown (503), as the protocol requires.
 """
 
 from __future__ import annotations
@@ -22,11 +21,11 @@ from node.quorum.lookup import Lookup
 from node.quorum.sets import Cluster, SetView
 from node.repair.key_repair import KeyRepairer
 
-StoredPart = tuple[bytes, Part]  # the catalog key of its record
+StoredPart = tuple[bytes, Part]  # (catalog key of the part's record, part)
 
 
 class PartRepairer:
-    """Commits what refers to parts that were stored apart."""
+    """Commits a record that refers to separately stored parts, repairing them if necessary."""
 
     def __init__(self, cluster: Cluster, lookup: Lookup, repairer: KeyRepairer) -> None:
         self._clock = cluster.clock
@@ -43,12 +42,12 @@ class PartRepairer:
         *,
         deadline: float,
     ) -> Record:
-        """`write` commits the record of `key`. OutcomeUnknown where the rest cannot be brought in time."""
+        """Calls `write` to commit the record of `key`. Raises OutcomeUnknown if parts cannot be repaired in time."""
         try:
             return await write()
         except ShardsMissing as failed:
             await self._repair_parts(view, k, parts, failed, deadline)
-            # Told apart from a write of somebody else by its epoch, which is never given out again.
+            # Epochs are never reused, so the epoch distinguishes this attempt from other writes.
             found = await self._lookup.find(view, key, everywhere=True, deadline=deadline)
             if found.record is not None and found.record.epoch == failed.epoch:
                 return found.record
@@ -64,7 +63,7 @@ class PartRepairer:
         failed: ShardsMissing,
         deadline: float,
     ) -> None:
-        """Every part to every drive that lacks it; as many as there is time for."""
+        """Repairs every part on every drive that is missing it, as far as the deadline allows."""
         limit = asyncio.Semaphore(PART_REPAIR_CONCURRENCY)
 
         async def one(stored: StoredPart) -> None:
@@ -88,7 +87,7 @@ class PartRepairer:
         for outcome in outcomes:
             if isinstance(outcome, HoldfastError):
                 raise OutcomeUnknown(
-                    f"parts are missing on too many drives and cannot be brought there now: {outcome}"
+                    f"parts are missing on too many drives and cannot be repaired now: {outcome}"
                 ) from failed
             if outcome is not None:
                 raise outcome

@@ -1,8 +1,8 @@
-"""What lies in the queues of this node's drives, and whose turn it is to work on it.
+"""Reads the repair and in-doubt queues on this node's drives, and decides which node handles each entry.
 
-Every node looks at the entries of its own drives. Of the nodes that hold an entry's key the first alive one, in
-an order hashed from the key, works on it; the others only when it has had its time. Two that work on the same
-key harm nothing: each step is one that the drives judge for themselves.
+Every node reads the entries of its own drives. The online nodes that hold a key are ranked by a hash of it. The
+first handles the entry, and each of the others takes over after a delay. Two nodes may safely handle the same key,
+because the drives validate every step.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from node.protocol import drive_ops
 from node.quorum.sets import Cluster, SetView
 
 REPAIR_PAGE = 1000
-TAKEOVER_DELAY_S = 10.0  # what each node in the queue gets before the next one tries
+TAKEOVER_DELAY_S = 10.0  # time that each node gets before the next takes over
 
 
 @dataclass(frozen=True, slots=True)
 class _Candidates:
-    """Of the entries that miss the same slots: the nodes that can help, and for how long those to be helped are there.
+    """The nodes that can repair a given set of missed slots (`able`, in set order).
 
-    `there_s` None: none of them is. `able`: in the set's order.
+    `there_s` is how long the nodes with those slots have been online, or None if none is.
     """
 
     able: tuple[str, ...]
@@ -34,7 +34,7 @@ class _Candidates:
 
 
 class WorkAssignment:
-    """Who works on what is pending of a set, as things stood when a page of it was read.
+    """Caches the candidate nodes for the entries of one queue page, as of when the page was read.
 
     Queues grow to millions of entries, and nearly all of them miss the same few slots.
     """
@@ -54,7 +54,7 @@ class WorkAssignment:
 
     def _find_candidates(self, missed: tuple[int, ...]) -> _Candidates:
         view, me, membership = self._view, self._cluster.me, self._cluster.membership
-        # A drive that is being filled gets all it lacks by that; what it misses meanwhile waits for the end.
+        # A drive that is being rebuilt gets its data from the rebuild. Writes that it misses wait until that ends.
         lacking = set(missed) - self._filling
         there = self._alive.intersection(view.node_of[slot] for slot in lacking)
         able = tuple(
@@ -68,7 +68,7 @@ class WorkAssignment:
 
 @dataclass(frozen=True, slots=True)
 class QueuePage:
-    """One drive's entries; `cursor` b"": there are no more behind them."""
+    """A page of one drive's queue. `cursor` is b"" on the last page."""
 
     drive_id: bytes
     view: SetView
@@ -79,7 +79,7 @@ class QueuePage:
 
 
 class PendingQueue:
-    """Reads the queues: in-doubt writes (`writes`) or repair entries."""
+    """Reads the queues of in-doubt writes (`writes`) or of repair entries."""
 
     def __init__(self, cluster: Cluster, gate: DriveGate, *, writes: bool) -> None:
         self._cluster = cluster
@@ -89,7 +89,7 @@ class PendingQueue:
         self.last_error = ""
 
     async def first(self) -> list[QueuePage]:
-        """The first page of each drive that serves, asked for at the same moment."""
+        """Returns the first page of each online drive, requested concurrently."""
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         op = self._page_op(b"")
         asked = [
@@ -112,7 +112,7 @@ class PendingQueue:
         return pages
 
     async def after(self, page: QueuePage) -> QueuePage | None:
-        """The page behind one; None at the end, or when the drive fails."""
+        """Returns the next page, or None at the end or if the drive fails."""
         if not page.cursor:
             return None
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
@@ -138,19 +138,19 @@ class PendingQueue:
         )
 
     def age_s(self, entry: drive_ops.PendingEntry) -> float:
-        """By the wall clock. An entry of the future is as old as can be: the clock was set back since."""
+        """Returns an entry's wall-clock age. A future timestamp counts as old, because the clock was set back."""
         age_s = self._clock.now() - entry.since_s
         return age_s if age_s >= 0 else REPAIR_DEADLINE_S
 
     def is_due(self, page: QueuePage, entry: drive_ops.PendingEntry, after_s: float = 0.0) -> bool:
-        """Whether it is for this node to work on an entry now, which is left alone for `after_s` at first.
+        """Returns whether this node should handle an entry now. No node does during the first `after_s`.
 
-        Those before it in the queue have their time first. It counts from when something could be done: entries grow
-        old while a node is away, and all the others would start on them at once when it returns.
+        Higher-ranked nodes go first. The delay counts from when repair became possible: entries age while a node is
+        offline, and all other nodes would otherwise start on them together when it returns.
         """
         outlook = page.line.candidates(entry.missed)
         if entry.decided and outlook.there_s is None:
-            return False  # nobody is there to be repaired
+            return False  # no online drive needs the repair
         age_s = self.age_s(entry)
         wait_s = TAKEOVER_DELAY_S * rank_of(entry.key, self._cluster.me, outlook.able)
         if wait_s and outlook.there_s is not None:
@@ -159,7 +159,7 @@ class PendingQueue:
 
 
 def rank_of(key: bytes, me: str, nodes: Collection[str]) -> int:
-    """My place among `nodes` for this key; behind them all where I am none of them."""
+    """Returns the rank of `me` among `nodes` for this key, or the rank after the last if it is not among them."""
     order = sorted(nodes, key=lambda node: _rank(key, node))
     return order.index(me) if me in order else len(order)
 

@@ -1,11 +1,10 @@
-"""The repair queue at work: bring what was missed, until the queue is empty.
+"""Works through the repair queue, which lists the writes that some drives missed.
 
-Theory of operation. The queue lies on the drives: a commit leaves an in-doubt row with it, which the
-word "decided" removes or turns into an entry that names the slots that missed the write (what stays
-undecided is node.repair.resolve's). So whatever dies, the work is found again; node.repair.pending says
-whose turn it is. Of what is due, the objects with the smallest margin come first. An entry goes when its
-slots have the version, never because an error was absent; and that all is done is for a census to say
-(node.repair.completion_check).
+The queue is stored on the drives, so it survives any failure. A commit leaves an in-doubt row, which the commit
+notification removes or turns into an entry that lists the missed slots (node.repair.resolve handles rows that stay
+in doubt). node.repair.pending assigns entries to nodes. Objects with the fewest spare shards come first. An entry
+is removed when its slots have the version, never merely because no error occurred, and only a redundancy scan
+confirms that repair is complete (node.repair.completion_check).
 """
 
 from __future__ import annotations
@@ -34,12 +33,12 @@ from node.repair.key_repair import KeyRepairer, RepairResult, RepairTask
 from node.repair.pending import PendingQueue, QueuePage
 from node.runtime.ports import Clock
 
-# so long at least what could not be repaired stands behind all that was not tried,
+# Minimum time for which a failed repair ranks behind all untried ones.
 REPAIR_BACKOFF_S = 10.0
-MAX_REPAIR_BACKOFF_S = 3600.0  # and at most
-MAX_BACKOFF_ENTRIES = 65_536  # objects that could not be repaired, of which a node knows since when
+MAX_REPAIR_BACKOFF_S = 3600.0
+MAX_BACKOFF_ENTRIES = 65_536  # failed objects whose backoff a node tracks
 
-# So many of the most urgent entries are worked on before the next ones.
+# Number of most urgent entries that are processed before the next ones.
 _STEP_ENTRIES = REPAIR_CONCURRENCY * REPAIR_GROUP_KEYS
 
 
@@ -51,13 +50,13 @@ class RepairObserver(Protocol):
     def recommitted(self) -> None: ...
 
     def census_failures(self, n: int) -> None:
-        """Repairs of drives in reach after which shards were still missing."""
+        """Counts repairs after which a reachable drive was still missing shards."""
         ...
 
 
 @dataclass(slots=True, kw_only=True)
 class RepairStatus:
-    """What the console and the metrics show. Depths are of this node's drives (the deepest of them)."""
+    """Repair progress for the console and metrics. `queue` is the longest queue on this node's drives."""
 
     queue: int = 0
     oldest_s: float = 0.0
@@ -68,14 +67,14 @@ class RepairStatus:
 
 
 class _RetryBackoff:
-    """Objects that could not be repaired. Each waits for as long as it has been failing, behind all others.
+    """Ranks an object whose repair failed behind all others, for as long as it has been failing.
 
-    Or those of which too many shards are lost would keep a node from those that it can save.
+    Otherwise objects that lost too many shards would keep a node from those that it can save.
     """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._failing: dict[bytes, tuple[float, float]] = {}  # since when, and when last
+        self._failing: dict[bytes, tuple[float, float]] = {}  # (first, last) failure time
 
     def note(self, key: bytes) -> None:
         now = self._clock.monotonic()
@@ -97,7 +96,7 @@ class _RetryBackoff:
 
 @dataclass(frozen=True, slots=True)
 class DueRepair:
-    """`waits`: it failed lately. `margin`: shards that the object may still lose."""
+    """A queue entry that is due. `waits`: it failed recently. `margin`: the object's spare shards."""
 
     waits: bool
     margin: int
@@ -107,7 +106,7 @@ class DueRepair:
 
 
 class RepairQueue:
-    """One node's share of the repair work."""
+    """Processes this node's share of the repair queue."""
 
     def __init__(
         self,
@@ -135,7 +134,7 @@ class RepairQueue:
         self._backoff = _RetryBackoff(self._clock)
 
     async def round(self, until: float | None = None) -> bool:
-        """Works through the queues of this node's drives, up to `until`; -> whether anything was done."""
+        """Processes the queues of this node's drives up to `until`. Returns whether anything was done."""
         if until is None:
             until = self._clock.monotonic() + REPAIR_RUN_S
         self.status.working = True
@@ -151,7 +150,7 @@ class RepairQueue:
         return done
 
     async def due(self) -> list[DueRepair]:
-        """What is due of this node's queues, the smallest margin first; REPAIR_BATCH of it at the most."""
+        """Returns up to REPAIR_BATCH due entries, those with the fewest spare shards first."""
         depth, oldest_s = 0, 0.0
         found: dict[bytes, DueRepair] = {}
         for first in await self._pending.first():
@@ -166,7 +165,7 @@ class RepairQueue:
                         waits = self._backoff.waits(entry.key)
                         found[entry.key] = DueRepair(waits, margin, entry.since_s, page.view, entry)
                 if self.pause.paused:
-                    break  # a page says how deep the queue is; to read all of it each time would cost clients
+                    break  # one page gives the queue depth; reading more would slow clients
                 if len(found) > 2 * limits.REPAIR_BATCH:
                     found = _most_urgent(found)
                 page = await self._pending.after(page)
@@ -175,7 +174,7 @@ class RepairQueue:
         return list(_most_urgent(found).values())
 
     async def _repair(self, work: Sequence[DueRepair], until: float) -> bool:
-        """-> whether anything was done."""
+        """Repairs a batch of entries. Returns whether anything was done."""
         lacks = []
         for one in work:
             missed = frozenset(one.entry.missed) - self._cluster.filling(one.view)
@@ -201,7 +200,7 @@ class RepairQueue:
         outcome: RepairResult | HoldfastError,
         mended: dict[int, list[drive_ops.DriveOp]],
     ) -> bool:
-        """Counts what came of one entry, and adds what its drives may forget; -> whether anything was done."""
+        """Counts one entry's outcome and collects the operation that dequeues it. Returns whether anything was done."""
         key = work.entry.key
         try:
             if isinstance(outcome, HoldfastError):
@@ -209,7 +208,7 @@ class RepairQueue:
             if outcome.below_floor:
                 await self._recommit(work.view, key)
         except DocumentConflict:
-            return True  # a newer version: whoever missed that is in its own entry
+            return True  # a newer version exists, with its own entry if a drive missed it
         except HoldfastError as error:
             # One failing object never stops the others; its entry stays for a later round.
             self._backoff.note(key)
@@ -218,7 +217,7 @@ class RepairQueue:
             return False
         slots = tuple(sorted(outcome.whole | outcome.below_floor))
         if slots or not outcome.lacking:
-            # Only these: another drive's entry may name slots that nobody has looked at yet.
+            # Only these slots: another drive's entry may list slots that have not been checked yet.
             forget = drive_ops.Repaired(key, work.entry.epoch, slots)
             mended.setdefault(work.view.index, []).append(forget)
         if outcome.lacking:
@@ -232,9 +231,9 @@ class RepairQueue:
         return True
 
     async def _recommit(self, view: SetView, key: bytes) -> None:
-        """A version at or below a drive's floor: the same data again as a new version of its own.
+        """Rewrites a version that is at or below a drive's floor as a new version with the same data.
 
-        Under the bucket's generation of today: a DeleteBucket that came to nothing has closed the older ones.
+        Uses the current bucket generation, because a failed DeleteBucket has fenced the older ones.
         """
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         found = await self._repairer.look(view, key, deadline=deadline)
@@ -258,12 +257,12 @@ class RepairQueue:
 
 
 def _unchanged(record: Record) -> Condition:
-    """What is there is still this version, or nothing where it is a tombstone."""
+    """Returns the condition that the key still has this version, or is absent if it is a tombstone."""
 
     def condition(there: Record | None) -> None:
         same = there is None if record.kind == Kind.TOMBSTONE else there is not None
         if not same or (there is not None and there.epoch != record.epoch):
-            raise DocumentConflict("the key was written again while it was repaired")
+            raise DocumentConflict("the key was overwritten during its repair")
 
     return condition
 
@@ -274,10 +273,7 @@ def _margin(view: SetView, entry: drive_ops.PendingEntry, online: frozenset[int]
 
 
 def _most_urgent(found: dict[bytes, DueRepair]) -> dict[bytes, DueRepair]:
-    """The REPAIR_BATCH with the smallest margins, in that order; of equal ones the oldest first.
-
-    What failed lately comes behind all that did not.
-    """
+    """Returns the first REPAIR_BATCH entries by fewest spare shards, then age. Recent failures come last."""
 
     def urgency(item: tuple[bytes, DueRepair]) -> tuple[bool, int, float]:
         return item[1].waits, item[1].margin, item[1].since_s

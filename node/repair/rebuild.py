@@ -1,24 +1,22 @@
-"""Filling a replaced drive: everything its set holds is brought back to it, then its silence counts again.
+"""Rebuilds a replacement drive from the other drives of its erasure set.
 
-Theory of operation (checked in tests/model, operation "rebuild"). A drive that joined a formed cluster empty
-may have held, accepted or promised anything before. Until it is filled it answers FILLING for keys it does
-not have, which counts as no answer. What the lost drive had answered still counts in the heads of coordinators,
-so it is rebuilt under these rules:
+The lost drive may have held, accepted or promised anything, so until the rebuild ends its replacement responds
+FILLING for keys that it does not have, which counts as no response. Coordinators may still be counting the lost
+drive's votes, so the rebuild follows these rules (checked in tests/model, operation "rebuild"):
 
-    view       the number of replacements in its set. Commits carry it; every drive that takes part in the
-               rebuilding first adopts the new one, durably, and refuses older commits from then on. Else a write
-               that the lost drive had accepted could still be completed by others, and count the lost vote.
-    promises   each key is rebuilt from the answers of W drives that adopted the view, and gets the highest epoch
-               among them: whatever the lost drive helped to prove dead, one of them helped to prove as well.
-               Keys that have nothing but a promise are walked, too. Floors and bucket generations likewise.
+    view       The number of replacements in the set, which every commit carries. Each drive that takes part
+               first adopts the new view durably and then refuses older commits. Otherwise a write that the
+               lost drive accepted could still be completed by others, counting the lost vote.
+    promises   Each key is rebuilt from W drives that adopted the view and gets their highest epoch: one of
+               them helped to prove dead whatever the lost drive did. The same applies to keys that have only
+               a promise, to floors and to bucket generations.
 
-Nothing is adopted before every living node knows the new view, so no client's commit is refused for it. The walk
-goes over the catalogs of the others in the order of keys and repairs each key at this drive; what is written
-meanwhile is in the repair queue. It works in turns and keeps its place between them. Keys that cannot be brought
-(undecided, or unreadable) are tried again after the walk, each by itself, and the drive is filled when
-none is left. Of what cannot be read any more it gets the record alone: else one lost object would keep every
-replaced drive of its set from voting, and nobody could delete it. A node that restarts begins anew, and what is
-there already costs a look.
+No drive adopts the view before every online node knows it, so no client commit is refused because of it. The
+rebuild scans the other catalogs in key order, keeping a cursor between job runs; concurrent writes go to the repair
+queue. In-doubt and unreadable keys are retried singly after the scan, and the rebuild ends when none is left. An
+unreadable object gets only its record. Otherwise one lost object would keep every replacement drive in its set from
+voting, and could never be deleted. After a restart the scan starts over and only checks keys that are already
+present.
 """
 
 from __future__ import annotations
@@ -39,26 +37,26 @@ from node.quorum.sets import Cluster, SetView
 from node.repair import survivors
 from node.repair.key_repair import KeyRepairer, RepairResult, RepairTask, promises_needed
 
-REBUILD_CONCURRENCY = 4  # keys brought to a replaced drive beside each other
+REBUILD_CONCURRENCY = 4
 REBUILD_RUN_S = 50.0
 
 
 @dataclass(slots=True)
 class RebuildProgress:
-    """How far the filling of one drive is. `problem`: why it does not get on."""
+    """The progress of one drive's rebuild. `problem` is the reason why it is blocked."""
 
     drive: str
     began: float  # monotonic
-    expected: int  # keys, at the most, as far as this node's other drives know
+    expected: int  # upper bound on the keys, from this node's other drives
     after: bytes = b""
     keys: int = 0
     ended: bool = False
-    lacking: dict[bytes, str] = field(default_factory=dict)  # keys to try again, and why
+    lacking: dict[bytes, str] = field(default_factory=dict)  # keys to retry, with the reason
     problem: str = ""
 
 
 class DriveRebuilder:
-    """Fills this node's replaced drives, one after the other."""
+    """Rebuilds this node's replacement drives, one at a time."""
 
     def __init__(
         self,
@@ -77,10 +75,10 @@ class DriveRebuilder:
         self._pause = pause
         self._throttle = throttle
         self.walks: dict[bytes, RebuildProgress] = {}
-        self._filled: set[bytes] = set()  # what the next drive check will say, too
+        self._filled: set[bytes] = set()  # finished, possibly before a drive check reports it
 
     async def run_once(self) -> None:
-        """Works on every drive that is being filled, REBUILD_RUN_S in all at the most."""
+        """Continues every rebuild, for at most REBUILD_RUN_S in total."""
         until = self._clock.monotonic() + REBUILD_RUN_S
         for drive in self._gate.local_drives():
             view = self._cluster.view_of_drive(drive.drive_id)
@@ -93,15 +91,13 @@ class DriveRebuilder:
                 walk = self.walks[drive.drive_id] = RebuildProgress(
                     drive.path, now, self._expected(view)
                 )
-                self._log.info("filling a replaced drive", drive=drive.path)
+                self._log.info("drive rebuild started", drive=drive.path)
             try:
                 await self._rebuild(view, drive.drive_id, walk, until)
             except HoldfastError as error:
                 if str(error) != walk.problem:
-                    self._log.warning(
-                        "the filling of a replaced drive waits", drive=walk.drive, error=str(error)
-                    )
-                walk.problem = str(error)  # the next turn goes on from here
+                    self._log.warning("drive rebuild blocked", drive=walk.drive, error=str(error))
+                walk.problem = str(error)  # the next run resumes at the cursor
 
     def _needs_rebuild(self, drive: LocalDrive) -> bool:
         return (
@@ -118,7 +114,7 @@ class DriveRebuilder:
     async def _rebuild(
         self, view: SetView, drive_id: bytes, walk: RebuildProgress, until: float
     ) -> None:
-        """Goes on with one drive up to `until`; QuorumLost when too few others take part."""
+        """Continues one drive's rebuild up to `until`. Raises QuorumLost if too few other drives take part."""
         slot = view.drive_of.index(drive_id)
         adopted = await self._adopt(view, slot)
         walk.problem = ""
@@ -127,21 +123,23 @@ class DriveRebuilder:
         if walk.ended or _is_full(walk):
             await self._try_again(view, slot, adopted.keys(), walk, until)
         if walk.ended and not walk.lacking:
-            # Asked once more: what was fenced or collected during the walk counts, too.
+            # Adopt again, to include what was fenced or collected during the scan.
             await self._end(drive_id, walk, await self._adopt(view, slot))
 
-    # ---- the view, and what is promised beyond single keys ------------------------------------------
+    # ---- view, floors and bucket fences ----
     async def _adopt(self, view: SetView, slot: int) -> dict[int, drive_ops.Promised]:
-        """The others that refuse older commits now, with their promises; the bucket fences are passed on."""
+        """Has the other drives adopt the view, copies their bucket fences and returns their promises."""
         if not self._cluster.views_agree():
-            raise QuorumLost("a living node has not heard of the replaced drive yet")
+            raise QuorumLost("an online node does not know of the drive replacement yet")
         others = [other for other in range(view.n) if other != slot]
         answers = await self._repairer.ask(
             view, dict.fromkeys(others, drive_ops.Adopt(view.number)), self._deadline()
         )
         adopted = {s: a for s, a in answers.items() if isinstance(a, drive_ops.Promised)}
         if len(adopted) < promises_needed(view):
-            raise QuorumLost("too few drives answer to fill a replaced one")
+            raise QuorumLost(
+                "no quorum for the rebuild: {len(adopted)} drives responded, {promises_needed(view)} needed"
+            )
         fences: dict[str, int] = {}
         for promised in adopted.values():
             for bucket, generation in promised.generations:
@@ -153,7 +151,7 @@ class DriveRebuilder:
             page = wanted[begin : begin + REDUNDANCY_SCAN_PAGE]
             told = await call_slots(self._cluster, view, {slot: page}, deadline=self._deadline())
             if [type(reply) for reply in told.get(slot, [])] != [drive_ops.Done] * len(page):
-                raise QuorumLost("the replaced drive does not take the bucket fences")
+                raise QuorumLost("the replacement drive did not accept the bucket fences")
         return adopted
 
     # ---- keys ---------------------------------------------------------------------------------------
@@ -165,13 +163,13 @@ class DriveRebuilder:
         walk: RebuildProgress,
         until: float,
     ) -> bool:
-        """-> whether the walk has come to its end."""
+        """Repairs keys from the cursor on. Returns whether the scan is complete."""
         while self._clock.monotonic() < until and not self._pause.paused and not _is_full(walk):
             keys, horizon = await self._page(view, adopted, walk.after)
             brought = await self._repair_keys(view, slot, adopted, keys, walk, until)
             walk.keys += brought
             if brought < len(keys):
-                # The next turn goes on behind the last one of them.
+                # The next run resumes after the last key that was tried.
                 walk.after = keys[brought - 1] if brought else walk.after
                 return False
             if horizon is None:
@@ -182,7 +180,9 @@ class DriveRebuilder:
     async def _page(
         self, view: SetView, adopted: Collection[int], after: bytes
     ) -> tuple[list[bytes], bytes | None]:
-        """Keys that the others hold or have promised for behind `after`, and up to where that is all of them."""
+        """Returns the keys after `after` that other drives hold or promised, and the key up to which that is
+        complete.
+        """
         answers = await self._repairer.ask(
             view,
             dict.fromkeys(adopted, drive_ops.Entries(after, REDUNDANCY_SCAN_PAGE, epochs=True)),
@@ -190,7 +190,9 @@ class DriveRebuilder:
         )
         pages = [page for page in answers.values() if isinstance(page, drive_ops.RawPage)]
         if len(pages) < promises_needed(view):
-            raise QuorumLost("too few drives answer to fill a replaced one")
+            raise QuorumLost(
+                "no quorum for the rebuild: {len(pages)} drives responded, {promises_needed(view)} needed"
+            )
         horizon = min((p.entries[-1].key for p in pages if p.more and p.entries), default=None)
         keys = {
             entry.key
@@ -211,7 +213,7 @@ class DriveRebuilder:
         *,
         bare: bool = False,
     ) -> int:
-        """-> how many were tried, from the first on; what failed is in `walk.lacking`. `bare`: see Healer.repair."""
+        """Returns how many leading keys were tried, and adds failures to `walk.lacking`. `bare`: see KeyRepairer."""
         lacks = [RepairTask(view, key, frozenset((slot,))) for key in keys]
         healed = await self._repairer.repair_all(
             lacks,
@@ -247,14 +249,16 @@ class DriveRebuilder:
                 dropped += await survivors.resolve_by_survivors(self._cluster, view, page)
             if dropped:
                 self._log.warning(
-                    "writes that were under way when drives were lost cannot be read: they are dropped",
+                    "unreadable in-doubt writes discarded after drive loss",
                     writes=dropped,
                 )
         tried = await self._repair_keys(view, slot, adopted, keys, walk, until, bare=True)
         if walk.lacking and tried == len(keys):
             key, reason = next(iter(walk.lacking.items()))
             name = key.decode(errors="replace").replace("\0", "/")
-            raise QuorumLost(f"{len(walk.lacking)} keys cannot be brought, as {name}: {reason}")
+            raise QuorumLost(
+                f"{len(walk.lacking)} keys cannot be rebuilt, for example {name}: {reason}"
+            )
 
     async def _end(
         self, drive_id: bytes, walk: RebuildProgress, adopted: Mapping[int, drive_ops.Promised]
@@ -263,19 +267,19 @@ class DriveRebuilder:
         await self._gate.ask(drive_id, drive_ops.Filled(floor), deadline=self._deadline())
         del self.walks[drive_id]
         self._filled.add(drive_id)
-        self._log.info("a replaced drive is filled", drive=walk.drive, keys=walk.keys)
+        self._log.info("drive rebuild finished", drive=walk.drive, keys=walk.keys)
 
     def _deadline(self) -> float:
         return self._clock.monotonic() + REPAIR_DEADLINE_S
 
 
 def _is_full(walk: RebuildProgress) -> bool:
-    """Whether so many keys are lacking that they come first."""
+    """Returns whether so many keys failed that they must be retried before the scan continues."""
     return len(walk.lacking) >= MAX_REBUILD_RETRY_KEYS
 
 
 def _why_not(outcome: RepairResult | HoldfastError) -> str:
-    """Why a key was not brought; "" when it is there."""
+    """Returns why a key was not rebuilt, or "" if it was."""
     if isinstance(outcome, HoldfastError):
         return f"{type(outcome).__name__}: {outcome}"
-    return "the drive did not take it" if outcome.lacking else ""
+    return "the drive did not accept it" if outcome.lacking else ""

@@ -1,13 +1,11 @@
-"""The census: per set, how many objects have all their shards, how many fewer. Repair proves itself by it.
+"""Counts the shards of every object in each erasure set, which shows whether repair is complete.
 
-Theory of operation. The catalogs of a set's drives are walked in step, a page at a time; a key's shards are the
-drives that hold its newest version, shard files of the right size included. What looks short is looked at
-again when the walk of its set is over: most of it was being written in that moment. So a cluster that is
-written to can be found whole. Who could not be asked is named, and not counted as lacking
-anything. Bytes are not read here, that is the scrub's.
+The catalogs of a set's drives are scanned in step, a page at a time. A key's shard count is the number of drives
+that hold its newest version, with shard files of the right size. Keys that appear degraded are rechecked at the end
+of their set, because most were being written, so a cluster under load can still be found healthy. Drives that did
+not respond are listed, and not counted as missing shards. Only the scrub reads the data itself.
 
-A walk keeps its place, so that a background census works in turns, rests between pages while clients are
-served, and goes on after an error. The last finished one is kept with its date.
+A background scan keeps a cursor, so it spans job runs, yields to clients between pages and resumes after an error.
 """
 
 from __future__ import annotations
@@ -28,20 +26,18 @@ from node.protocol.record import Kind, Record
 from node.quorum.batches import call_slots
 from node.quorum.sets import Cluster, SetView
 
-SCAN_PAGE_TIMEOUT_S = 5.0  # a page of one drive
-SHARD_CHECK_BATCH = 8  # shard files of one drive whose size is asked for in one message
-MAX_RECHECKED_KEYS = (
-    20_000  # keys of a set that are looked at twice, because they seemed to lack shards
-)
-RECHECK_DELAY_S = 2.0  # after the walk began, at the earliest: what was being written is there
-MAX_DEGRADED_KEYS = 20_000  # keys that lack shards, handed to repair
+SCAN_PAGE_TIMEOUT_S = 5.0  # per page and drive
+SHARD_CHECK_BATCH = 8  # shard files of one drive per message
+MAX_RECHECKED_KEYS = 20_000  # per set
+RECHECK_DELAY_S = 2.0  # from the start of the set's scan, so that writes in flight finish
+MAX_DEGRADED_KEYS = 20_000  # degraded keys handed to repair
 _LOST = frozenset({DriveFault.NOT_FOUND, DriveFault.CORRUPT})
-_TIMES_ASKED = 3  # a drive that gave no page in time, for that page
+_TIMES_ASKED = 3  # attempts per drive and page
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DegradedKey:
-    """A key that lacks shards; `missed` slots lack its version `epoch`, `holders` have it."""
+    """A key whose version `epoch` is stored on the slots `holders` and missing from the slots `missed`."""
 
     set_index: int
     key: bytes
@@ -52,9 +48,10 @@ class DegradedKey:
 
 @dataclass(slots=True, kw_only=True)
 class SetRedundancy:
-    """`by_shards`: number of drives with a whole shard -> number of objects.
+    """The shard counts of one erasure set.
 
-    `unasked`: those of them that lack nothing but what drives could not be asked for.
+    `by_shards` maps a shard count to a number of objects. `unasked` counts those whose only absent shards are on
+    drives that did not respond.
     """
 
     index: int
@@ -63,14 +60,14 @@ class SetRedundancy:
     objects: int = 0
     tombstones: int = 0
     tombstones_short: int = 0
-    unreadable: int = 0  # objects with fewer shards than their geometry's k
+    unreadable: int = 0  # objects with fewer than k shards
     by_shards: Counter[int] = field(default_factory=Counter)
     unasked: Counter[int] = field(default_factory=Counter)
-    silent: set[str] = field(default_factory=set)  # drives that did not answer some question
+    silent: set[str] = field(default_factory=set)  # drives that missed a request
 
     @property
     def every_drive(self) -> bool:
-        """Whether every drive answered all that it was asked."""
+        """Whether every drive responded to every request."""
         return not self.silent
 
     @property
@@ -84,7 +81,7 @@ class SetRedundancy:
 
 @dataclass(slots=True)
 class RedundancyReport:
-    """`sets` in order; `lacking`: some of the keys that lack shards, for repair."""
+    """The result of a redundancy scan. `lacking` is a bounded list of degraded keys, for repair."""
 
     sets: list[SetRedundancy] = field(default_factory=list)
     lacking: list[DegradedKey] = field(default_factory=list)
@@ -109,44 +106,44 @@ class RedundancyReport:
 
     @property
     def whole(self) -> bool:
-        """Every drive was read, and nothing lacks a shard: the only word that repair is complete."""
+        """Whether every drive was read and no shard is missing. This is the only evidence that repair is complete."""
         return all(each.whole for each in self.sets)
 
     @property
     def short(self) -> list[bytes]:
-        """Keys of `lacking`."""
+        """The keys in `lacking`."""
         return [each.key for each in self.lacking]
 
 
 @dataclass(frozen=True, slots=True)
 class _ScannedKey:
-    """One key as it was counted."""
+    """The scan result for one key."""
 
     key: bytes
     kind: int
     epoch: bytes
     holders: frozenset[int]
-    floored: frozenset[int] = frozenset()  # slots whose floor says that this tombstone was there
-    silent: frozenset[int] = frozenset()  # slots that did not say whether they have it
+    floored: frozenset[int] = frozenset()  # slots whose floor covers this tombstone
+    silent: frozenset[int] = frozenset()  # slots that did not respond
 
 
 @dataclass(slots=True)
 class ScanProgress:
-    """One census under way."""
+    """The cursor and partial result of a running redundancy scan."""
 
     census: RedundancyReport
     began: float  # monotonic
-    expected: int  # keys, at the most, as far as this node's drives know
+    expected: int  # upper bound on the keys, from this node's drives
     keys: int = 0
-    at: int = 0  # the set that is walked
+    at: int = 0  # position of the set being scanned
     after: bytes = b""
     doubts: list[_ScannedKey] = field(default_factory=list)
     set_began: float = 0.0
-    views: tuple[SetView, ...] = ()  # those that there were when it began
+    views: tuple[SetView, ...] = ()  # the sets at the start of the scan
 
 
 class RedundancyScanner:
-    """Counts: at once for whoever waits (`take`), or in the background, in turns (`request`, `run_once`)."""
+    """Runs redundancy scans, for a waiting caller (`take`) or in the background (`request`, `run_once`)."""
 
     def __init__(self, cluster: Cluster, gate: DriveGate, throttle: Throttle) -> None:
         self._cluster = cluster
@@ -156,22 +153,22 @@ class RedundancyScanner:
         self._wanted = False
         self.walk: ScanProgress | None = None
         self.last: RedundancyReport | None = None
-        self.problem = ""  # why the background census makes no progress
+        self.problem = ""  # why the background scan is blocked
 
-    # ---- taking one -----------------------------------------------------------------------------
+    # ---- running a scan ----
     async def take(self, *, deadline: float) -> RedundancyReport:
-        """One of its own, begun now. QuorumLost when too few drives answer; DeadlineExceeded."""
+        """Runs a separate, complete scan now. Raises QuorumLost or DeadlineExceeded."""
         walk = self._begin()
         while not await self._step(walk):
             if self._clock.monotonic() >= deadline:
                 raise DeadlineExceeded(
-                    f"the census counted {walk.keys} objects in its time; take it in the background"
+                    f"the redundancy scan timed out after {walk.keys} objects; run it in the background"
                 )
         self.last = walk.census
         return walk.census
 
     def request(self) -> None:
-        """A census in the background; one that is under way is as good."""
+        """Requests a background scan. One that is already running satisfies the request."""
         self._wanted = True
 
     @property
@@ -179,7 +176,7 @@ class RedundancyScanner:
         return self._wanted or self.walk is not None
 
     async def run_once(self, until: float) -> RedundancyReport | None:
-        """Goes on with the background census up to `until`; -> it, when it has just been finished."""
+        """Continues the background scan up to `until`. Returns the report if the scan has just finished."""
         if self.walk is None:
             if not self._wanted:
                 return None
@@ -190,7 +187,7 @@ class RedundancyScanner:
             try:
                 ended = await self._step(walk)
             except HoldfastError as error:
-                self.problem = str(error)  # the next turn tries the same page again
+                self.problem = str(error)  # the next run retries this page
                 raise
             self.problem = ""
             if ended:
@@ -208,7 +205,7 @@ class RedundancyScanner:
         return ScanProgress(census, now, self._expected(), set_began=now, views=self._cluster.views)
 
     def _expected(self) -> int:
-        """An upper bound of the keys: what the fullest drive of each set estimates."""
+        """Returns an upper bound on the keys: the sum of the highest drive estimate in each set."""
         most: dict[int, int] = {}
         for drive in self._gate.local_drives():
             view = self._cluster.view_of_drive(drive.drive_id)
@@ -218,7 +215,7 @@ class RedundancyScanner:
 
     # ---- one page -------------------------------------------------------------------------------
     async def _step(self, walk: ScanProgress) -> bool:
-        """A page of the set that is under way; -> whether that was the end of the last set."""
+        """Scans one page. Returns whether it was the last page of the last set."""
         view, census = self._cluster.current(walk.views[walk.at]), walk.census.sets[walk.at]
         pages = await self._pages(view, walk.after)
         horizon = min(
@@ -241,9 +238,9 @@ class RedundancyScanner:
         return walk.at == len(walk.census.sets)
 
     async def _pages(self, view: SetView, after: bytes) -> dict[int, drive_ops.RawPage]:
-        """A page of each drive; those that answer late are asked again. QuorumLost.
+        """Returns a page from each drive, retrying late ones. Raises QuorumLost.
 
-        One sends its page. The others say whether theirs is alike, as in node.buckets.scan_round.
+        One drive sends its page and the others compare digests, as in node.buckets.scan_round.
         """
         ask = drive_ops.Entries(after, REDUNDANCY_SCAN_PAGE)
         able = self._cluster.online(view) - self._cluster.filling(view)
@@ -262,7 +259,10 @@ class RedundancyScanner:
             if not self._cluster.online(view) - pages.keys():
                 break
         if len(pages) < view.read_quorum:
-            raise QuorumLost("too few drives answered for a census")
+            raise QuorumLost(
+                "no quorum for the redundancy scan: {len(pages)} of {view.n} drives responded, "
+                "{view.read_quorum} needed"
+            )
         return pages
 
     async def _request_pages(
@@ -279,7 +279,7 @@ class RedundancyScanner:
     async def _examine(
         self, view: SetView, pages: Mapping[int, drive_ops.RawPage], horizon: bytes | None
     ) -> list[_ScannedKey]:
-        """Each key up to `horizon` with the slots that hold its newest version, all its files included."""
+        """Returns each key up to `horizon` with the slots that hold its newest version and all of its files."""
         held: dict[bytes, dict[int, drive_ops.RawEntry]] = {}
         for listed, slots in _grouped(pages):
             for entry in listed:
@@ -288,7 +288,7 @@ class RedundancyScanner:
         files: dict[int, list[tuple[bytes, drive_ops.ShardCheck]]] = {}
         epochs: dict[bytes, tuple[bytes, int]] = {}
         for key, entries in held.items():
-            # A rotten row has no epoch: it holds nothing, and is counted among the lacking.
+            # A corrupt row has no epoch, so its slot counts as missing the version.
             epoch, kind = max((entry.newest, entry.kind) for entry in entries.values())
             epochs[key] = (epoch, kind)
             for slot, entry in entries.items():
@@ -316,7 +316,7 @@ class RedundancyScanner:
     async def _lost_files(
         self, view: SetView, files: dict[int, list[tuple[bytes, drive_ops.ShardCheck]]]
     ) -> tuple[set[tuple[int, bytes]], set[tuple[int, bytes]]]:
-        """(slot, key) of the shard files that are not there, or not of their size; and of those that nobody told of."""
+        """Returns two sets of (slot, key): shard files that are missing or of the wrong size, and unchecked ones."""
         lost: set[tuple[int, bytes]] = set()
         late: set[tuple[int, bytes]] = set()
         while any(files.values()):
@@ -339,9 +339,9 @@ class RedundancyScanner:
                     (lost if _is_lost(answer) else late).add((slot, key))
         return lost, late
 
-    # ---- what looked short ----------------------------------------------------------------------
+    # ---- rechecking ----
     async def _recheck(self, view: SetView, walk: ScanProgress) -> None:
-        """Counts what seemed to lack shards, as it is a little later."""
+        """Rechecks and counts the keys that appeared degraded."""
         doubts, walk.doubts = walk.doubts, []
         wait_s = walk.set_began + RECHECK_DELAY_S - self._clock.monotonic()
         if doubts and wait_s > 0:
@@ -371,8 +371,8 @@ class RedundancyScanner:
             record = _record(next((e.record for e in newest.values() if e.epoch == epoch), b""))
             if record is None:
                 if len(states) < view.read_quorum or newest or not seen.holders:
-                    found.append(seen)  # rotten, or nobody says what became of it
-                continue  # else deleted and collected meanwhile
+                    found.append(seen)  # corrupt, or its state is unknown
+                continue  # otherwise it was deleted and collected meanwhile
             holders = frozenset(s for s, e in newest.items() if e.epoch == epoch and not e.bare)
             floored = frozenset(slot for slot, s in states.items() if epoch <= s.floor)
             silent = frozenset(range(view.n)) - states.keys() - rotten
@@ -394,7 +394,7 @@ class RedundancyScanner:
 def _grouped(
     pages: Mapping[int, drive_ops.RawPage],
 ) -> Iterable[tuple[tuple[drive_ops.RawEntry, ...], list[int]]]:
-    """The entries of pages with their slots; what drives have alike comes once."""
+    """Groups slots by the entries of their pages, so that identical pages are processed once."""
     slots: dict[int, list[int]] = {}
     for slot, page in pages.items():
         slots.setdefault(id(page.entries), []).append(slot)
@@ -418,7 +418,7 @@ def _record(encoded: bytes) -> Record | None:
 
 
 def _is_lost(reply: drive_ops.Reply | None) -> bool:
-    """Whether a drive says that it has not, or cannot read, what it was asked for."""
+    """Returns whether a drive reports the requested item as missing or corrupt."""
     return isinstance(reply, drive_ops.Failed) and reply.fault in _LOST
 
 
@@ -427,7 +427,7 @@ def _names(view: SetView, slots: Iterable[int]) -> list[str]:
 
 
 def _missed(view: SetView, seen: _ScannedKey) -> frozenset[int]:
-    """Slots that are known to lack the version. A tombstone that was let go is none that is missing."""
+    """Returns the slots known to be missing the version. A collected tombstone is not missing."""
     there = seen.holders | seen.silent
     if seen.kind == Kind.TOMBSTONE:
         there |= seen.floored

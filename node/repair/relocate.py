@@ -1,10 +1,9 @@
-"""Carrying one key home: what lies in its former set is written anew where the key belongs now.
+"""Relocates one key from its previous erasure set to the set that owns it now.
 
-Theory of operation (checked in tests/model/move_model.py). The previous placement is closed first, so nothing can
-change there any more; the data is read from it, encoded for the new home's geometry and compared with its digest;
-and the copy is committed only if nothing was ever written in the new home. A client's write, or delete, that came
-there meanwhile is newer, and wins. The former copy stays: who removes it waits until no request can still be looking
-at both (node.object_jobs.rebalance).
+The key is first fenced in the previous set, so it cannot change there. Its data is read, encoded for the new
+geometry and compared with its digest. The copy is committed only if the key was never written in the new set, so a
+client's concurrent write or delete wins. The old copy stays until no request can still be reading both sets
+(node.object_jobs.rebalance). tests/model/move_model.py checks these rules.
 """
 
 from __future__ import annotations
@@ -34,23 +33,23 @@ _UPLOAD_PARTS = records.catalog_key(records.SYSTEM_BUCKET, "part/")
 
 @dataclass(slots=True)
 class _Copy:
-    """The parts of a version as they lie in its new home, not committed yet."""
+    """The parts of a version, stored in its new erasure set but not yet committed."""
 
     parts: list[Part] = field(default_factory=list)
-    stored: list[StoredBody] = field(default_factory=list)  # of the parts that have data
+    stored: list[StoredBody] = field(default_factory=list)  # only parts that have data
 
     def shards(self, n: int) -> dict[int, bytes]:
-        """The inline shards by slot."""
+        """Returns the inline shards by slot."""
         return (self.stored[0].shards or {}) if self.stored else dict.fromkeys(range(n), b"")
 
     def staged(self) -> frozenset[int] | None:
-        """The slots that have every part's file; None: there are no files."""
+        """Returns the slots that have every part's file, or None if there are no files."""
         sets = [stored.staged for stored in self.stored if stored.staged is not None]
         return frozenset.intersection(*sets) if sets else None
 
 
 class Relocator:
-    """Copies versions between sets."""
+    """Copies versions between erasure sets."""
 
     def __init__(
         self,
@@ -78,9 +77,9 @@ class Relocator:
         *,
         deadline: float,
     ) -> int:
-        """-> bytes that were copied; 0 too where nothing was to be copied. Unavailable: try again later.
+        """Relocates a key and returns the bytes copied (0 if none were needed). Retry later on Unavailable.
 
-        `placed_by`: (bucket, key) whose place this name shares, as parts of an upload do.
+        `placed_by` is the (bucket, key) that determines this name's placement, as for the parts of an upload.
         """
         bucket, key = placed_by or name
         catalog_key = records.catalog_key(*name)
@@ -132,10 +131,10 @@ class Relocator:
     async def _copied(
         self, found: LookupResult, home: SetView, geometry: Geometry, turned: int, deadline: float
     ) -> _Copy:
-        """Each part of the version, durable in `home` or ready to travel with the commit."""
+        """Stores each part of the version in `home`, durably or as inline shards for the commit."""
         record, copy = found.record, _Copy()
         assert record is not None
-        # The completed object will refer to the shard files of an upload's part, however small it is.
+        # The completed object will refer to the shard files of an upload's part, however small the part is.
         may_inline = len(record.parts) == 1 and not found.key.startswith(_UPLOAD_PARTS)
         begin = 0
         sealed = SEALS in record.system
@@ -165,9 +164,9 @@ class Relocator:
                 finally:
                     await reading.close()
                 copy.stored.append(stored)
-                # Of encrypted data the digest is another one; shards have checksums of their own.
+                # The ETag of encrypted data is not the digest of its ciphertext. Shard checksums cover it.
                 if part.etag and not sealed and stored.part.etag != part.etag:
-                    raise TargetFailed("the copy differs from what was written once")
+                    raise TargetFailed("the relocated copy does not match the original's digest")
                 copy.parts.append(
                     records.replace(stored.part, etag=part.etag, checksums=part.checksums)
                 )
@@ -183,4 +182,4 @@ class Relocator:
 
 
 def _nothing_to_do(_slot: int, _reason: str) -> None:
-    """A shard that is bad in the previous placement needs no repair any more."""
+    """Ignores a bad shard: the previous erasure set no longer needs repair."""

@@ -1,10 +1,10 @@
-"""The resolver: writes whose outcome nobody knows yet are completed or proved dead, without a reader.
+"""Resolves in-doubt writes in the background: each is completed or proved dead without waiting for a reader.
 
-Theory of operation. A commit leaves an in-doubt row with it on each drive; the commit notification takes it away.
-What is left of a coordinator that died, or whose last words were lost, is older than RESOLVE_AFTER_S: then it is
-looked up as a read would do it (node.quorum.lookup resolves what it meets), and the verdict is told to the drives.
-Rows lie on drives, so a returning node finds its own old writes like anybody's. Paused repair does not pause this:
-an in-doubt write may keep its key from being read.
+A commit leaves an in-doubt row on each drive, which the commit notification removes. A row older than
+RESOLVE_AFTER_S means that the coordinator failed or its notification was lost. The key is then looked up as by a
+read, which resolves it (node.quorum.lookup), and the drives are notified. The rows are on the drives, so a
+restarted node finds its own old writes too. Pausing repair does not pause this job, because an in-doubt write may
+make its key unreadable.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from node.quorum.sets import Cluster, SetView
 from node.repair.key_repair import KeyRepairer
 from node.repair.pending import PendingQueue, QueuePage
 
-RESOLVE_DEADLINE_S = 10.0  # of one key
+RESOLVE_DEADLINE_S = 10.0  # per key
 
 
 class ResolverObserver(Protocol):
     def undecided(self, n: int, oldest_s: float) -> None: ...
 
     def settled(self, direction: str) -> None:
-        """`direction`: forward (completed), back (proved dead), superseded (a newer write came)."""
+        """Counts a resolved write: forward (completed), back (proved dead) or superseded (by a newer write)."""
         ...
 
     def resolve_failed(self) -> None: ...
@@ -36,7 +36,7 @@ class ResolverObserver(Protocol):
 
 @dataclass(slots=True, kw_only=True)
 class ResolverStatus:
-    """Of this node's drives: the most in-doubt writes of one, and the age of the oldest."""
+    """The highest number of in-doubt writes on one of this node's drives, and the age of the oldest."""
 
     undecided: int = 0
     oldest_s: float = 0.0
@@ -46,7 +46,7 @@ class ResolverStatus:
 
 
 class Resolver:
-    """One node's share of resolving."""
+    """Resolves this node's share of the in-doubt writes."""
 
     def __init__(
         self, cluster: Cluster, gate: DriveGate, repairer: KeyRepairer, observer: ResolverObserver
@@ -58,7 +58,7 @@ class Resolver:
         self.status = ResolverStatus()
 
     async def round(self) -> None:
-        """Works once through the in-doubt writes of this node's drives."""
+        """Makes one pass over the in-doubt writes on this node's drives."""
         depth, oldest_s = 0, 0.0
         seen: set[tuple[bytes, bytes]] = set()
         for first in await self._pending.first():
@@ -81,7 +81,7 @@ class Resolver:
 
     def _due(self, page: QueuePage, entry: drive_ops.PendingEntry) -> bool:
         if self._pending.age_s(entry) < RESOLVE_AFTER_S:
-            return False  # most of them: their coordinators are at work
+            return False  # the usual case: its coordinator is still working
         return self._pending.is_due(page, entry, RESOLVE_AFTER_S)
 
     async def _resolve_all(self, view: SetView, entries: list[drive_ops.PendingEntry]) -> None:
@@ -92,7 +92,7 @@ class Resolver:
                 try:
                     await self._resolve(view, entry)
                 except HoldfastError as error:
-                    # Not to be had now: its row stays for the next round, and the age tells of it.
+                    # The row stays for the next round, and the age metric reveals it.
                     self.status.failed += 1
                     self.status.last_error = f"{type(error).__name__}: {error}"
                     self._observer.resolve_failed()

@@ -1,12 +1,11 @@
-"""The scrub: everything that a drive holds is read and verified, at a bounded rate, again and again.
+"""Scrubs drives: periodically reads and verifies everything that they store, at a limited rate.
 
-Theory of operation. Each node scrubs its own drives, beside each other: row by row through the catalog (rows and
-inline shards are verified by the drive itself), and block by block through the shard files that the rows name. A
-pass begins SCRUB_EVERY_S after the last one ended, or after the drive was taken in. Its place is kept on the drive,
-so a restart goes on where it was; what was kept last may be some seconds old, and is verified again. What fails is
-queued for repair on the drives of the set, as a reader would do it, and repair puts the rotten file into quarantine
-when it swaps in the rebuilt one: nothing is deleted here. It reads SCRUB_BYTES_PER_S of a drive at the most, a pass
-that an operator asked for as fast as the drive gives it, and both yield to clients as repair does (node.buckets.throttle).
+Each node scrubs its own drives concurrently: the catalog row by row (the drive verifies rows and inline shards),
+and the rows' shard files block by block. A pass starts SCRUB_EVERY_S after the last one ended or the drive was
+added. The cursor is saved on the drive, so a restart repeats only a few seconds of work. Faults are queued for
+repair on the drives of the set. Nothing is deleted here: repair quarantines a corrupt file when it installs the
+rebuilt one. A pass reads at most SCRUB_BYTES_PER_S per drive unless an operator requested it, and always yields to
+clients (node.buckets.throttle).
 """
 
 from __future__ import annotations
@@ -26,11 +25,11 @@ from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault, ScrubState
 from node.quorum.sets import Cluster, SetView
 
-SCRUB_BYTES_PER_S = 16 * MIB  # of one drive; less while clients are served
-SCRUB_CHUNK_BYTES = 4 * MIB  # verified in one go
+SCRUB_BYTES_PER_S = 16 * MIB  # per drive; less while clients are active
+SCRUB_CHUNK_BYTES = 4 * MIB  # verified in one operation
 SCRUB_PAGE_KEYS = 100
-SCRUB_PAGE_PAUSE_S = 0.05  # after a page of rows, however few bytes it was
-SCRUB_MARK_S = 5.0  # how often the progress is kept
+SCRUB_PAGE_PAUSE_S = 0.05  # after every page of rows, however small
+SCRUB_MARK_S = 5.0  # interval between saves of the cursor
 SCRUB_RUN_S = 30.0
 
 _set = msgspec.structs.replace
@@ -48,7 +47,7 @@ class ScrubObserver(Protocol):
 
 @dataclass(slots=True)
 class _ScrubPass:
-    """A drive that is being scrubbed in this turn."""
+    """The state of one drive's scrub during a job run."""
 
     drive: LocalDrive
     view: SetView
@@ -79,30 +78,26 @@ class Scrubber:
         self._throttle = throttle
         self._observer = observer
         self._log = log
-        self.states: dict[bytes, ScrubState] = {}  # by drive id, newer than what drive checks say
-        self._asked: set[bytes] = (
-            set()
-        )  # drives that an operator wants to be read from the beginning
-        self._hurried: set[bytes] = set()  # those that are being read for that
+        self.states: dict[bytes, ScrubState] = {}  # by drive id; newer than the drive checks
+        self._asked: set[bytes] = set()  # drives for which an operator requested a new pass
+        self._hurried: set[bytes] = set()  # drives on which that pass is running
         self._left: dict[
             bytes, tuple[bytes, int]
-        ] = {}  # by drive id: the file and block of a turn's end
+        ] = {}  # by drive id: the file and block at which the last run stopped
 
     def request(self) -> None:
-        """Every drive of this node is read now, from its beginning."""
+        """Requests an immediate new pass over every drive of this node."""
         self._asked = {drive.drive_id for drive in self._gate.local_drives() if drive.drive_id}
 
     async def run_once(self) -> None:
-        """Works on every drive whose pass is due or under way, SCRUB_RUN_S at the most."""
+        """Continues every pass that is due or in progress, for at most SCRUB_RUN_S."""
         now = self._clock.monotonic()
         passes = []
         for drive in self._gate.local_drives():
             view = self._cluster.view_of_drive(drive.drive_id)
             usage = drive.usage
             if drive.state is not DriveState.ONLINE or view is None or usage is None:
-                self.states.pop(
-                    drive.drive_id, None
-                )  # it may come back with a pass of its own begun
+                self.states.pop(drive.drive_id, None)  # it may return with a different saved cursor
                 continue
             if usage.filling:
                 self.states.pop(drive.drive_id, None)
@@ -122,17 +117,17 @@ class Scrubber:
         outcomes = await asyncio.gather(*map(self._scan, passes), return_exceptions=True)
         for each, outcome in zip(passes, outcomes, strict=True):
             if isinstance(outcome, HoldfastError):
-                # The others go on; this one is tried again from where it was.
-                self._log.warning("a scrub was cut short", drive=each.place, error=str(outcome))
+                # The other drives continue. This one resumes at its cursor in the next run.
+                self._log.warning("scrub interrupted", drive=each.place, error=str(outcome))
             elif outcome is not None:
                 raise outcome
 
     async def _begins(self, each: _ScrubPass) -> bool:
-        """Whether a pass is due. A drive that was never scrubbed counts as verified when it was taken in."""
+        """Starts a pass if one is due. A drive that was never scrubbed counts as verified when it was added."""
         now, state = self._clock.now(), each.state
         if not state.finished_s:
             await self._save(each, _set(state, finished_s=now))
-        # A clock that was set back may not put the next pass off for ever.
+        # A clock that was set back must not postpone the next pass indefinitely.
         if 0 <= now - each.state.finished_s < SCRUB_EVERY_S:
             return False
         await self._begin(each)
@@ -141,7 +136,7 @@ class Scrubber:
     async def _begin(self, each: _ScrubPass) -> None:
         fresh = ScrubState(started_s=self._clock.now(), finished_s=each.state.finished_s)
         await self._save(each, fresh)
-        self._log.info("a scrub begins", drive=each.place)
+        self._log.info("scrub started", drive=each.place)
 
     async def _save(self, each: _ScrubPass, state: ScrubState) -> None:
         each.state = self.states[each.drive.drive_id] = state
@@ -190,10 +185,10 @@ class Scrubber:
         self._hurried.discard(each.drive.drive_id)
         await self._save(each, _set(state, started_s=0.0, finished_s=now))
         self._observer.scrubbed(each.drive.path, now)
-        self._log.info("a scrub is over", drive=each.place, keys=state.keys, faults=state.faults)
+        self._log.info("scrub finished", drive=each.place, keys=state.keys, faults=state.faults)
 
     async def _files(self, each: _ScrubPass, page: drive_ops.ScrubPage) -> tuple[int, int] | None:
-        """-> (faults of the page, bytes read of its files); None when the turn is over in the middle of them."""
+        """Verifies a page's shard files. Returns (faults, bytes read), or None if the run ends first."""
         drive_id = each.drive.drive_id
         left = self._left.pop(drive_id, None)
         files = list(page.files)
@@ -222,7 +217,7 @@ class Scrubber:
     async def _file(
         self, each: _ScrubPass, data_id: bytes, size: int, block: int
     ) -> tuple[str, int, int]:
-        """-> (what is wrong with a shard file, "" when nothing is; bytes read; the block to go on at, or 0)."""
+        """Verifies a shard file. Returns (fault or "", bytes read, block to resume at or 0)."""
         read = 0
         while True:
             began = self._clock.monotonic()
@@ -234,7 +229,7 @@ class Scrubber:
                 if error.fault == DriveFault.NOT_FOUND:
                     return "missing", read, 0
                 if error.fault in (DriveFault.CORRUPT, DriveFault.IO):
-                    return "rotten", read, 0  # a sector that cannot be read is as good as rotten
+                    return "rotten", read, 0  # an unreadable sector counts as corruption
                 raise
             assert isinstance(answer, drive_ops.ShardScanned)
             read += answer.size_bytes
@@ -244,7 +239,7 @@ class Scrubber:
                 return "", read, block
 
     async def _held(self, each: _ScrubPass, key: bytes, epoch: bytes) -> bool:
-        """Whether the version is there still: its file may have gone with it while it was looked for."""
+        """Returns whether the version still exists. Its file may have been deleted with it during the check."""
         state = await self._ask(each, drive_ops.Read(key))
         return isinstance(state, drive_ops.State) and any(e.epoch == epoch for e in state.entries)
 
@@ -263,11 +258,11 @@ class Scrubber:
             await self._clock.sleep(left_s)
 
     def _report(self, each: _ScrubPass, key: bytes, epoch: bytes, reason: str) -> None:
-        """Counted, and queued for repair on the drives of the set, so that no single one's loss forgets it."""
+        """Counts a fault and queues its repair on all drives of the set, so that the entry survives a drive loss."""
         self._observer.scrub_fault(reason)
         if reason != "missing":
             self._observer.rotten_block(each.place)
-        self._log.warning("the scrub found a fault", drive=each.place, reason=reason)
+        self._log.warning("scrub found damaged data", drive=each.place, reason=reason)
         entry = drive_ops.Enqueue(key, epoch, (each.slot,))
         self._cluster.notify_slots(
             each.view,

@@ -1,14 +1,14 @@
-"""What becomes of a write that was under way when so many drives lost their memory that nobody can tell its outcome.
+"""Resolves in-doubt writes when so many drives lost their data that no quorum can decide them.
 
-Theory of operation. A write counts when W drives have it, and is dead when more than n - W refused. With fewer than
-W drives left that know anything (half of a cluster whose drives were put back from an older copy), neither can be
-shown any more, and its key would answer 503 for ever. All that is left must then speak, each having refused commits
-of the older view (see node.repair.rebuild), so nothing can be added to a write from then on:
+A write is committed when W drives have it and dead when more than n - W refused it. If fewer than W drives kept
+their data (for example, half of a cluster was restored from an older copy), neither can be shown, and the key would
+return 503 forever. Every surviving drive must then respond, each already refusing commits of the older view
+(node.repair.rebuild), so that the write can gain no further votes:
 
-    k or more have it     it stands: it can be read, and may have been acknowledged
-    fewer                 nobody could read it, whatever it was: what was there before stands
+    k or more have it     it is committed: it is readable and may have been acknowledged
+    fewer                 it is discarded: it could never be read, so the previous version stands
 
-With W drives left this is never asked.
+This rule is never used while W drives are left.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from node.repair.key_repair import promises_needed
 
 
 def are_too_few(cluster: Cluster, view: SetView) -> bool:
-    """Whether fewer than W drives of the set are left that have not lost their registers."""
+    """Returns whether fewer than W drives of the set still have their registers."""
     return view.n - len(cluster.filling(view)) < promises_needed(view)
 
 
 async def resolve_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[bytes]) -> int:
-    """Decides the in-doubt writes of `keys`; -> how many were dropped. Does nothing unless every survivor answers."""
+    """Resolves the in-doubt writes of `keys` if every survivor responds. Returns how many were discarded."""
     sound = frozenset(range(view.n)) - cluster.filling(view)
     reads = [drive_ops.Read(key) for key in keys]
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
@@ -51,7 +51,7 @@ async def resolve_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[b
             for slot in holders:
                 wanted.setdefault(slot, []).append(op)
             if stands:
-                break  # what is older goes with the word
+                break  # the notification drops the older versions
     if wanted:
         await call_slots(cluster, view, wanted, deadline=deadline)
     return dropped
@@ -64,7 +64,7 @@ def _is_state(reply: drive_ops.Reply) -> bool:
 def _undecided(
     states: Mapping[int, drive_ops.State],
 ) -> list[tuple[bytes, drive_ops.HeldEntry, frozenset[int]]]:
-    """The writes above the newest decided one, the newest first, with who holds them."""
+    """Returns the writes above the newest committed one, newest first, with their holders."""
     held: dict[bytes, tuple[drive_ops.HeldEntry, set[int]]] = {}
     decided = b""
     for slot, state in states.items():

@@ -1,16 +1,16 @@
-"""The collector: tombstones that every drive of their set has, decided and alone, are let go.
+"""Garbage-collects tombstones once every drive of their erasure set has them committed, with no older version.
 
-Theory of operation. The checked rule: T may go when every drive of the set has T flagged decided, synced, with
-nothing older left, or holds nothing and has a floor at or above T (which is what a drive is that let T go before,
-whoever told it). Both stay true whatever comes later, so the drives need not be asked at one moment, an answer may
-be old, two nodes may do the same, and a turn that stops anywhere is simply gone on with. Each drive that drops T
-raises its floor to what it had promised for the key, in the same synced batch.
+The model-checked rule: tombstone T may be dropped when every drive of the set either has T marked committed and
+synced, with nothing older, or holds nothing and has a floor at or above T (as does a drive that already dropped T).
+Both states are stable, so responses may be old or from different moments, two nodes may collect the same tombstone,
+and an interrupted run is simply continued. A drive that drops T raises its floor to its promise for the key, in the
+same synced batch.
 
-A floor is of all keys of its drive, which costs something elsewhere: a write of a new key whose highest epochs were
-read just before is refused and tried again, and a repair below it becomes a write of its own. So tombstones go in
-bursts, COLLECT_INTERVAL_S apart, only when all drives serve, and after the repair queue where that does not take too
-long. And they go COLLECT_GRACE_S after they were seen everywhere, longer than any listing takes: no listing meets
-one drive before it had the tombstone and another one after it let it go.
+A floor applies to all keys of a drive. Raising it forces a retry of any write of a new key that has just read its
+epochs, and turns a repair below it into a new write. Tombstones are therefore dropped in bursts COLLECT_INTERVAL_S
+apart, only while all drives are online, and after the repair queue unless that takes too long. They are dropped
+COLLECT_GRACE_S after they were seen on all drives, which is longer than any listing takes, so no listing sees one
+drive before it had the tombstone and another after it dropped it.
 """
 
 from __future__ import annotations
@@ -29,30 +29,30 @@ from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 from node.repair.key_repair import KeyRepairer
 from node.repair.pending import rank_of
 
-COLLECT_PAGE = 256  # tombstones of a set that a node lets go in one turn
-COLLECT_WAITING = 4096  # that were seen everywhere and have not gone yet
-COLLECT_MAX_DEFER_S = 3600.0  # how long the repair queue may keep them waiting
+COLLECT_PAGE = 256  # tombstones per set that a node drops in one run
+COLLECT_WAITING = 4096  # tombstones in their grace period
+COLLECT_MAX_DEFER_S = 3600.0  # how long the repair queue may defer collection
 
 Tombstone = tuple[bytes, bytes]  # key, epoch
 
 
 class CollectObserver(Protocol):
     def tombstones(self, n: int) -> None:
-        """The most tombstones that one of this node's drives has."""
+        """Reports the highest tombstone count of this node's drives."""
         ...
 
     def collected(self, n: int) -> None: ...
 
     def collect_lacking(self, n: int) -> None:
-        """Tombstones that could not go since a drive lacks them; repair brings them there."""
+        """Counts tombstones that a drive is missing, which must be repaired before they can be dropped."""
         ...
 
 
 @dataclass(slots=True)
 class _SetProgress:
-    """Where the walk over one set is, and what was seen everywhere, by when it may go.
+    """The scan cursor of one set, and the time at which each collectable tombstone may be dropped.
 
-    Each walk goes over another drive of ours: a turn that broke off leaves tombstones on some drives alone.
+    Each scan uses a different local drive, because an interrupted run leaves tombstones on only some drives.
     """
 
     after: bytes = b""
@@ -61,7 +61,7 @@ class _SetProgress:
 
 
 class TombstoneCollector:
-    """Collects the tombstones whose turn falls to this node."""
+    """Collects the tombstones that are assigned to this node."""
 
     def __init__(
         self,
@@ -71,7 +71,7 @@ class TombstoneCollector:
         observer: CollectObserver,
         busy: Callable[[], bool],
     ) -> None:
-        """`busy`: repairs are waiting."""
+        """`busy` returns whether repairs are waiting."""
         self._cluster = cluster
         self._clock = cluster.clock
         self._gate = gate
@@ -83,7 +83,7 @@ class TombstoneCollector:
         self.collected = 0
 
     async def run_once(self) -> None:
-        """One burst for each set at the most."""
+        """Drops at most one burst of tombstones per set."""
         now = self._clock.monotonic()
         if not self._busy():
             self._busy_since = None
@@ -95,7 +95,7 @@ class TombstoneCollector:
         for view in self._cluster.views:
             try:
                 depth = max(depth, await self._set(view, waits=waits))
-            except HoldfastError as error:  # of this set: the others go on
+            except HoldfastError as error:  # continue with the other sets
                 problem = problem or error
         self._observer.tombstones(depth)
         if problem is not None:
@@ -132,17 +132,17 @@ class TombstoneCollector:
         return mine[: max(COLLECT_WAITING - len(turn.ripe), 0)]
 
     def _hides_more(self, view: SetView, key: bytes) -> bool:
-        """While objects move, a tombstone at home is what says that the copy in the previous placement is dead."""
+        """Returns whether a tombstone may be masking a copy in the key's previous erasure set."""
         if not self._cluster.moving:
             return False
         bucket, name = records.split_catalog_key(key)
-        # Uploads have their home by the object's name, which is not worth finding out here.
+        # Uploads are placed by their object's name, which is not worth deriving here.
         return bucket == SYSTEM_BUCKET or self._cluster.view(bucket, name).index == view.index
 
     async def _candidates(
         self, view: SetView, turn: _SetProgress
     ) -> drive_ops.TombstonePage | None:
-        """From one drive of our own: what may go is on all of them, or nearly all."""
+        """Returns a page of tombstones from one local drive. Collectable ones are on all or nearly all drives."""
         drives = [
             drive.drive_id
             for drive in self._gate.local_drives()
@@ -158,7 +158,7 @@ class TombstoneCollector:
         return reply if isinstance(reply, drive_ops.TombstonePage) else None
 
     async def _collectable(self, view: SetView, tombstones: list[Tombstone]) -> list[Tombstone]:
-        """Those that every drive has, decided and alone, or let go before. QuorumLost unless all answer."""
+        """Returns the tombstones that satisfy the collection rule. Raises QuorumLost unless all drives respond."""
         ask = drive_ops.Standing(tuple(tombstones))
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         answers = await self._repairer.ask(view, dict.fromkeys(range(view.n), ask), deadline)
@@ -168,7 +168,9 @@ class TombstoneCollector:
             if isinstance(reply, drive_ops.TombstoneStates)
         ]
         if len(kinds) < view.n:
-            raise QuorumLost(f"{len(kinds)} of {view.n} drives told what they have of tombstones")
+            raise QuorumLost(
+                f"cannot check tombstones: {len(kinds)} of {view.n} drives responded, all needed"
+            )
         whole, lacking = [], 0
         for index, tombstone in enumerate(tombstones):
             seen = {kind[index] for kind in kinds}
@@ -183,7 +185,7 @@ class TombstoneCollector:
         return whole
 
     def _queue_repair(self, view: SetView, tombstone: Tombstone, slots: tuple[int, ...]) -> None:
-        """The word "decided" and the queue went lost on the way; the repair job does the rest."""
+        """Queues a repair for a tombstone whose commit notification and repair entry were lost."""
         key, epoch = tombstone
         mine = view.by_node[self._cluster.me].slots
         self._cluster.notify_slots(
@@ -201,14 +203,16 @@ class TombstoneCollector:
         if not due:
             return
         for tombstone in due:
-            del turn.ripe[tombstone]  # one that a drive keeps is a candidate again
+            del turn.ripe[tombstone]  # if a drive keeps it, it becomes a candidate again
         op = drive_ops.Collect(*due[0], tuple(due[1:]))
         answers = await self._repairer.ask(
             view, dict.fromkeys(range(view.n), op), now + REPAIR_DEADLINE_S
         )
         done = sum(isinstance(reply, drive_ops.Done) for reply in answers.values())
         if done < view.n:
-            raise QuorumLost(f"{done} of {view.n} drives let {len(due)} tombstones go")
+            raise QuorumLost(
+                f"cannot collect {len(due)} tombstones: {done} of {view.n} drives confirmed, all needed"
+            )
         self.collected += len(due)
         self._observer.collected(len(due))
 

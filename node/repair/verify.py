@@ -30,7 +30,7 @@ async def verify_shards(cluster: Cluster, found: LookupResult, bucket: str) -> N
             deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
             cluster.notify_slots(view, found.holders, entry, deadline=deadline)
         if len(intact) < needed:
-            raise QuorumLost(f"{len(intact)} of its new shards are verified, {needed} are needed")
+            raise QuorumLost(f"{len(intact)} new shards verified, {needed} needed")
 
 
 async def _check(cluster: Cluster, found: LookupResult, part: Part) -> tuple[set[int], set[int]]:

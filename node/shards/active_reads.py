@@ -1,9 +1,8 @@
-"""Readings that take their time: drives are told not to clear away what they read.
+"""Keeps drives from unlinking shard files that a long download is still reading.
 
-Theory of operation. A shard file outlives its last record by DRIVE_UNLINK_AFTER_S (node.storage_engine.shards.deferred_unlink).
-A client may take an object for hours, while others overwrite or delete it. So each node names the data of its long
-readings to the drives, thrice in that time, whether their records are still there or not. A node that dies names
-nothing more, and the files go.
+A shard file outlives its last record by DRIVE_UNLINK_AFTER_S, but a download may take hours while the object is
+overwritten or deleted. Each node therefore sends the data ids of its long reads to the drives three times in that
+period, whether or not their records still exist. If the node fails, the renewals stop and the files are unlinked.
 """
 
 from __future__ import annotations
@@ -15,18 +14,18 @@ from node.protocol import drive_ops
 from node.quorum.batches import call_slots
 from node.quorum.sets import Cluster, SetView
 
-KEEP_BATCH_SIZE = 1024  # ids of shard files in a message
+KEEP_BATCH_SIZE = 1024  # data ids per message
 
 
 class ActiveReads:
-    """The readings of this node."""
+    """The object reads in progress on this node."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._readings: dict[object, tuple[float, int, Sequence[bytes]]] = {}  # the oldest first
+        self._readings: dict[object, tuple[float, int, Sequence[bytes]]] = {}  # oldest first
 
     def begin(self, view: SetView, data_ids: Sequence[bytes]) -> Callable[[], None]:
-        """-> what ends it; again is harmless."""
+        """Registers a read and returns an idempotent function that ends it."""
         token = object()
         self._readings[token] = (self._cluster.clock.monotonic(), view.index, data_ids)
 
@@ -36,12 +35,12 @@ class ActiveReads:
         return end
 
     def is_due(self) -> bool:
-        """Whether there is a long one."""
+        """Returns whether a read has run long enough to need a renewal."""
         began, _, _ = next(iter(self._readings.values()), (float("inf"), 0, ()))
         return began <= self._cluster.clock.monotonic() - SHARD_KEEP_INTERVAL_S
 
     async def renew_keeps(self, deadline: float) -> None:
-        """Names the data of the long ones to all drives of their sets. Who does not hear it hears the next one."""
+        """Sends the data ids of long reads to all drives of their sets. The next renewal makes up for a lost one."""
         before = self._cluster.clock.monotonic() - SHARD_KEEP_INTERVAL_S
         for view in self._cluster.views:
             wanted = {

@@ -1,4 +1,4 @@
-"""Bodies without framing: bytes at hand, and another object's data (copies)."""
+"""Provides upload bodies that come from memory or from another object (for copies)."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from node.model.objects import BodyResult, ObjectReader
 
 
 class _HashingBody:
-    """MD5, and the checksums that were asked for."""
+    """Computes a body's MD5 and the requested checksums."""
 
-    checksum = ""  # nobody sent one with it
+    checksum = ""  # no client supplied one
 
     def __init__(self) -> None:
         self._md5 = hashlib.md5(usedforsecurity=False)
@@ -34,7 +34,7 @@ class _HashingBody:
 
 
 class BytesBody(_HashingBody):
-    """node.model.objects.Body over bytes."""
+    """Implements `Body` over bytes in memory."""
 
     def __init__(self, data: bytes) -> None:
         super().__init__()
@@ -50,7 +50,7 @@ class BytesBody(_HashingBody):
 
 
 class ReadingBody(_HashingBody):
-    """node.model.objects.Body over an object that is being read."""
+    """Implements `Body` over an object that is being read."""
 
     def __init__(self, reading: ObjectReader) -> None:
         super().__init__()
@@ -64,7 +64,7 @@ class ReadingBody(_HashingBody):
             if not self._left:
                 chunk = await anext(self._chunks, None)
                 if chunk is None:
-                    raise TargetFailed("the source ended early")
+                    raise TargetFailed("the source object ended early")
                 self._left = memoryview(chunk)
             take = min(len(self._left), len(view) - filled)
             view[filled : filled + take] = self._left[:take]
@@ -74,5 +74,5 @@ class ReadingBody(_HashingBody):
 
     async def finish(self) -> BodyResult:
         if self._left or await anext(self._chunks, None) is not None:
-            raise TargetFailed("the source is longer than it said")
+            raise TargetFailed("the source object is longer than its declared size")
         return await super().finish()

@@ -1,7 +1,7 @@
-"""Taking a body in: digest, encode, stage; inline where the shards are small. Committing is the writer's.
+"""Hashes and erasure-codes an upload's body and stages its shards. The coordinator commits the record afterwards.
 
-While stripe i is digested and encoded in a thread, stripe i+1 arrives from the client; the buffers of
-one upload are bounded by what the sinks may lag (STRIPES_IN_FLIGHT) and two here.
+Small shards are stored inline. Otherwise stripe i+1 arrives from the client while a thread hashes and encodes
+stripe i, so an upload holds two buffers here and up to STRIPES_IN_FLIGHT in the sinks.
 """
 
 from __future__ import annotations
@@ -34,15 +34,15 @@ from node.shards import stripes
 from node.shards.staging import Row, ShardWriters, Stripe
 
 LARGE_OBJECT_BYTES = 32 * MIB
-# of a node that have large stripes at once; further ones get small stripes
+# Concurrent uploads per node that use large stripes. Further ones use small stripes.
 LARGE_STRIPE_UPLOADS = 4
-MAX_STAGING_UPLOADS = 64  # bodies of whatever origin that do
-# the same for an upload: it was admitted, so it is slowed down, not refused
+MAX_STAGING_UPLOADS = 64  # bodies of any origin that hold stripe buffers
+# An admitted upload waits this long for a stripe buffer: it is slowed down rather than refused.
 UPLOAD_BUFFER_TIMEOUT_S = 60.0
 
 
 class StoredBody(msgspec.Struct, frozen=True, kw_only=True):
-    """A body that was taken in and is durable or travels with the commit; not visible yet."""
+    """A body whose shards are durable or will travel with the commit. It is not visible yet."""
 
     part: Part
     result: BodyResult
@@ -54,7 +54,7 @@ class StoredBody(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BodyWriter:
-    """Stores bodies."""
+    """Turns upload bodies into inline shards or staged shard files."""
 
     def __init__(self, cluster: Cluster, gate: DriveGate, arena: Arena, cpu: Cpu, rng: Rng) -> None:
         self._cluster = cluster
@@ -67,11 +67,13 @@ class BodyWriter:
         self._large = 0  # those of them with large stripes
 
     def check_writable(self, view: SetView, geometry: Geometry) -> None:
-        """Refuses at once, before a byte of the body is asked for, when no write can succeed now."""
+        """Raises QuorumLost before any of the body is read if no write can succeed now."""
         reach = self._cluster.reach(view)
         if reach.slots < geometry.write_quorum or not reach.can_lock:
             raise QuorumLost(
-                f"{reach.slots} of {view.n} drives are reachable, {geometry.write_quorum} are needed to write"
+                f"no write quorum: {reach.slots} of {view.n} drives reachable, "
+                f"{geometry.write_quorum} needed; {len(reach.lock_servers)} of "
+                f"{len(reach.all_lock_servers)} lock servers online"
             )
 
     async def store(
@@ -85,15 +87,15 @@ class BodyWriter:
         may_inline: bool = True,
         budget_s: float,
     ) -> StoredBody:
-        """Takes `body` in. `budget_s`: what it may take beyond the body's own arrival."""
+        """Stores `body`. `budget_s` is the time allowed after the body has arrived."""
         self.check_writable(view, geometry)
         data_id = self._rng.bytes(16)
         if body.size == 0 or (may_inline and body.size <= geometry.k * INLINE_SHARD_BYTES):
             return await self._inline(view, geometry, rotation, body, data_id, number)
         if self._staging >= MAX_STAGING_UPLOADS:
-            raise Shed(f"{self._staging} uploads are under way")
-        # Large stripes cost less CPU, also of every later read, and four times the memory.
-        # Clients cut an object into equal parts, so a part's number tells how large it is at least.
+            raise Shed(f"too many uploads in progress ({self._staging})")
+        # Large stripes use less CPU, also in later reads, and four times the memory. Clients split an object into
+        # equal parts, so the part number gives a lower bound on the object's size.
         large = body.size * number >= LARGE_OBJECT_BYTES and self._large < LARGE_STRIPE_UPLOADS
         stripe_bytes = LARGE_STRIPE_DATA_BYTES if large else STRIPE_DATA_BYTES
         self._staging += 1
@@ -184,7 +186,7 @@ class BodyWriter:
     async def _feed(
         self, writers: ShardWriters, layout: StripeLayout, n: int, data_id: bytes, body: Body
     ) -> None:
-        # Shielded where it is waited for: called off before it began, it would not give its buffer back.
+        # Always awaited under a shield: if cancelled before it starts, the task would not release its buffer.
         encoding: asyncio.Task[Stripe] | None = None
         slab: Slab | None = None
         loop = asyncio.get_running_loop()
@@ -225,13 +227,13 @@ class BodyWriter:
         try:
             await done_in_time(work)
         except BaseException:
-            # A thread cannot be called off: its buffer is free only when it is done with it.
+            # A thread cannot be cancelled, so the buffer is free only when the thread is done.
             work.add_done_callback(lambda _done: stripe.slab.release())
             raise
         return stripe
 
     def abandon(self, view: SetView, stored: StoredBody) -> None:
-        """What was stored is not going to be committed."""
+        """Drops the staged files of a body that will not be committed."""
         if stored.staged:
             drop = drive_ops.StageDrop(stored.part.data_id)
             self._cluster.notify_slots(

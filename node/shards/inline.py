@@ -1,4 +1,4 @@
-"""Reading inline objects: their shards come with the lookup of their record."""
+"""Reads inline objects, whose shards arrive with the lookup of their record."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ async def inline_bytes(
     *,
     deadline: float,
 ) -> bytes:
-    """The data of an inline version that was looked up with its shards.
+    """Returns the data of an inline version that was looked up with its shards.
 
-    Where some of those are lost or rotten, the other drives are asked as well. Raises QuorumLost or DataCorrupt.
+    Queries the remaining drives if shards are missing or corrupt. Raises QuorumLost or DataCorrupt.
     """
     try:
         return _joined(found, read_repair)
@@ -28,7 +28,7 @@ async def inline_bytes(
             found.view, found.key, inline=True, everywhere=True, deadline=deadline
         )
         if again.record is None or again.record.epoch != found.record.epoch:
-            raise QuorumLost("the object changed while its shards were gathered") from None
+            raise QuorumLost("the object changed while its shards were being read") from None
         try:
             return _joined(again, lambda slot, reason: None)
         except stripes.NotEnoughShards as error:

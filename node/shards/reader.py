@@ -1,14 +1,13 @@
-"""An open object: its bytes in order, and how much of it is in memory while the client takes them.
+"""Streams an object's bytes to a client and limits the memory that a slow client holds.
 
-Theory of operation. Whole stripes are read ahead from k shards (node.shards.stripe_reader): that is quick, and takes the
-memory of some stripes, which the client's memory credit lends. Without a loan the object is read row by row: a row
-lies in one shard, and its block is the least that can be verified. So a client that takes its time holds one row.
+Reading whole stripes ahead from k shards (node.shards.stripe_reader) is fast, but borrows several stripes of memory
+from the client's credit. Without that memory the object is read row by row. A row is one block of one shard, the
+smallest unit that can be verified, so a slow client holds one row.
 
-    reads ahead  the client takes SLOW_ROW_S over a row, or others need the memory          -> row by row
-    row by row   the client took QUICK_BYTES at QUICK_BYTES_PER_S or more, and there is room  -> reads ahead
+    to row by row   when the client takes SLOW_ROW_S over a row, or other requests need the memory
+    to read-ahead   when the client took QUICK_BYTES at QUICK_BYTES_PER_S or more, and memory is free
 
-A range no longer than a row is read like that in any case. A row whose shard cannot be had is rebuilt out of k
-others, for a moment.
+A range no longer than a row is always read row by row. An unavailable row is reconstructed from k other shards.
 """
 
 from __future__ import annotations
@@ -28,10 +27,10 @@ from node.quorum.lookup import LookupResult
 from node.shards.streams import Frames, ShardSources
 from node.shards.stripe_reader import ReadRepair, StripeReader
 
-DOWNLOAD_STRIPES = 3  # that a download holds while it reads ahead
-QUICK_BYTES = 4 * MIB  # until it took so much
-QUICK_BYTES_PER_S = 4 * MIB  # at this rate
-_DOUBTED_STRIPES = 8  # a row's shard that could not be had is not asked again for so many
+DOWNLOAD_STRIPES = 3  # stripes that a download holds during read-ahead
+QUICK_BYTES = 4 * MIB  # a slow client must take this much
+QUICK_BYTES_PER_S = 4 * MIB  # at this rate to get read-ahead again
+_DOUBTED_STRIPES = 8  # a shard that failed is skipped for this many stripes
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +43,7 @@ class PartSlice:
 
 
 def slices(record: Record, start: int, end: int) -> list[PartSlice]:
-    """The runs of parts that make up bytes [start, end) of the object."""
+    """Returns the slices of parts that make up bytes [start, end) of the object."""
     found, origin = [], 0
     for part in record.parts:
         first, past = max(start - origin, 0), min(end - origin, part.size)
@@ -55,7 +54,7 @@ def slices(record: Record, start: int, end: int) -> list[PartSlice]:
 
 
 class _UnlimitedCredit:
-    """The credit of readers that are not clients: a copy, say, has its own place."""
+    """The memory credit of internal readers such as copies, which are limited elsewhere."""
 
     def borrow(self, nbytes: int, recall: object) -> bool:
         return True
@@ -65,7 +64,7 @@ class _UnlimitedCredit:
 
 
 class _ClientSpeed:
-    """How quickly the client takes what it is given."""
+    """Measures how fast the client consumes data."""
 
     def __init__(self) -> None:
         self._slow = False
@@ -87,7 +86,7 @@ class _ClientSpeed:
 
 
 class ObjectReading:
-    """node.model.objects.ObjectReader over shard files."""
+    """Implements `Reading` over shard files."""
 
     def __init__(
         self,
@@ -106,23 +105,23 @@ class ObjectReading:
         self._read_repair = read_repair
         self._credit: MemoryCredit = _UnlimitedCredit()
         self._ahead: StripeReader | None = None
-        self._rows: dict[int, memoryview] = {}  # of the stripe that was read whole
+        self._rows: dict[int, memoryview] = {}  # of the stripe that was read ahead
         self._held: list[Frames] = []
-        self._row: int | None = None  # that the client has at hand
+        self._row: int | None = None  # the row that the client is consuming
         self._recalled = False
         self._speed = _ClientSpeed()
         self._timer: asyncio.TimerHandle | None = None
         self._end = _nothing_began
-        self._doubted: dict[int, int] = {}  # rows whose shards failed: the stripe to ask them again
+        self._doubted: dict[int, int] = {}  # by failed row: the stripe at which to retry
 
     @property
     def least_bytes(self) -> int:
-        """What it holds while a client takes its time."""
+        """The memory held while a slow client reads."""
         largest = max((min(p.size, p.stripe_bytes) for p in self.record.parts), default=0)
         return -(-largest // self.record.k)
 
     async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
-        """Views are read-only where they may be kept; those into shared buffers are not (copy them)."""
+        """Yields the data. Read-only views may be kept; writable ones point into shared buffers and must be copied."""
         self._credit = credit or self._credit
         clock = self._sources.cluster.clock
         pieces = slices(self.record, self.start, self.end)
@@ -151,7 +150,7 @@ class ObjectReading:
             await self.close()
 
     async def close(self) -> None:
-        """Also while `chunks` stands at a chunk, as when its reader took all it wanted, or broke off."""
+        """Releases all buffers, even while `chunks` is suspended because its consumer stopped early."""
         self._end()
         self._take_back()
         self._release()
@@ -161,7 +160,7 @@ class ObjectReading:
     async def _read_stripe(
         self, piece: PartSlice, layout: StripeLayout, stripe: int, rows: list[int]
     ) -> None:
-        """All of its rows, where there is room for them."""
+        """Reads all rows of a stripe, if memory allows."""
         if self._ahead is None:
             wanted = layout.stripes_for(piece.start, piece.end)
             short = piece.end - piece.start <= layout.full_block_bytes
@@ -196,7 +195,7 @@ class ObjectReading:
             self._timer = loop.call_later(SLOW_ROW_S, self._is_slow)
 
     def _take_back(self) -> None:
-        """The client is done with its row."""
+        """Ends the client's use of its current row."""
         self._row = None
         if self._timer is not None:
             self._timer.cancel()
@@ -210,7 +209,7 @@ class ObjectReading:
         self._recall()
 
     def _recall(self) -> None:
-        """Gives back all but the row that the client has at hand; at once, or as soon as it has one."""
+        """Releases all memory except the client's current row, now or as soon as the client has one."""
         if self._ahead is None:
             return
         row = self._row
@@ -238,7 +237,7 @@ class ObjectReading:
     async def _read_row(
         self, part: Part, layout: StripeLayout, stripe: int, row: int
     ) -> memoryview:
-        """In memory of its own, since clients that take their time hold it for long."""
+        """Reads one row into private memory, because a slow client holds it for a long time."""
         if self._doubted.get(row, 0) <= stripe:
             payload = await self._ask_for_row(part, layout, stripe, row)
             if payload is not None:
@@ -260,7 +259,7 @@ class ObjectReading:
     async def _ask_for_row(
         self, part: Part, layout: StripeLayout, stripe: int, row: int
     ) -> memoryview | None:
-        """From the one shard that has it; None: it cannot be had there."""
+        """Reads a row from the one shard that stores it. Returns None if that fails."""
         view, cluster = self._found.view, self._sources.cluster
         slot = next(s for s in range(view.n) if view.shard_at(s, self.record.rotation) == row)
         node = view.node_of[slot]
@@ -271,7 +270,7 @@ class ObjectReading:
         stream = self._sources.open(
             node, [view.drive_of[slot]], (row,), part.data_id, layout, stripe, stripe + 1
         )
-        # A late row is rebuilt out of k others, which a busy machine does not need where nobody hurries.
+        # Reconstructing a late row reads k shards. Spare a busy machine that work if the client is slow anyway.
         timeout_s = SHARD_READER_LAG_S if self._speed.is_quick() else MAX_SHARD_READER_LAG_S
         try:
             frames = await stream.next(timeout_s)
@@ -297,11 +296,11 @@ class ObjectReading:
 
 
 def _nothing_began() -> None:
-    """Its bytes were not asked for yet."""
+    """Does nothing: the read has not started."""
 
 
 def _mapped(payload: memoryview) -> memoryview:
-    """A copy that goes back to the system when nobody refers to it: on the heap it would keep its neighbourhood."""
+    """Copies into an anonymous mapping, which returns to the OS when freed and does not fragment the heap."""
     if not payload:
         return payload
     copy = memoryview(mmap.mmap(-1, len(payload)))
@@ -310,7 +309,7 @@ def _mapped(payload: memoryview) -> memoryview:
 
 
 class MemoryReading:
-    """node.model.objects.ObjectReader over an object that is already here."""
+    """Implements `Reading` over an object in memory."""
 
     def __init__(self, record: Record, data: bytes | bytearray, start: int, end: int) -> None:
         self.record = record

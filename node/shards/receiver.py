@@ -1,8 +1,8 @@
-"""An upload on its way to this node's drives, from a peer or from this node itself.
+"""Writes the shards of an upload to this node's drives, for a local or remote coordinator.
 
-Theory of operation. The bytes come stripe after stripe, each with a frame for every drive. They are sorted into a slab
-by drive, so that a drive gets the frames of several stripes with one verb where memory is to spare: being woken costs
-it more than writing. Drives write from one slab while the next one fills.
+The bytes arrive stripe by stripe, with one frame per drive. They are sorted by drive into a slab, so that a drive
+gets several stripes in one operation when memory allows: waking a drive costs more than the write. The drives write
+from one slab while the next is filled.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from node.runtime.arena import PAGE_BYTES, Arena, Share, Slab
 from node.runtime.ports import Clock
 from node.shards.stripes import stripes_per_batch
 
-_SKIPPED = drive_ops.Failed(drive_ops.DriveFault.BAD_REQUEST, "not for a drive here")
+_SKIPPED = drive_ops.Failed(drive_ops.DriveFault.BAD_REQUEST, "row has no drive on this node")
 
 
 @dataclass(frozen=True, slots=True)
 class _StripeBatch:
-    """The frames of some stripes: `length` bytes at `offset` of each shard file."""
+    """The frames of consecutive stripes: `length` bytes at `offset` of each shard file."""
 
     stripes: range
     offset: int
@@ -39,7 +39,7 @@ class _StripeBatch:
         return cls(stripes, layout.frame_offset(first), sum(map(layout.frame_bytes, stripes)))
 
     def start(self, row: int) -> int:
-        """Where a row lies in its slab: as far into a page as in its file, as direct I/O wants it."""
+        """Returns a row's offset in its slab, with the same page alignment as in its file, for direct I/O."""
         lead = self.offset % PAGE_BYTES
         return lead + row * -(-(lead + self.length) // PAGE_BYTES) * PAGE_BYTES
 
@@ -48,7 +48,7 @@ class _StripeBatch:
 
 
 class ShardReceiver:
-    """One upload: `open`, `send` until all is there, `finish`; or `abort`. One user at a time."""
+    """Receives one upload: call `open`, `send` repeatedly, then `finish` or `abort`. Calls must not overlap."""
 
     def __init__(
         self,
@@ -65,16 +65,16 @@ class ShardReceiver:
         self._rows = header.rows
         self.faults = {row: _SKIPPED for row, (drive, _) in enumerate(header.rows) if not drive}
         self._writing: deque[asyncio.Task[None]] = deque()
-        self._stripe = 0  # the first one that has no slab yet
+        self._stripe = 0  # the first stripe that has no slab yet
         self._filling: tuple[_StripeBatch, Slab] | None = None
-        self._gaps: deque[memoryview] = deque()  # of that slab, in the order of the bytes to come
+        self._gaps: deque[memoryview] = deque()  # unfilled parts of that slab, in arrival order
 
     async def open(self) -> None:
         heads = enumerate(head for _, head in self._rows)
         await self._each({row: drive_ops.StageOpen(self._data_id, head) for row, head in heads})
 
     async def send(self, data: bytes | memoryview) -> None:
-        """The next bytes, however they are cut. On return `data` may change."""
+        """Accepts the next bytes, in chunks of any size. `data` may be reused on return."""
         left, gaps = memoryview(data), self._gaps
         while left:
             if not gaps and not self._try_slab():
@@ -88,9 +88,9 @@ class ShardReceiver:
                 await self._hand_over()
 
     async def send_stripe(self, slab: Slab, begin: int, end: int) -> None:
-        """The same for a whole stripe that lies in this node's arena.
+        """Accepts a whole stripe that is already in this node's arena.
 
-        Who holds one slab must not wait for another: where there is none, the drives write from this one.
+        The holder of one slab must not wait for another, so if none is free the drives write from this one.
         """
         if self._gaps or self._try_slab():
             await self.send(slab.view[begin:end])
@@ -100,13 +100,13 @@ class ShardReceiver:
         await self._write(run, slab, lambda row: begin + row * run.length)
 
     async def finish(self) -> tuple[bytes, ...]:
-        """-> an encoded reply for each row: Done where its file is durable."""
+        """Syncs the files and returns an encoded reply per row: Done if its file is durable."""
         if self._gaps or self._stripe < self._layout.stripes:
-            raise TargetFailed("an upload ended early")
+            raise TargetFailed("shard upload ended early")
         try:
             await asyncio.gather(*self._writing)
         except BaseException:
-            self.abort()  # nobody is going to end these files
+            self.abort()  # nothing else would drop these files
             raise
         rows = range(len(self._rows))
         whole = drive_ops.StageSync(self._data_id, self._layout.shard_file_bytes)
@@ -114,21 +114,21 @@ class ShardReceiver:
         return tuple(drive_ops.encode(self.faults.get(row, drive_ops.Done())) for row in rows)
 
     def abort(self) -> None:
-        """Nothing of it is wanted."""
+        """Cancels the upload and drops its staged files."""
         for task in self._writing:
             task.cancel()
         if self._filling is not None:
             self._filling[1].release()
             self._filling = None
             self._gaps.clear()
-        for drive, _ in self._rows:  # those that failed or were late may have a part of it as well
+        for drive, _ in self._rows:  # failed and late drives may have partial files too
             if drive:
                 self._leave(drive)
 
     def _try_slab(self) -> bool:
-        """Takes one for the next stripes, if there is one now."""
+        """Allocates a slab for the next stripes without waiting. Returns whether it succeeded."""
         if self._stripe >= self._layout.stripes:
-            raise TargetFailed("an upload brought more than it announced")
+            raise TargetFailed("shard upload exceeded its declared size")
         run = _StripeBatch.of(self._layout, self._stripe, stripes_per_batch(self._layout))
         slab = self._arena.spare(run.slab_bytes(len(self._rows))) if len(run.stripes) > 1 else None
         if slab is None:
@@ -151,18 +151,18 @@ class ShardReceiver:
             starts = [at + size for at in starts]
 
     async def _hand_over(self) -> None:
-        """The slab is full."""
+        """Starts writing the full slab to the drives."""
         assert self._filling is not None
         (run, slab), self._filling = self._filling, None
         writing = asyncio.ensure_future(self._write(run, slab, run.start))
-        # Not in the task itself: what is called off before it began runs no line of it.
+        # Released in a callback, because a task that is cancelled before it starts runs no code.
         writing.add_done_callback(lambda _: slab.release())
         self._writing.append(writing)
         while len(self._writing) >= STRIPES_IN_FLIGHT:
             await self._writing.popleft()
 
     async def _write(self, run: _StripeBatch, slab: Slab, start: Callable[[int], int]) -> None:
-        """`start(row)`: where its frames lie in the slab."""
+        """`start(row)` returns the offset of a row's frames in the slab."""
         wanted: dict[int, drive_ops.DriveOp] = {
             row: drive_ops.StageWrite(
                 self._data_id, run.offset, slab.offset + start(row), run.length
@@ -172,13 +172,13 @@ class ShardReceiver:
         await self._each(wanted, slab)
 
     async def _each(self, wanted: dict[int, drive_ops.DriveOp], slab: Slab | None = None) -> None:
-        """One verb to each row's drive, all of one kind. A drive that fails or stays behind is out."""
+        """Sends one operation of the same kind to each row's drive. A drive that fails or lags is dropped."""
         chosen = [row for row in wanted if row not in self.faults]
         if not chosen:
             return
 
         def call_group() -> asyncio.Future[tuple[bytes, ...]]:
-            return self._gate.together(
+            return self._gate.call_group(
                 [(self._rows[row][0], drive_ops.encode(wanted[row])) for row in chosen],
                 tuple,
                 operation=type(wanted[chosen[0]]).__name__,
@@ -187,7 +187,9 @@ class ShardReceiver:
                 slabs=(slab,) if slab is not None else (),
             )
 
-        answers = await (call_group() if slab is None else self._gate.in_turn(call_group))
+        answers = await (
+            call_group() if slab is None else self._gate.with_stripe_permit(call_group)
+        )
         for row, reply in zip(chosen, map(drive_ops.decode_reply, answers), strict=True):
             if isinstance(reply, drive_ops.Failed):
                 self.faults.setdefault(row, reply)

@@ -1,12 +1,10 @@
-"""Bringing shards to the drives of a set: one stream a node, dropped when it fails or stays behind.
+"""Streams the shards of an upload to the nodes of an erasure set, dropping nodes that fail or lag.
 
-Theory of operation. The producer hands over stripe buffers; every node of the set has a sink of its
-own that brings its slice of each to that node's receiver (node.shards.receiver), a peer's over one stream.
-A buffer goes back to the arena when the last sink is done with it.
-A sink that fails, or that stays SHARD_WRITER_LAG_S behind while enough others are ahead, is dropped:
-the producer waits for W drives, never for all. For nodes that are quiet or known to be slow it waits less: an
-upload may take half as long again for their sake, not more. `sync` asks every sink that is left to make its
-shards durable and says which slots have them.
+The producer hands over stripe buffers. Each node has a sink that sends its slice of every buffer to that node's
+receiver (node.shards.receiver), over one stream for a peer. A buffer returns to the arena when the last sink is
+done with it. A sink is dropped if it fails, or lags for SHARD_WRITER_LAG_S while enough others are ahead: the
+producer waits for W drives, never for all. Quiet or slow nodes may prolong an upload by half at most. `sync` makes
+the shards of the remaining sinks durable and returns the slots that have them.
 """
 
 from __future__ import annotations
@@ -33,13 +31,13 @@ from node.rpc.transfer import Upload
 from node.runtime.arena import Arena, Slab
 from node.shards.receiver import ShardReceiver
 
-SHARD_SYNC_GRACE_S = 1.0  # what slower drives get to sync once a quorum of shards is durable
-_MOMENT_S = 0.0005  # less than that is not waited for
+SHARD_SYNC_GRACE_S = 1.0  # extra time for slower drives once a quorum of shards is durable
+_MOMENT_S = 0.0005  # shorter waits are skipped
 
 
 @dataclass(slots=True)
 class Stripe:
-    """A full stripe buffer on its way to the sinks."""
+    """An encoded stripe buffer, released when every sink is done with it."""
 
     index: int
     slab: Slab
@@ -47,7 +45,7 @@ class Stripe:
     users: int = 0
 
     def span(self, rows: Sequence[Row]) -> tuple[int, int]:
-        """Begin and end in the slab of rows that follow each other."""
+        """Returns the start and end offsets of consecutive rows in the slab."""
         return rows[0].row * self.frame_bytes, (rows[0].row + len(rows)) * self.frame_bytes
 
     def done(self) -> None:
@@ -66,33 +64,33 @@ class Row:
 
 
 class Sink:
-    """One node's shards. `rows` follow each other in the buffer."""
+    """The destination of one node's shards. `rows` are consecutive in the buffer."""
 
     def __init__(self, node: str, rows: tuple[Row, ...]) -> None:
         self.node = node
         self.rows = rows
         self.error: BaseException | None = None
-        self.full: set[int] = set()  # slots whose drives have no room
+        self.full: set[int] = set()  # slots whose drives are out of space
         self.queue: deque[Stripe] = deque()
         self.arrived = asyncio.Event()
         self.ended = False
 
     async def open(self) -> None:
-        raise AssertionError("a sink defines its own way to open")
+        raise AssertionError("subclasses implement open")
 
     async def write(self, stripe: Stripe) -> None:
-        """Its rows of the next stripe. On return they may change."""
-        raise AssertionError("a sink defines its own way to write")
+        """Writes this sink's rows of the next stripe. The buffer may be reused on return."""
+        raise AssertionError("subclasses implement write")
 
     async def finish(self) -> Sequence[bytes]:
-        """-> what each row's drive said to its sync."""
-        raise AssertionError("a sink defines its own way to finish")
+        """Returns each row's encoded reply to the sync."""
+        raise AssertionError("subclasses implement finish")
 
     def abort(self) -> None:
-        """Nothing of it is wanted."""
+        """Cancels the upload."""
 
     async def sync(self) -> tuple[int, ...]:
-        """-> the slots whose shards are durable."""
+        """Returns the slots whose shards are durable."""
         replies = list(map(drive_ops.decode_reply, await self.finish()))
         self._note(enumerate(replies))
         told = zip(self.rows, replies, strict=True)
@@ -105,7 +103,7 @@ class Sink:
 
 
 class LocalSink(Sink):
-    """This node's drives. What they refuse is known at once."""
+    """Writes to this node's drives, whose failures are known immediately."""
 
     def __init__(self, node: str, rows: tuple[Row, ...], receiver: ShardReceiver) -> None:
         super().__init__(node, rows)
@@ -128,11 +126,11 @@ class LocalSink(Sink):
     def _check(self) -> None:
         self._note(self._receiver.faults.items())
         if len(self._receiver.faults) == len(self.rows):
-            raise TargetFailed("no local drive takes the shards")
+            raise TargetFailed("no local drive accepted the shards")
 
 
 class PeerSink(Sink):
-    """One stream of raw bytes to a peer's receiver."""
+    """Writes to a peer's receiver over one byte stream."""
 
     def __init__(
         self, node: str, rows: tuple[Row, ...], begin: Callable[[], Awaitable[Upload]]
@@ -160,7 +158,7 @@ class PeerSink(Sink):
 
 
 class ShardWriters:
-    """All sinks of one run of data."""
+    """Writes one part's stripes to the sinks of all nodes."""
 
     def __init__(
         self,
@@ -175,9 +173,9 @@ class ShardWriters:
         needed: int,
         deadline: float,
     ) -> None:
-        """`needed`: drives that must end up with a durable shard.
+        """`needed` is the number of drives that must end up with a durable shard.
 
-        Fewer is QuorumLost, unless the data can be brought to others from those that have it.
+        Fewer raise QuorumLost, unless the missing shards can be rebuilt from the written ones.
         """
         self._cluster = cluster
         self._clock = cluster.clock
@@ -186,7 +184,7 @@ class ShardWriters:
         self._k = layout.k
         self._tasks: list[asyncio.Task[None]] = []
         self._began = self._clock.monotonic()
-        self._waited_s = 0.0  # for some sinks, while enough others were ahead
+        self._waited_s = 0.0  # time spent on lagging sinks while enough were ahead
         self._progress = asyncio.Event()
         self._synced = False
         self.sinks: list[Sink] = []
@@ -215,7 +213,7 @@ class ShardWriters:
         if live < self._needed and not self._suffice(live):
             raise self._lost(
                 live - sum(len(sink.full) for sink in self._live()),
-                f"fewer than {self._needed} drives take the data",
+                f"no write quorum: {live} drives are accepting data, {self._needed} needed",
             )
 
     def _suffice(self, held: int) -> bool:
@@ -224,7 +222,7 @@ class ShardWriters:
     def _lost(
         self, good: int, message: str, errors: Mapping[str, BaseException] = MappingProxyType({})
     ) -> QuorumLost:
-        """`errors`: by node, of those that failed only now."""
+        """Builds the error. `errors` adds, by node, failures that have not dropped a sink."""
         dropped = {sink.node: sink.error for sink in self.sinks if sink.error is not None}
         causes = [f"{node}: {error}" for node, error in {**errors, **dropped}.items()]
         lost = QuorumLost(f"{message} ({'; '.join(causes)})" if causes else message)
@@ -268,7 +266,7 @@ class ShardWriters:
         self._progress.set()
 
     async def write(self, stripe: Stripe) -> None:
-        """Hands a full buffer over; waits while the sinks have STRIPES_IN_FLIGHT of them to do."""
+        """Queues a full buffer, and waits while any sink has STRIPES_IN_FLIGHT buffers queued."""
         live = self._live()
         stripe.users = len(live) + 1
         for sink in live:
@@ -279,14 +277,16 @@ class ShardWriters:
             self._cancel(behind)
 
     async def _laggards(self, stripes: int) -> list[Sink]:
-        """Waits until no live sink has more than `stripes` to do; -> those that lag too long behind enough others."""
+        """Waits until no live sink has more than `stripes` queued, or returns those that lag too long behind a
+        quorum.
+        """
         lagging_since = self._clock.monotonic()
         while True:
             self._check()
             behind = [sink for sink in self._live() if len(sink.queue) > stripes]
             if not behind:
                 return []
-            # Who keeps silent is ahead of nobody: buffers on the way take data for the dead as well.
+            # An unresponsive node does not count as ahead: network buffers accept data for an offline node too.
             ahead = sum(
                 len(sink.rows)
                 for sink in self._live()
@@ -298,7 +298,7 @@ class ShardWriters:
                 left = self._wait_left_s(behind, now - lagging_since)
                 if left < _MOMENT_S:
                     return behind
-                left = min(left, STRAGGLER_TIMEOUT_S)  # by then somebody may be known to be quiet
+                left = min(left, STRAGGLER_TIMEOUT_S)  # a node may be known to be quiet by then
             self._progress.clear()
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._progress.wait(), left)
@@ -306,7 +306,7 @@ class ShardWriters:
                 self._waited_s += self._clock.monotonic() - now
 
     def _wait_left_s(self, behind: Iterable[Sink], lagging_s: float) -> float:
-        """How much longer to wait for sinks that only margin is waited for."""
+        """Returns how much longer to wait for sinks that only add spare shards."""
         if not all(self._cluster.is_quiet(sink.node) for sink in behind):
             return SHARD_WRITER_LAG_S - lagging_s
         worked_s = self._clock.monotonic() - self._began - self._waited_s
@@ -319,8 +319,8 @@ class ShardWriters:
             self._tasks[self.sinks.index(sink)].cancel()
 
     async def sync(self, deadline: float) -> frozenset[int]:
-        """All stripes were handed over: drain, make durable; -> the slots that hold a shard."""
-        # Nobody is dropped for being late now: there is nothing left to hold up, and the others may fail yet.
+        """Drains the sinks after the last stripe and syncs. Returns the slots that hold a durable shard."""
+        # Late sinks are no longer dropped: they delay nothing now, and the others may still fail.
         late = {sink.node for sink in await self._laggards(0)}
         for sink in self.sinks:
             sink.ended = True
@@ -342,7 +342,7 @@ class ShardWriters:
             task.cancel()
         held = len(slots())
         if held < self._needed:
-            message = f"{held} drives hold the data, {self._needed} are needed"
+            message = f"no write quorum: {held} drives stored the data, {self._needed} needed"
             lost = self._lost(held, message, fan_out.errors)
             if lost.drives_full or not self._suffice(held):
                 raise lost
@@ -350,10 +350,7 @@ class ShardWriters:
         return frozenset(slots())
 
     async def _grace(self, fan_out: FanOut[str, tuple[int, ...]], waited_for: set[str]) -> None:
-        """A quorum of shards is durable: the slower drives get a little more.
-
-        Nodes that are quiet or were `waited_for` before get hardly any.
-        """
+        """Gives slower drives extra time after a quorum is durable; very little if quiet or already `waited_for`."""
         until = self._clock.monotonic() + SHARD_SYNC_GRACE_S
         timeout_s = self._cluster.latencies.late_after_s(RequestKind.STORE)
         while (left := until - self._clock.monotonic()) > 0:
@@ -369,13 +366,13 @@ class ShardWriters:
         return await sink.sync()
 
     def close(self) -> None:
-        """Ends the streams; what was not synced as a whole is aborted. Safe to call at any time."""
+        """Closes the streams and aborts the upload unless `sync` succeeded. Safe to call at any time."""
         if self._synced:
             return
         for sink, task in zip(self.sinks, self._tasks, strict=False):
             if not task.done():
                 task.cancel()
-            self._drop(sink, DeadlineExceeded("the upload was given up"))
+            self._drop(sink, DeadlineExceeded("shard upload aborted"))
 
 
 def _header(

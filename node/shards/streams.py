@@ -1,7 +1,7 @@
-"""Streams of shard frames: from this node's drives, and from a peer's; and what a peer's side serves.
+"""Streams shard frames from local and remote drives, and serves the downloads of peers.
 
-A message of a download carries some of one stripe's frames: stripe (u32), index of the first shard in
-the request's order (u8), their count (u8), a mask of those that could be read (u16), then those frames.
+A download message carries frames of one stripe: stripe (u32), index of the first shard in request order (u8), count
+(u8), mask of the shards that could be read (u16), then those frames.
 """
 
 from __future__ import annotations
@@ -27,15 +27,15 @@ from node.runtime.ports import Clock
 from node.shards.active_reads import ActiveReads
 from node.shards.stripes import stripes_per_batch
 
-ROW_READ_CONCURRENCY = 16  # for clients that are read for row by row
-ROW_REBUILD_CONCURRENCY = 4  # of them
-SHARD_READ_AHEAD = 2  # stripes that a shard stream fetches before they are asked for
+ROW_READ_CONCURRENCY = 16  # for clients in row-by-row mode
+ROW_REBUILD_CONCURRENCY = 4  # of those, rows being reconstructed
+SHARD_READ_AHEAD = 2  # stripes that a shard stream prefetches
 _MESSAGE = struct.Struct("<IBBH")
 
 
 @dataclass(slots=True)
 class Frames:
-    """One stripe's frames of one stream, by position in the stream's order; None: not to be had."""
+    """One stream's frames of one stripe, in the stream's shard order. An unavailable frame is None."""
 
     stripe: int
     frames: list[bytes | memoryview | None]
@@ -43,7 +43,7 @@ class Frames:
     shards: tuple[int, ...] = ()
 
     def keep(self, shard: int) -> int:
-        """Releases all frames but that of `shard`, which may not be among them; -> the bytes still held."""
+        """Releases all frames except that of `shard`, if present. Returns the bytes still held."""
         frames, self.frames = self.frames, []
         if shard not in self.shards:
             self.release()
@@ -53,7 +53,7 @@ class Frames:
             size = len(self.slab.view) // len(frames)
             return self.slab.trim(index * size, (index + 1) * size)
         frame = frames[index]
-        if isinstance(frame, memoryview):  # a piece of the message that it came in
+        if isinstance(frame, memoryview):  # a view that keeps its whole message alive
             return memoryview(frame.obj).nbytes
         return 0
 
@@ -65,7 +65,7 @@ class Frames:
 
 @dataclass(frozen=True, slots=True)
 class LocalShards:
-    """Shard files of one run of data on this node's drives. `lead`: bytes that stay free in front of each stripe."""
+    """Reads one part's shard files on this node's drives. `lead` bytes stay free before each stripe."""
 
     gate: DriveGate
     arena: Arena
@@ -79,7 +79,7 @@ class LocalShards:
     async def stripes(
         self, first: int, last: int, *, ahead: bool = False
     ) -> AsyncGenerator[Frames, None]:
-        """Each in a slab of its own, to be released after use. `ahead`: the next ones are read meanwhile."""
+        """Yields each stripe in its own slab, which the caller releases. `ahead`: prefetch the next stripes."""
         read: deque[Frames] = deque()
         fetching: asyncio.Task[list[Frames]] | None = None
         together = stripes_per_batch(self.layout)
@@ -89,7 +89,7 @@ class LocalShards:
                     fetched, fetching = fetching, None
                     read += await fetched
                 elif not read:
-                    # The first one alone: somebody waits for it, and may want no more.
+                    # Read the first stripe alone: a client is waiting for it and may want no more.
                     read += await self._read(
                         range(stripe, last)[: 1 if stripe == first else together]
                     )
@@ -102,7 +102,7 @@ class LocalShards:
                 fetching.add_done_callback(_release_result)
 
     async def _read(self, stripes: range) -> list[Frames]:
-        """The first of them, and as many others as there is memory to spare for, with one verb to each drive."""
+        """Reads the first stripe, and as many more as spare memory allows, with one operation per drive."""
         sizes = list(map(self.layout.frame_bytes, stripes))
         deadline = self.clock.monotonic() + BUFFER_WAIT_S
         wanted = [self.lead + size * len(self.drives) for size in sizes]
@@ -119,7 +119,7 @@ class LocalShards:
             op = drive_ops.ShardRead(self.data_id, offset, *run, tuple(more))
             calls.append((drive, drive_ops.encode(op)))
         try:
-            answers = await self.gate.together(
+            answers = await self.gate.call_group(
                 calls, tuple, operation="ShardRead", deadline=deadline, slabs=slabs
             )
         except BaseException:
@@ -136,7 +136,7 @@ class LocalShards:
 async def serve_download(
     gate: DriveGate, arena: Arena, clock: Clock, header: bytes
 ) -> AsyncIterator[bytes | memoryview]:
-    """A peer's side of a download. A message is valid until the next is asked for."""
+    """Serves a peer's shard download. Each message is valid until the next is requested."""
     ask = messages.decode_shard_read(header)
     layout = StripeLayout(ask.size, ask.k, ask.stripe_bytes)
     shards = LocalShards(
@@ -154,13 +154,13 @@ async def serve_download(
 
 
 def _message(read: Frames, first: int, most: int, size: int) -> bytes | memoryview:
-    """Of so many frames of this size. Those before `first` were sent."""
+    """Builds a message of up to `most` frames of `size` bytes. The frames before `first` were already sent."""
     frames = read.frames[first : first + most]
     there = {index: data for index, data in enumerate(frames) if data is not None}
     head = _MESSAGE.pack(read.stripe, first, len(frames), sum([1 << index for index in there]))
     if len(there) < len(frames) or read.slab is None:
         return b"".join([head, *there.values()])
-    # The frames stay where they are: the head goes in front of them, over the end of what was sent.
+    # Avoid a copy: the header goes in front of the frames, over the end of the data already sent.
     message = read.slab.view[first * size : len(head) + (first + len(frames)) * size]
     message[: len(head)] = head
     return message
@@ -177,7 +177,7 @@ def _release_result(task: asyncio.Future[list[Frames]]) -> None:
 
 
 class ShardStream:
-    """Frames of some shards of one node, stripe after stripe, fetched a little ahead."""
+    """A prefetching stream of frames from some shards on one node, stripe by stripe."""
 
     def __init__(self, node: str, shards: tuple[int, ...], first: int, last: int) -> None:
         self.node = node
@@ -188,7 +188,7 @@ class ShardStream:
         self._task: asyncio.Task[None] | None = None
 
     def start(self, frames: AsyncGenerator[Frames, None], took: Callable[[float], None]) -> None:
-        """`took(seconds)` is told how long a stripe is waited for: the mean of so many as are read together."""
+        """Starts fetching. `took(seconds)` receives the wait per stripe, averaged over one batch."""
         self._task = asyncio.get_running_loop().create_task(self._pump(frames, took))
 
     async def _pump(
@@ -209,7 +209,7 @@ class ShardStream:
         except HoldfastError as error:
             await self._ready.put(error)
         except asyncio.CancelledError:
-            # By `close`. A task that ends cancelled keeps the traceback: megabytes in a circle.
+            # Cancelled by `close`. A cancelled task would keep its traceback, and megabytes in a reference cycle.
             return
         else:
             await self._ready.put(TargetFailed(f"{self.node} ended the stream"))
@@ -217,7 +217,9 @@ class ShardStream:
             await frames.aclose()
 
     async def next(self, timeout_s: float) -> Frames:
-        """The next stripe's frames; HoldfastError when the stream is broken, TimeoutError when it is late."""
+        """Returns the next stripe's frames. Raises HoldfastError if the stream failed and TimeoutError if it is
+        late.
+        """
         if self._ready.empty():
             async with asyncio.timeout(timeout_s):
                 item = await self._ready.get()
@@ -238,7 +240,7 @@ class ShardStream:
 
 
 class ShardSources:
-    """Opens streams to any node of a set."""
+    """Opens shard streams to any node of an erasure set."""
 
     def __init__(self, cluster: Cluster, gate: DriveGate, arena: Arena) -> None:
         self.cluster = cluster
@@ -247,8 +249,8 @@ class ShardSources:
         self._arena = arena
         self.row_reads = asyncio.Semaphore(
             ROW_READ_CONCURRENCY
-        )  # each is in several hands on its way
-        self.rebuilding = asyncio.Semaphore(ROW_REBUILD_CONCURRENCY)  # each takes a whole stripe
+        )  # each row is buffered several times in transit
+        self.rebuilding = asyncio.Semaphore(ROW_REBUILD_CONCURRENCY)  # each holds a whole stripe
 
     def open(
         self,

@@ -1,10 +1,9 @@
-"""Reading stripes: k shard streams a part, replaced in mid-read, decoded where data shards are missing.
+"""Reads the stripes of one part from k shard streams, replacing failed streams and decoding missing data shards.
 
-Theory of operation. A part is read stripe by stripe from k shards, near ones and data shards first
-(erasure.plan). A stream that breaks, is late, or whose frame is rotten or missing is replaced by others from
-that stripe on, at a block boundary, and the client does not notice. Where no others are left, those that were
-not rotten are asked again, with more patience, since their drives may have been late; when fewer than k shards
-can be had the reading fails, and the API layer must abort the connection.
+Nearby shards and data shards are preferred (erasure.plan). A stream that fails, lags or returns a corrupt or
+missing frame is replaced from that stripe on, without the client noticing. If no other shard is left, those that
+were not corrupt are retried with a longer timeout, because their drives may only have been slow. With fewer than k
+shards the read fails, and the API layer must abort the connection.
 """
 
 from __future__ import annotations
@@ -23,9 +22,9 @@ from node.quorum.sets import SetView
 from node.shards import stripes
 from node.shards.streams import Frames, ShardSources, ShardStream
 
-# For each stripe, that silent shards are asked where no others are left: more would outlast OPEN_TIMEOUT_S.
+# Retries of unresponsive shards per stripe when no others are left. More would exceed OPEN_TIMEOUT_S.
 _TIMES_AGAIN = 2
-_QUIET_COST = 100.0  # so much dearer than the others that it is asked when nothing else is left
+_QUIET_COST = 100.0  # cost factor that makes a shard the last resort
 ReadRepair = Callable[[int, str], None]  # (slot, reason: "rotten", "missing", "late", "failed")
 
 
@@ -38,7 +37,7 @@ def check_recoverable(record: Record, corrupt: int) -> None:
 
 
 class StripeReader:
-    """Reads stripes [first, last) of one part: `next` gives the payloads of the wanted shards."""
+    """Reads stripes [first, last) of one part."""
 
     def __init__(
         self,
@@ -54,10 +53,7 @@ class StripeReader:
         exclude: Iterable[int] = (),
         doubted: Container[int] = (),
     ) -> None:
-        """`holders`: slots known to have the version; other reachable slots are tried after them.
-
-        `doubted`: shards that are asked when nothing else is left.
-        """
+        """`holders` are the slots known to have the version, which are tried first. `doubted` shards are tried last."""
         self._sources = sources
         self._view = view
         self._record = record
@@ -69,10 +65,8 @@ class StripeReader:
         self._bad: set[int] = set()
         self._silent: set[int] = (
             set()
-        )  # those of them that may come yet: a late frame looks like a missing one
-        self._corrupt: set[int] = (
-            set()
-        )  # those whose block of the current stripe failed its checksum
+        )  # bad shards worth a retry: a late frame looks like a missing one
+        self._corrupt: set[int] = set()  # shards that failed their checksum in the current stripe
         self._lag_s = SHARD_READER_LAG_S
         self._times_again = 0
         self._streams: list[ShardStream] = []
@@ -119,7 +113,7 @@ class StripeReader:
             )
 
     async def next(self, wanted: Iterable[int]) -> tuple[dict[int, memoryview], list[Frames]]:
-        """The next stripe's payloads of the `wanted` shards; release the frames when done with them."""
+        """Returns the next stripe's payloads of the `wanted` shards, and the frames to release after use."""
         stripe, k = self._stripe, self._record.k
         self._times_again = _TIMES_AGAIN
         self._corrupt.clear()
@@ -148,13 +142,13 @@ class StripeReader:
         return good, held
 
     def _lost(self, good: dict[int, memoryview]) -> set[int]:
-        """Chosen shards that gave nothing for this stripe."""
+        """Returns the chosen shards that delivered nothing for this stripe."""
         return {source.shard for source in self._plan.chosen} - good.keys()
 
     async def _collect(
         self, streams: list[ShardStream], held: list[Frames], good: dict[int, memoryview]
     ) -> None:
-        """Streams fetch by themselves, so they can be waited for in turn, under one bound."""
+        """Awaits the streams one by one under a shared deadline. They fetch concurrently in their own tasks."""
         time = asyncio.get_running_loop().time
         until = time() + self._lag_s
         for stream in streams:
@@ -205,7 +199,9 @@ class StripeReader:
             left = [s for s in self._available if s.shard not in self._bad and s not in kept]
             others = tuple(left[: k - len(kept)])
         if len(kept) + len(others) < k:
-            raise QuorumLost(f"fewer than {k} good shards of stripe {stripe} can be had now")
+            raise QuorumLost(
+                f"cannot read stripe {stripe}: {len(kept) + len(others)} intact shards available, {k} needed"
+            )
         self._plan = ReadPlan(chosen=(*kept, *others), k=k)
         self._open(others)
 

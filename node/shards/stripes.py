@@ -1,7 +1,7 @@
-"""Stripe work that runs beside the loop: encode, seal, verify, reconstruct. No waiting in here.
+"""Encodes, checksums, verifies and reconstructs stripes. Nothing here waits, so it can run in a thread.
 
-A stripe buffer holds n frames (16 bytes of checksum, then the block) one after the other in shard
-order, so what one peer stores is one slice of it.
+A stripe buffer holds n frames (a 16-byte checksum, then the block) in shard order, so the shards of one node are
+one slice of it.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from erasure.stripe import CHECKSUM_BYTES, StripeLayout
 from node.limits import MIB, STRIPE_BATCH
 from node.runtime.buffers import uncleared
 
-DRIVE_RUN_BYTES = 2 * MIB  # and no more of them than make so much of its shard
+DRIVE_RUN_BYTES = 2 * MIB  # maximum bytes of one shard in a batch of stripes
 
 __all__ = [
     "NotEnoughShards",
@@ -31,14 +31,14 @@ __all__ = [
 
 
 def row_views(buffer: memoryview, rows: int, frame_bytes: int) -> list[memoryview]:
-    """The payload (behind the checksum) of each row of a stripe buffer."""
+    """Returns the payload (after the checksum) of each row of a stripe buffer."""
     return [
         buffer[row * frame_bytes + CHECKSUM_BYTES : (row + 1) * frame_bytes] for row in range(rows)
     ]
 
 
 def stripes_per_batch(layout: StripeLayout) -> int:
-    """How many a drive is best given, or asked for, at once."""
+    """Returns how many stripes a drive should read or write in one operation."""
     return max(1, min(STRIPE_BATCH, DRIVE_RUN_BYTES // layout.full_block_bytes))
 
 
@@ -50,7 +50,7 @@ def encode(
     data_id: bytes,
     digest: Callable[[memoryview], None] | None,
 ) -> None:
-    """Digest the data rows, clear the padding, compute parity and seal all n frames in place."""
+    """Hashes the data rows, zeroes the padding, computes parity and checksums all n frames in place."""
     k, frame_bytes = layout.k, layout.frame_bytes(stripe)
     rows = row_views(buffer, n, frame_bytes)
     for row, carried in layout.data_slices(stripe):
@@ -69,10 +69,10 @@ def encode(
 def inline_frames(
     data: bytes | bytearray | memoryview, data_id: bytes, k: int, n: int
 ) -> list[bytes]:
-    """The n framed shards of an object of one stripe."""
+    """Returns the n framed shards of a single-stripe object."""
     if not data:
         return [b""] * n
-    size = -(-len(data) // k)  # of the blocks of a single stripe (erasure.stripe)
+    size = -(-len(data) // k)  # block size of a single stripe (erasure.stripe)
     padded = memoryview(data if len(data) == size * k else bytes(data).ljust(size * k, b"\0"))
     rows = [padded[at : at + size] for at in range(0, size * k, size)]
     parity = list(map(bytearray, [size] * (n - k)))
@@ -81,7 +81,7 @@ def inline_frames(
 
 
 def fill(target: memoryview, payload: memoryview, data_id: bytes, shard: int, stripe: int) -> None:
-    """Makes `target` the sealed frame of a payload."""
+    """Writes `payload` and its checksum into the frame `target`."""
     target[CHECKSUM_BYTES:] = payload
     frame.seal(target, data_id=data_id, shard=shard, block=stripe)
 
@@ -89,7 +89,7 @@ def fill(target: memoryview, payload: memoryview, data_id: bytes, shard: int, st
 def rebuild(
     payloads: Mapping[int, memoryview], k: int, n: int, wanted: Sequence[int]
 ) -> dict[int, memoryview]:
-    """The wanted shards out of any k payloads; NotEnoughShards when there are fewer."""
+    """Reconstructs the wanted shards from any k payloads. Raises NotEnoughShards."""
     size = len(next(iter(payloads.values()), b""))
     out = {shard: memoryview(uncleared(size)) for shard in wanted}
     get_codec(k, n).reconstruct(payloads, list(wanted), list(out.values()))
@@ -97,12 +97,12 @@ def rebuild(
 
 
 def inline_data(shards: Mapping[int, bytes], data_id: bytes, size: int, k: int, n: int) -> bytes:
-    """The object out of k good inline frames or more; NotEnoughShards when rot left fewer."""
+    """Verifies inline frames and decodes the object. Raises NotEnoughShards if fewer than k are intact."""
     return joined(frame.verified(shards, data_id=data_id, block=0), size, k, n)
 
 
 def joined(payloads: Mapping[int, memoryview], size: int, k: int, n: int) -> bytes:
-    """An object of one stripe out of k payloads or more; NotEnoughShards when there are fewer."""
+    """Decodes a single-stripe object from at least k payloads. Raises NotEnoughShards."""
     missing = [shard for shard in range(k) if shard not in payloads]
     if missing:
         payloads = {**payloads, **rebuild(payloads, k, n, missing)}
