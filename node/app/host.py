@@ -11,7 +11,7 @@ from node.quorum.epoch_cache import EpochCache
 from node.runtime.arena import Arena
 from node.runtime.ports import Rng
 from node.status import parts
-from node.status.facts import Facts
+from node.status.reports import StatusExchange
 
 
 class Host(parts.Node, Protocol):
@@ -22,7 +22,7 @@ class Host(parts.Node, Protocol):
     cpu: OwnedCpu
     arena: Arena
     drives: ClusterDriveAccess
-    facts: Facts
+    facts: StatusExchange
     epochs: EpochCache
     number: int  # of this process among those of the node, 0: its own
     # These tell the other processes of the node, by a deadline; None: there are none.

@@ -89,7 +89,7 @@ def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[J
     async def gauges() -> None:
         engine.gauge()
         node.history.run_once()
-        node.alerts.run_once(node.facts.time_elsewhere)
+        node.alerts.run_once(node.facts.peer_time)
 
     return (
         # the cluster itself

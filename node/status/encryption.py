@@ -25,8 +25,8 @@ async def vault_keys(engine: Engine) -> models.VaultKeys:
 
 
 async def key_step(
-    engine: Engine, wanted: models.KeyPass, *, rewrap: bool, deadline: float
-) -> models.KeyStep:
+    engine: Engine, wanted: models.KeyScanRequest, *, rewrap: bool, deadline: float
+) -> models.KeyScanResult:
     if not wanted.name.startswith(VAULT_PREFIX):
         raise ClientError(
             f"specify a Vault key as {VAULT_PREFIX}NAME; built-in master keys keep all their versions"
@@ -36,11 +36,11 @@ async def key_step(
     rewrapper = Rewrapper(engine.objects, engine.vault_keys)
     after = None if wanted.after is None else Position(**wanted.after.model_dump())
     step = await rewrapper.step(wanted.name, after, rewrap=rewrap, deadline=deadline)
-    return models.KeyStep(
+    return models.KeyScanResult(
         newest_version=step.newest_version,
         in_use=step.in_use,
         older_nodes=not engine.cluster.supports(feature_levels.VAULT_CONFIRMS),
         rewrapped=step.rewrapped,
         failures=tuple(models.KeyFailure(**asdict(at), reason=why) for at, why in step.failures),
-        next=None if step.next is None else models.KeyPosition(**asdict(step.next)),
+        next=None if step.next is None else models.KeyScanCursor(**asdict(step.next)),
     )

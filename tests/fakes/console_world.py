@@ -71,7 +71,7 @@ def healthy() -> models.Cluster:
         write_ready=True,
         nodes=tuple(node(number) for number in (1, 2, 3, 4)),
         sets=(
-            models.Set(
+            models.ErasureSet(
                 index=0,
                 online=16,
                 n=16,
@@ -138,10 +138,10 @@ class FakeView:
         return models.VaultKeys()
 
     async def key_step(
-        self, wanted: models.KeyPass, *, rewrap: bool, deadline: float
-    ) -> models.KeyStep:
+        self, wanted: models.KeyScanRequest, *, rewrap: bool, deadline: float
+    ) -> models.KeyScanResult:
         self.asked.append((wanted.name, rewrap))
-        return models.KeyStep(newest_version=1, in_use={})
+        return models.KeyScanResult(newest_version=1, in_use={})
 
     def pools(self) -> models.Pools:
         return self.facts.placement
@@ -162,15 +162,15 @@ class FakeView:
         self.asked.append((old, new))
         return self.pools()
 
-    async def standing(self, node: str, *, deadline: float) -> models.Standing:
-        return models.Standing(node=node, incarnation=7, takes_writes=True)
+    async def standing(self, node: str, *, deadline: float) -> models.NodeReadiness:
+        return models.NodeReadiness(node=node, incarnation=7, takes_writes=True)
 
-    async def diagnosis(self, node: str, *, deadline: float) -> models.Diagnosis:
-        return models.Diagnosis(node=node, files={"config.json": "[]"})
+    async def diagnosis(self, node: str, *, deadline: float) -> models.SupportBundle:
+        return models.SupportBundle(node=node, files={"config.json": "[]"})
 
     async def end_node(
         self, node: str, *, anew: bool, force: bool, deadline: float
-    ) -> models.Standing:
+    ) -> models.NodeReadiness:
         if node == "needed:1" and not force:
             raise CodedError("NodeNeeded", "set 0 misses 1 drives for writes")
         self.asked.append(("restart" if anew else "stop", node))
@@ -181,10 +181,10 @@ class FakeView:
         self.facts = self.facts.model_copy(update={"repair": repair})
         return repair
 
-    async def census(self, *, deadline: float) -> models.Census:
-        return models.Census(objects=3, by_shards={"16": 2, "12": 1}, complete=True)
+    async def census(self, *, deadline: float) -> models.RedundancyScan:
+        return models.RedundancyScan(objects=3, by_shards={"16": 2, "12": 1}, complete=True)
 
-    def start_census(self) -> models.Census:
+    def start_census(self) -> models.RedundancyScan:
         self.counting = True
         return self.own_census()
 
@@ -194,8 +194,8 @@ class FakeView:
     def scrub(self) -> models.Scrub:
         return models.Scrub(drives=(models.ScrubbedDrive(drive="node1:9002/data/disk1", keys=3),))
 
-    def own_census(self) -> models.Census:
-        return models.Census(
+    def own_census(self) -> models.RedundancyScan:
+        return models.RedundancyScan(
             objects=3,
             by_shards={"12": 1, "16": 2},
             complete=True,
@@ -204,7 +204,7 @@ class FakeView:
             counted=2,
             expected=3,
             sets=(
-                models.SetCensus(
+                models.SetRedundancy(
                     index=0, n=16, k=8, objects=4, by_shards={"7": 1, "12": 1, "16": 2}, whole=False
                 ),
             ),

@@ -16,7 +16,7 @@ from fastapi.routing import APIRoute
 from pydantic import BaseModel
 
 from node import limits
-from node.console.edge import row_of
+from node.console.middleware import policy_name
 from node.guard.policy import ADMIN, S3_OPERATIONS
 from node.s3.operations.table import IMPLEMENTED
 from node.s3.types import BodyKind, Level, Operation
@@ -121,8 +121,8 @@ def console_asks(app: Any) -> Iterator[Ask]:
                 ),
                 headers=headers,
                 body=b"" if document is None else json.dumps(document).encode(),
-                bound_s=min(ADMIN[row_of(method, path)].total_s, limits.TRANSFER_BASE_S),
-                streams=row_of(method, path) == "transfer",
+                bound_s=min(ADMIN[policy_name(method, path)].total_s, limits.TRANSFER_BASE_S),
+                streams=policy_name(method, path) == "transfer",
             )
 
 

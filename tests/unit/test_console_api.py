@@ -15,7 +15,7 @@ import pytest
 
 from node import limits
 from node.admin_api import models
-from node.console.edge import row_of
+from node.console.middleware import policy_name
 from node.errors import QuorumLost
 from node.guard.policy import ADMIN
 from tests.fakes.console_world import Console, one_dark
@@ -698,7 +698,7 @@ async def test_objects_are_paged(console: Console, monkeypatch: pytest.MonkeyPat
 
 
 def test_every_row_of_the_edge_is_a_policy() -> None:
-    rows: Callable[[str, str], str] = row_of
+    rows: Callable[[str, str], str] = policy_name
     assert (
         rows("PUT", "/api/buckets/b/object") == rows("GET", "/api/buckets/b/object") == "transfer"
     )
@@ -713,7 +713,9 @@ async def test_the_page_shows_the_census_by_set_and_the_drives_that_are_filled(
 ) -> None:
     client = await console.logged_in()
     assert "No census has been taken" in (await client.get("/cluster/part")).text
-    fill = models.Fill(node="node2:9002", path="/d1", keys=5, expected=9, rate_per_s=2.0, eta_s=2.0)
+    fill = models.DriveRebuild(
+        node="node2:9002", path="/d1", keys=5, expected=9, rate_per_s=2.0, eta_s=2.0
+    )
     repair = models.Repair(fills=(fill,), census=console.view.own_census(), paused=True)
     console.view.facts = console.view.facts.model_copy(update={"repair": repair})
     text = " ".join((await client.get("/cluster/part")).text.split())
@@ -788,7 +790,7 @@ async def test_pools_are_changed_by_the_api_and_shown_on_the_page(console: Conso
         models.Pool(number=2, state="active", share=1.0, **shape),
         models.Pool(state="listed", **shape),
     )
-    move = models.Move(moved=1234, left=10, bytes=1 << 30, rate_per_s=5.0, eta_s=2.0)
+    move = models.RebalanceProgress(moved=1234, left=10, bytes=1 << 30, rate_per_s=5.0, eta_s=2.0)
     placement = models.Pools(pools=pools, change="moving", move=move)
     console.view.facts = console.view.facts.model_copy(update={"placement": placement})
     assert (await console.signed("GET", f"{ADMIN_V1}/pools")).json()["change"] == "moving"

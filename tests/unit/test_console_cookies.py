@@ -53,7 +53,7 @@ async def test_a_copied_cookie_ends_with_its_session_on_every_node() -> None:
         copies.append(copy)
         assert (await copy.get("/api/buckets")).status_code == 200
     assert (await client.post("/api/logout")).status_code == 204
-    there.clock.shift_s += revoked_sessions.KNOWN_S
+    there.clock.shift_s += revoked_sessions.CACHE_S
     for copy in copies:
         assert (await copy.get("/api/buckets")).status_code == 401
     assert (await kept.get("/api/buckets")).status_code == 200  # another session of the same key
@@ -62,7 +62,7 @@ async def test_a_copied_cookie_ends_with_its_session_on_every_node() -> None:
 async def test_no_session_comes_back_when_more_end_than_are_remembered(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(revoked_sessions, "SESSIONS", 3)
+    monkeypatch.setattr(revoked_sessions, "MAX_SESSIONS", 3)
     console, copies = Console(), []
     for _ in range(6):
         client = await console.logged_in()

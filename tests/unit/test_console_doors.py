@@ -142,7 +142,7 @@ async def test_who_may_nothing_learns_and_changes_nothing_by_any_route(console: 
 def test_the_console_is_given_nothing_else_by_which_to_pass_the_judgement() -> None:
     """A handler that reads an object or a user without asking does not type-check: its ports have no such thing."""
     for port, members in (
-        (ports.Store, {"list_buckets", "usage", "configure_bucket", "resync"}),
+        (ports.BucketAdmin, {"list_buckets", "usage", "configure_bucket", "resync"}),
         (ports.ClusterDirectory, {"accounts", "master_keys"}),
         (
             ports.ClusterChanges,

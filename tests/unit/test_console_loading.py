@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from node.console.loading import LateConsole
+from node.console.loading import LazyConsole
 from tests.fakes.console_world import Console
 
 
@@ -45,7 +45,7 @@ async def test_loaded_once_though_the_first_to_ask_went_away() -> None:
         return application
 
     cpu = Cpu()
-    console = LateConsole(make, cpu)
+    console = LazyConsole(make, cpu)
     first, second = (asyncio.ensure_future(console({"n": n}, None, None)) for n in (1, 2))  # type: ignore[arg-type]
     await asyncio.sleep(0)
     first.cancel()
@@ -66,7 +66,7 @@ async def test_tried_again_after_a_failure() -> None:
 
     cpu = Cpu()
     cpu.may_end.set()
-    console = LateConsole(make, cpu)
+    console = LazyConsole(make, cpu)
     with pytest.raises(OSError, match="gone"):
         await console.application()
     assert await console.application() == "application"

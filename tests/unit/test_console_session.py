@@ -7,7 +7,7 @@ import base64
 import pytest
 
 from node import limits
-from node.admin_api.session import LoginBrake, issue, prove, read, source_of
+from node.admin_api.session import LoginThrottle, issue, read, source_of, verify
 from tests.fakes.footprint import remembered
 
 KEYS = (b"k" * 32, b"o" * 32)
@@ -22,18 +22,18 @@ def test_a_session_is_proved_by_the_same_secrets_until_it_ends() -> None:
     token, csrf, expires_s = _issue()
     claimed = read(token)
     assert claimed is not None and claimed.access_key == "ann-key"
-    assert prove(claimed, KEYS, "secret", now_s=1000.0) == csrf
-    assert prove(claimed, KEYS, "secret", now_s=expires_s - 1) == csrf
-    assert prove(claimed, KEYS, "secret", now_s=expires_s) is None
-    assert prove(claimed, KEYS, "replaced", now_s=1000.0) is None
-    assert prove(claimed, (b"x" * 32,), "secret", now_s=1000.0) is None
+    assert verify(claimed, KEYS, "secret", now_s=1000.0) == csrf
+    assert verify(claimed, KEYS, "secret", now_s=expires_s - 1) == csrf
+    assert verify(claimed, KEYS, "secret", now_s=expires_s) is None
+    assert verify(claimed, KEYS, "replaced", now_s=1000.0) is None
+    assert verify(claimed, (b"x" * 32,), "secret", now_s=1000.0) is None
 
 
 def test_a_session_survives_the_rotation_of_the_clusters_secret() -> None:
     token, csrf, _ = _issue(keys=KEYS[1:])
     claimed = read(token)
     assert claimed is not None
-    assert prove(claimed, KEYS, "secret", now_s=1000.0) == csrf
+    assert verify(claimed, KEYS, "secret", now_s=1000.0) == csrf
     assert csrf != _issue()[1]
 
 
@@ -44,7 +44,7 @@ def test_no_bit_of_a_cookie_may_change() -> None:
         changed = bytearray(data)
         changed[at // 8] ^= 1 << at % 8
         claimed = read(base64.urlsafe_b64encode(changed).decode().rstrip("="))
-        assert claimed is None or prove(claimed, KEYS, "secret", now_s=1000.0) is None
+        assert claimed is None or verify(claimed, KEYS, "secret", now_s=1000.0) is None
 
 
 @pytest.mark.parametrize("junk", ["", "a", "a" * 600, "é" * 40, "AAAA", "....", "/+/+" * 20])
@@ -53,7 +53,7 @@ def test_junk_is_no_session(junk: str) -> None:
 
 
 def test_the_brake_holds_after_a_burst_and_lets_go() -> None:
-    brake = LoginBrake()
+    brake = LoginThrottle()
     assert all(brake.take("a", 0.0) == 0.0 for _ in range(limits.LOGIN_BURST))
     wait_s = brake.take("a", 0.0)
     assert wait_s == pytest.approx(limits.LOGIN_REFILL_S)
@@ -64,10 +64,10 @@ def test_the_brake_holds_after_a_burst_and_lets_go() -> None:
 
 
 def test_success_costs_nothing_and_memory_is_bounded() -> None:
-    brake = LoginBrake()
+    brake = LoginThrottle()
     for _ in range(10 * limits.LOGIN_BURST):
         assert brake.take("a", 0.0) == 0.0
-        brake.give_back("a", 0.0)
+        brake.refund("a", 0.0)
     for number in range(limits.LOGIN_SOURCES + 10):
         brake.take(f"source{number}", 1.0)
     assert remembered(brake) == limits.LOGIN_SOURCES

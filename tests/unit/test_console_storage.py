@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 import httpx
 import pytest
 
-from node.console.archive import names_in_archive
+from node.console.zip_download import names_in_archive
 from tests.fakes.console_world import HOST, Console
 from tests.unit.test_console_doors import allow, user
 

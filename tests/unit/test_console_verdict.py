@@ -5,27 +5,27 @@ from __future__ import annotations
 import pytest
 
 from node.admin_api import models
-from node.console.verdict import Level, duration, judge, size
+from node.console.health_summary import Level, duration, size, summarize
 from tests.fakes.console_world import drive, healthy, node, one_dark
 
 
 def test_a_healthy_cluster_says_so_and_how_much_may_go() -> None:
-    verdict = judge(healthy())
+    verdict = summarize(healthy())
     assert (verdict.level, verdict.problems) == (Level.GOOD, ())
-    assert verdict.margin == (
+    assert verdict.tolerance == (
         "reads survive 2 more nodes (8 drives); writes survive 1 more node (7 drives)"
     )
 
 
 def test_a_dark_node_a_hung_drive_and_the_repair_are_named() -> None:
-    verdict = judge(one_dark())
+    verdict = summarize(one_dark())
     assert verdict.level is Level.DEGRADED
     assert verdict.problems == (
         "node4:9002 has been dark for 3 min",
         "node2:9002/data/disk2 is hung",
         "1,234 objects being repaired, done in about 31 s",
     )
-    assert verdict.margin == "reads survive 3 more drives; writes survive 2 more drives"
+    assert verdict.tolerance == "reads survive 3 more drives; writes survive 2 more drives"
 
 
 def test_refused_writes_and_missing_reads_are_bad() -> None:
@@ -35,19 +35,19 @@ def test_refused_writes_and_missing_reads_are_bad() -> None:
         .model_copy(update={"online": 8, "read_tolerance": 0, "write_tolerance": -1})
     )
     facts = healthy().model_copy(update={"write_ready": False, "sets": (lost,)})
-    verdict = judge(facts)
+    verdict = summarize(facts)
     assert (verdict.level, verdict.headline) == (Level.BAD, "Reads work, writes are refused")
-    assert verdict.margin == "reads survive no further loss; writes lack 1 drive"
+    assert verdict.tolerance == "reads survive no further loss; writes lack 1 drive"
     waiting = healthy().model_copy(
         update={"ready": False, "write_ready": False, "sets": (), "notices": ("waits for node2",)}
     )
-    verdict = judge(waiting)
+    verdict = summarize(waiting)
     assert verdict.headline.startswith("Not ready") and verdict.problems == ("waits for node2",)
-    assert "nothing is known" in verdict.margin
+    assert "nothing is known" in verdict.tolerance
 
 
 def test_relaxed_durability_is_never_healthy() -> None:
-    verdict = judge(healthy().model_copy(update={"durability": "relaxed"}))
+    verdict = summarize(healthy().model_copy(update={"durability": "relaxed"}))
     assert verdict.level is Level.DEGRADED and "relaxed" in verdict.problems[0]
 
 
@@ -64,7 +64,7 @@ def test_relaxed_durability_is_never_healthy() -> None:
     ],
 )
 def test_each_trouble_has_its_line(nodes: tuple[models.Node, ...], said: str) -> None:
-    assert said in judge(healthy().model_copy(update={"nodes": nodes})).problems
+    assert said in summarize(healthy().model_copy(update={"nodes": nodes})).problems
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def test_each_trouble_has_its_line(nodes: tuple[models.Node, ...], said: str) ->
     ],
 )
 def test_repair_has_its_line(repair: models.Repair, said: str) -> None:
-    assert judge(healthy().model_copy(update={"repair": repair})).problems == (said,)
+    assert summarize(healthy().model_copy(update={"repair": repair})).problems == (said,)
 
 
 def test_figures_as_people_say_them() -> None:
@@ -91,13 +91,13 @@ def test_figures_as_people_say_them() -> None:
 
 def test_writes_of_this_moment_are_no_news() -> None:
     repair = models.Repair(undecided=3, undecided_oldest_s=0.2)
-    assert judge(healthy().model_copy(update={"repair": repair})).level is Level.GOOD
+    assert summarize(healthy().model_copy(update={"repair": repair})).level is Level.GOOD
 
 
 def test_a_hung_drive_is_said_once() -> None:
     said = "node2:9002/data/disk2: does not answer (drive /data/disk2 is hung)"
     other = "node3:9002/data/disk1: does not answer (deadline)"
     facts = one_dark().model_copy(update={"notices": (said, other)})
-    problems = judge(facts).problems
+    problems = summarize(facts).problems
     assert said not in problems and other in problems
     assert "node2:9002/data/disk2 is hung" in problems

@@ -11,7 +11,7 @@ import pytest
 
 from node.drives.gate import DriveState, LocalDrive
 from node.limits import PEER_FACTS_QUIET_S, PEER_FACTS_S
-from node.status.facts import Facts, NodeFacts
+from node.status.reports import NodeReport, StatusExchange
 
 PEERS = ("b:1", "c:1")
 
@@ -22,7 +22,7 @@ class Node:
     def __init__(self) -> None:
         self.now = 1000.0
         self.asked = 0
-        self.facts = NodeFacts(())
+        self.facts = NodeReport(())
         self.engine = None
         self.health = None
         self.settings = SimpleNamespace(node="a:1", volumes=())
@@ -38,7 +38,7 @@ class Node:
         return answer
 
 
-async def rounds(facts: Facts, node: Node, seconds: float) -> int:
+async def rounds(facts: StatusExchange, node: Node, seconds: float) -> int:
     """-> how many rounds of questions went out in so long."""
     before = node.asked
     for _ in range(round(seconds / PEER_FACTS_S)):
@@ -53,32 +53,32 @@ def node() -> Node:
 
 
 async def test_a_quiet_cluster_is_asked_seldom(node: Node) -> None:
-    facts = Facts(node)  # type: ignore[arg-type]
+    facts = StatusExchange(node)  # type: ignore[arg-type]
     await facts.poll(node.now + 2)
     assert node.asked == len(PEERS), "the first round comes at once"
     assert await rounds(facts, node, 10 * PEER_FACTS_QUIET_S) == 10
 
 
 async def test_who_looks_sees_what_is_a_second_old(node: Node) -> None:
-    facts = Facts(node)  # type: ignore[arg-type]
+    facts = StatusExchange(node)  # type: ignore[arg-type]
     await rounds(facts, node, 20)
-    facts.looked()
+    facts.mark_viewed()
     assert await rounds(facts, node, PEER_FACTS_QUIET_S - PEER_FACTS_S) == 4
-    facts.looked()
+    facts.mark_viewed()
     assert await rounds(facts, node, PEER_FACTS_QUIET_S - PEER_FACTS_S) == 4
 
 
 @pytest.mark.parametrize("wrong", [{"queue": 1}, {"undecided": 1}])
 async def test_repair_is_watched_closely(node: Node, wrong: dict[str, int]) -> None:
-    facts = Facts(node)  # type: ignore[arg-type]
-    node.facts = NodeFacts((), **wrong)
+    facts = StatusExchange(node)  # type: ignore[arg-type]
+    node.facts = NodeReport((), **wrong)
     assert await rounds(facts, node, 20) == 20
-    node.facts = NodeFacts(())
+    node.facts = NodeReport(())
     assert await rounds(facts, node, 20) <= 5
 
 
 async def test_a_living_peer_that_was_never_heard_is_asked_again(node: Node) -> None:
-    facts = Facts(node)  # type: ignore[arg-type]
+    facts = StatusExchange(node)  # type: ignore[arg-type]
     node.membership.alive = lambda: PEERS[:1]
     await rounds(facts, node, 5)
     node.membership.alive = lambda: PEERS
@@ -104,5 +104,5 @@ def test_an_empty_drive_asks_for_help_only_where_it_is_left_out(
     )
     node.gate = SimpleNamespace(local_drives=lambda: (drive,))
     node.forming = SimpleNamespace(left_empty={1} if left_out else set())
-    (told,) = Facts(node).own().drives  # type: ignore[arg-type]
+    (told,) = StatusExchange(node).own().drives  # type: ignore[arg-type]
     assert told.state == said

@@ -337,22 +337,22 @@ class Restarting(FakeView):
 
     async def end_node(
         self, node: str, *, anew: bool, force: bool, deadline: float
-    ) -> models.Standing:
+    ) -> models.NodeReadiness:
         assert anew and not force
         if self.refusals:
             self.refusals -= 1
             raise CodedError("NodeNeeded", "set 0 misses 1 drives for writes")
         self.asked.append(("restart", node))
-        before = models.Standing(node=node, incarnation=self.starts[node], takes_writes=True)
+        before = models.NodeReadiness(node=node, incarnation=self.starts[node], takes_writes=True)
         self.starts[node] += 1
         self.silent = 2
         return before
 
-    async def standing(self, node: str, *, deadline: float) -> models.Standing:
+    async def standing(self, node: str, *, deadline: float) -> models.NodeReadiness:
         if self.silent:
             self.silent -= 1
             raise Unavailable
-        return models.Standing(node=node, incarnation=self.starts[node], takes_writes=True)
+        return models.NodeReadiness(node=node, incarnation=self.starts[node], takes_writes=True)
 
 
 async def test_nodes_restart_one_after_another(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,7 +2,7 @@
 
 HOW A PAGE IS ADDED
 
-1. A module beside node/console/pages/frame.py, as cluster_pages.py, has
+1. A module beside node/console/pages/rendering.py, as cluster_pages.py, has
      NAVIGATION   its links in the menu, each with the permission that shows it,
      add_pages    its routes: each asks who may see it, and renders a template.
    node/console/app.py names the module in PAGES.

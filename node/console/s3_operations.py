@@ -1,6 +1,6 @@
-"""Any operation on a bucket or an object, by its name.
+"""The /api route that runs any S3 bucket or object operation by name.
 
-Forms and documents of the pages are S3's own documents: what S3 checks is checked, what it refuses is refused.
+The console's forms send S3's own XML documents, so the S3 layer does all validation and authorization.
 """
 
 from __future__ import annotations
@@ -11,31 +11,31 @@ from email.header import decode_header, make_header
 from fastapi import APIRouter, Request
 from fastapi.responses import JSONResponse, Response
 
-from node.admin_api.access import Access
+from node.admin_api.access import AccessControl
 from node.admin_api.services import Services, deadline_of
 
 _HEADERS = frozenset({"content-disposition", "content-language", "cache-control", "expires"})
-# Settings that S3 returns beside a document, and resets if the next PUT does not repeat them.
+# Settings that S3 returns as headers, and resets if the next PUT does not repeat them.
 _RETURNED = ("x-amz-transition-default-minimum-object-size",)
 _SIGNING = frozenset({"x-amz-date", "x-amz-content-sha256", "x-amz-security-token"})
 
 
-def add_operations(router: APIRouter, services: Services, access: Access) -> None:
+def add_operations(router: APIRouter, services: Services, access: AccessControl) -> None:
     @router.post("/buckets/{bucket}/operations/{operation}", response_class=Response)
     async def perform(request: Request, bucket: str, operation: str, key: str = "") -> Response:
-        """An operation of S3 by its name, as PutBucketCors, with its query, its headers and its document.
+        """Runs an S3 operation, such as PutBucketCors, with the request's query, headers and body.
 
-        Those that answer by headers alone, as HeadObject, answer with these as JSON.
+        HEAD operations return their response headers as JSON.
         """
-        visitor = await access.visitor(request)
+        requester = await access.authenticate(request)
         reply = await services.data.perform(
             request.scope,
-            visitor.caller,
+            requester.caller,
             operation,
             bucket,
             key,
             query={name: value for name, value in request.query_params.items() if name != "key"},
-            headers={name: value for name, value in request.headers.items() if _belongs(name)},
+            headers={name: value for name, value in request.headers.items() if _is_forwarded(name)},
             document=await request.body(),
             deadline=deadline_of(request),
         )
@@ -49,15 +49,15 @@ def add_operations(router: APIRouter, services: Services, access: Access) -> Non
         )
 
 
-def _belongs(header: str) -> bool:
-    """Whether a header of the page's request is for the operation."""
+def _is_forwarded(header: str) -> bool:
+    """Returns whether a request header is passed on to the S3 operation."""
     return header in _HEADERS or (header.startswith("x-amz-") and header not in _SIGNING)
 
 
 def _readable(value: bytes) -> str:
-    """What beyond ASCII is encoded in metadata, as RFC 2047 has it, is text again."""
+    """Decodes a header value, including RFC 2047 encoded words in metadata."""
     text = value.decode("latin-1")
     try:
         return str(make_header(decode_header(text))) if "=?" in text else text
-    except (HeaderParseError, CharsetError, LookupError, UnicodeError):  # it only looks encoded
+    except (HeaderParseError, CharsetError, LookupError, UnicodeError):  # not valid RFC 2047
         return text

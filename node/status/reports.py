@@ -1,8 +1,8 @@
-"""What the nodes tell each other of themselves, for whoever shows the cluster, and the orders that they pass on.
+"""Exchanges node status reports between peers, and sends and handles their ADMIN requests.
 
-Peers are asked in the background, 2 s each at most, and what they said is kept with its age; so a page never waits
-for a machine without power. They are asked every PEER_FACTS_S while somebody looks or anything is to be repaired;
-else only every PEER_FACTS_QUIET_S, since it is a sixth of what an idle cluster does.
+Peers are polled in the background with a 2 s timeout, and their reports are cached with their age, so a page never
+waits for an offline node. Polling is frequent while a user views the status or repair is in progress. Otherwise it
+slows down, because it is a sixth of an idle cluster's work.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ from node.protocol.drive_ops import DriveFault
 from node.quorum.fan_out import FanOut
 from node.repair.redundancy_scan import RedundancyScanner
 from node.rpc.methods import Method
-from node.status import departure, diagnosis
-from node.status.departure import AskStanding, Leave
-from node.status.diagnosis import Diagnose
+from node.status import safe_shutdown, support_bundle
+from node.status.safe_shutdown import GetReadiness, Shutdown
+from node.status.support_bundle import GetSupportBundle
 
 if TYPE_CHECKING:
     from node.status.parts import Node
 
 
-class DriveFacts(msgspec.Struct, array_like=True, frozen=True):
-    """What a node says of one of its drives."""
+class DriveReport(msgspec.Struct, array_like=True, frozen=True):
+    """The status of one drive, as reported by its node."""
 
     index: int
     path: str
@@ -44,18 +44,18 @@ class DriveFacts(msgspec.Struct, array_like=True, frozen=True):
     state: str
     total_bytes: int = 0
     free_bytes: int = 0
-    scrubbed_s: float = 0.0  # wall clock of the last full pass, or of the taking in; 0: not known
+    scrubbed_s: float = 0.0  # Unix time of the last full scrub, or of formatting; 0 if unknown
     scrubbing: bool = False
-    scrub_faults: int = 0  # of the pass under way, or of the last one
+    scrub_faults: int = 0  # in the current or last pass
     full: bool = False
-    scrub_keys: int = 0  # that were read in that pass
+    scrub_keys: int = 0  # read in that pass
     scrub_bytes: int = 0
-    keys: int = 0  # an estimate of all that it has
-    problem: str = ""  # why it does not serve
+    keys: int = 0  # estimated total
+    problem: str = ""  # why it is not in service
 
 
-class FillFacts(msgspec.Struct, array_like=True, frozen=True):
-    """A replaced drive of a node that is being filled."""
+class RebuildReport(msgspec.Struct, array_like=True, frozen=True):
+    """Rebuild progress of a replaced drive."""
 
     path: str
     keys: int
@@ -64,8 +64,8 @@ class FillFacts(msgspec.Struct, array_like=True, frozen=True):
     problem: str = ""
 
 
-class SetCounts(msgspec.Struct, array_like=True, frozen=True):
-    """A set in the last census of a node: see node.repair.redundancy_scan.SetRedundancy."""
+class SetScanReport(msgspec.Struct, array_like=True, frozen=True):
+    """The result for one erasure set in a node's last redundancy scan."""
 
     index: int
     n: int
@@ -77,23 +77,23 @@ class SetCounts(msgspec.Struct, array_like=True, frozen=True):
     by_shards: dict[int, int]
     every_drive: bool
     whole: bool
-    silent: tuple[str, ...] = ()  # drives that did not answer some question
+    silent: tuple[str, ...] = ()  # drives that failed to respond
     unasked: dict[int, int] = {}
 
 
-class CensusFacts(msgspec.Struct, array_like=True, frozen=True):
-    """`finished_s` 0: none yet. `seconds` below 0: none is under way; `keys` of `expected` are counted."""
+class ScanReport(msgspec.Struct, array_like=True, frozen=True):
+    """A node's redundancy scan. `finished_s` is 0 before the first. `seconds` is negative unless one is running."""
 
     finished_s: float = 0.0
-    sets: tuple[SetCounts, ...] = ()
+    sets: tuple[SetScanReport, ...] = ()
     keys: int = 0
     expected: int = 0
     seconds: float = -1.0
     problem: str = ""
 
 
-class MoveFacts(msgspec.Struct, array_like=True, frozen=True):
-    """What a node has moved to other pools since the placement changed: see node.object_jobs.rebalance.MoveStatus."""
+class RebalanceReport(msgspec.Struct, array_like=True, frozen=True):
+    """A node's rebalancing progress since the placement changed."""
 
     moved: int = 0
     moved_bytes: int = 0
@@ -102,8 +102,8 @@ class MoveFacts(msgspec.Struct, array_like=True, frozen=True):
     problem: str = ""
 
 
-class LifecycleFacts(msgspec.Struct, array_like=True, frozen=True):
-    """What a node did of the buckets' lifecycle rules: see node.object_jobs.lifecycle.LifecycleStatus."""
+class LifecycleReport(msgspec.Struct, array_like=True, frozen=True):
+    """A node's progress in applying lifecycle rules."""
 
     bucket: str = ""
     expired: int = 0
@@ -114,51 +114,49 @@ class LifecycleFacts(msgspec.Struct, array_like=True, frozen=True):
     cold_bytes: int = 0
 
 
-class NodeFacts(msgspec.Struct, array_like=True, frozen=True):
-    """The answer to INFO. Fields are only ever appended."""
+class NodeReport(msgspec.Struct, array_like=True, frozen=True):
+    """A node's status report: the response to INFO. New fields may only be appended."""
 
-    drives: tuple[DriveFacts, ...]
+    drives: tuple[DriveReport, ...]
     queue: int = 0
     oldest_s: float = 0.0
     undecided: int = 0
     repaired: int = 0
     paused: bool = False
-    fills: tuple[FillFacts, ...] = ()
-    census: CensusFacts = CensusFacts()
+    fills: tuple[RebuildReport, ...] = ()
+    census: ScanReport = ScanReport()
     undecided_oldest_s: float = 0.0
-    move: MoveFacts = MoveFacts()
-    lifecycle: LifecycleFacts = LifecycleFacts()
-    replication_problem: str = (
-        ""  # why versions for other endpoints wait; of the node that sends them
-    )
-    inventory_problem: str = ""  # why reports wait; of the node that writes them
+    move: RebalanceReport = RebalanceReport()
+    lifecycle: LifecycleReport = LifecycleReport()
+    replication_problem: str = ""  # why it is blocked
+    inventory_problem: str = ""  # why inventory reports are blocked
     alerts: tuple[Alert, ...] = ()
-    clock_s: float = 0.0  # its wall clock; 0: a version that does not say
+    clock_s: float = 0.0  # its Unix time; 0 from older versions
     pending_alerts: tuple[Alert, ...] = ()
 
 
-class Pause(msgspec.Struct, array_like=True, frozen=True, tag=1):
-    """ADMIN: pause or resume repair; answered by NodeFacts."""
+class PauseRepair(msgspec.Struct, array_like=True, frozen=True, tag=1):
+    """ADMIN request to pause or resume repair. Returns `NodeReport`."""
 
     paused: bool
 
 
-class Accept(msgspec.Struct, array_like=True, frozen=True, tag=2):
-    """ADMIN: take in an empty drive, with `rebuild` a damaged one; answered by NodeFacts."""
+class AcceptDrive(msgspec.Struct, array_like=True, frozen=True, tag=2):
+    """ADMIN request to accept an empty drive, or to `rebuild` a damaged one. Returns `NodeReport`."""
 
     path: str
     rebuild: bool = False
 
 
 class ReadLog(msgspec.Struct, array_like=True, frozen=True, tag=3):
-    """ADMIN: the last log lines; answered by LogPage. `after`: see node.observe.recent.Ring; `level`: the lowest."""
+    """ADMIN request for the log lines after the cursor `after`, at `level` or above. Returns `LogPage`."""
 
     after: int | None = None
     level: str = "debug"
 
 
 class ReadTrace(msgspec.Struct, array_like=True, frozen=True, tag=4):
-    """ADMIN: the last requests, with `failed` or `slow` only those that were; answered by TracePage."""
+    """ADMIN request for recent S3 requests, optionally only failed or slow ones. Returns `TracePage`."""
 
     after: int | None = None
     failed: bool = False
@@ -166,11 +164,11 @@ class ReadTrace(msgspec.Struct, array_like=True, frozen=True, tag=4):
 
 
 class ScrubNow(msgspec.Struct, array_like=True, frozen=True, tag=7):
-    """ADMIN: read everything on the node's drives now; answered by NodeFacts."""
+    """ADMIN request to start a scrub. Returns `NodeReport`."""
 
 
 class ReadHistory(msgspec.Struct, array_like=True, frozen=True, tag=9):
-    """ADMIN: what the node did in the last minutes, with `coarse` in the last hours; answered by HistoryPage."""
+    """ADMIN request for the metrics of the last minutes, or hours if `coarse`. Returns `HistoryPage`."""
 
     coarse: bool = False
 
@@ -185,46 +183,54 @@ class TracePage(msgspec.Struct, array_like=True, frozen=True):
     next_after: int
 
 
-class _Levelled(msgspec.Struct):
+class _LogLevel(msgspec.Struct):
     level: str = ""
 
 
 _encode = msgspec.msgpack.encode
-_facts = msgspec.msgpack.Decoder(NodeFacts)
-_levelled = msgspec.json.Decoder(_Levelled)
-Order = (
-    Pause | Accept | ReadLog | ReadTrace | ReadHistory | AskStanding | Leave | ScrubNow | Diagnose
+_facts = msgspec.msgpack.Decoder(NodeReport)
+_levelled = msgspec.json.Decoder(_LogLevel)
+AdminRequest = (
+    PauseRepair
+    | AcceptDrive
+    | ReadLog
+    | ReadTrace
+    | ReadHistory
+    | GetReadiness
+    | Shutdown
+    | ScrubNow
+    | GetSupportBundle
 )
-_order = msgspec.msgpack.Decoder(Order)
+_order = msgspec.msgpack.Decoder(AdminRequest)
 
 
-class Facts:
-    """What this node and the others say. `heard`: by peer, when (monotonic) and what."""
+class StatusExchange:
+    """Builds this node's status report and caches those of its peers, with their monotonic arrival times."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self.heard: dict[str, tuple[float, NodeFacts]] = {}
+        self.heard: dict[str, tuple[float, NodeReport]] = {}
         self._repaired: list[tuple[float, int]] = []  # samples for the rate
         self._asked_at = self._looked_at = -PEER_FACTS_QUIET_S
 
-    # ---- what peers say and ask -----------------------------------------------------------------
+    # ---- polling and peer requests --------------------------------------------------------------
     async def poll(self, deadline: float) -> None:
-        """A job: asks every living peer for its facts, if that is worth while."""
+        """Background job: requests a status report from every online peer when one is due."""
         node = self._node
         if not self.is_due():
             return
         self._asked_at = node.clock.monotonic()
         await self._ask(Method.INFO, b"", deadline)
         now = node.clock.monotonic()
-        self._repaired.append((now, sum(f.repaired for f in self.living().values())))
+        self._repaired.append((now, sum(f.repaired for f in self.online_reports().values())))
         del self._repaired[:-30]
 
     def is_due(self) -> bool:
-        """Whether it is worth while to ask the peers now."""
+        """Returns whether the peers should be polled now."""
         now = self._node.clock.monotonic()
         if now - self._looked_at < PEER_FACTS_QUIET_S or now - self._asked_at >= PEER_FACTS_QUIET_S:
             return True
-        facts = self.living()
+        facts = self.online_reports()
         return len(facts) <= len(self._node.membership.alive()) or any(
             f.queue or f.undecided or f.fills or f.move.moved for f in facts.values()
         )
@@ -236,21 +242,21 @@ class Facts:
         try:
             order = _order.decode(payload)
         except msgspec.MsgspecError as error:
-            raise ClientError(f"no order that is known here: {error}") from error
+            raise ClientError(f"unknown admin request: {error}") from error
         if isinstance(order, ReadLog):
             return _encode(self.log(order))
         if isinstance(order, ReadTrace):
             return _encode(self.trace(order))
-        if isinstance(order, Diagnose):
-            return _encode(diagnosis.answer(self._node))
+        if isinstance(order, GetSupportBundle):
+            return _encode(support_bundle.build(self._node))
         if isinstance(order, ReadHistory):
             return _encode(self.history(order))
-        if isinstance(order, AskStanding | Leave):
-            return _encode(await departure.answer(self._node, order, deadline=context.deadline))
+        if isinstance(order, GetReadiness | Shutdown):
+            return _encode(await safe_shutdown.handle(self._node, order, deadline=context.deadline))
         engine = self._node.engine
-        if engine is None or (isinstance(order, Pause) and not engine.started):
+        if engine is None or (isinstance(order, PauseRepair) and not engine.started):
             raise Unavailable("the node is waiting for its cluster")
-        if isinstance(order, Pause):
+        if isinstance(order, PauseRepair):
             engine.pause.heard(order.paused)
         elif isinstance(order, ScrubNow):
             engine.scrubber.request()
@@ -258,9 +264,9 @@ class Facts:
             await self.accept(order.path, rebuild=order.rebuild)
         return _encode(self.own())
 
-    # ---- its last log lines and requests ----------------------------------------------------------
+    # ---- recent log lines and requests ------------------------------------------------------------
     def log(self, order: ReadLog) -> LogPage:
-        """Of this node; there also while it waits for its cluster."""
+        """Returns this node's recent log lines. They are also available during cluster bootstrap."""
         lowest = LEVELS.get(order.level, 0)
         first = self._first_number()
 
@@ -272,7 +278,6 @@ class Facts:
         return LogPage(lines, first + at)
 
     def trace(self, order: ReadTrace) -> TracePage:
-        """Of this node."""
         first = self._first_number()
         every = not (order.failed or order.slow)
 
@@ -284,33 +289,32 @@ class Facts:
         return TracePage(requests, first + at)
 
     def history(self, order: ReadHistory) -> HistoryPage:
-        """Of this node."""
         return self._node.history.page(coarse=order.coarse)
 
     def _first_number(self) -> int:
-        """Later starts count on from higher numbers, so that whoever follows a node follows it over restarts."""
+        """Returns the first cursor value. It grows with each start, so that a reader can follow across restarts."""
         return self._node.incarnation * 1000
 
-    # ---- what this node says ------------------------------------------------------------------------
-    def _own_drive(self, drive: LocalDrive) -> DriveFacts:
+    # ---- this node's report -------------------------------------------------------------------------
+    def _own_drive(self, drive: LocalDrive) -> DriveReport:
         usage = drive.usage
         engine = self._node.engine
         stuck = engine.renewer.stuck.get(drive.path, "") if engine else ""
         problem = ". ".join(filter(None, (drive.detail, stuck)))
         state = drive.state
         if state is DriveState.UNFORMATTED and drive.index not in self._node.forming.left_empty:
-            state = DriveState.STARTING  # it is being made a new drive
+            state = DriveState.STARTING  # it is being formatted
         if usage is None:
-            return DriveFacts(
+            return DriveReport(
                 drive.index,
                 drive.path,
                 drive.drive_id.hex(),
                 state.name.lower(),
                 problem=problem,
             )
-        # The scrubber's own word is newer than the last drive check.
+        # The scrubber's own state is newer than the last drive check.
         scrub = engine.scrubber.states.get(drive.drive_id, usage.scrub) if engine else usage.scrub
-        return DriveFacts(
+        return DriveReport(
             drive.index,
             drive.path,
             drive.drive_id.hex(),
@@ -327,18 +331,18 @@ class Facts:
             problem,
         )
 
-    def own(self) -> NodeFacts:
+    def own(self) -> NodeReport:
         node = self._node
         drives = tuple(self._own_drive(drive) for drive in node.gate.local_drives())
         engine = node.engine
         if engine is None:
-            return NodeFacts(drives)
+            return NodeReport(drives)
         status, resolver = engine.repairs.status, engine.resolver.status
         moving = engine.mover.status
         now = node.clock.monotonic()
-        # Drive checks are seconds old; what a round of repair began with may be most of a minute old.
+        # Drive checks are seconds old, while the repair job's count may be almost a minute old.
         depths = [d.usage.repair_queue for d in node.gate.local_drives() if d.usage is not None]
-        return NodeFacts(
+        return NodeReport(
             drives,
             max(depths, default=status.queue),
             status.oldest_s,
@@ -346,15 +350,15 @@ class Facts:
             status.repaired,
             engine.pause.paused,
             tuple(
-                FillFacts(walk.drive, walk.keys, walk.expected, now - walk.began, walk.problem)
+                RebuildReport(walk.drive, walk.keys, walk.expected, now - walk.began, walk.problem)
                 for walk in engine.rebuilder.walks.values()
             ),
-            census_facts(engine.census, now),
+            scan_report(engine.census, now),
             resolver.oldest_s,
-            MoveFacts(
+            RebalanceReport(
                 moving.moved, moving.moved_bytes, moving.keys_left, moving.rate, moving.problem
             ),
-            lifecycle_facts(engine.lifecycle.status),
+            lifecycle_report(engine.lifecycle.status),
             engine.replication.status.problem,
             engine.inventories.problem,
             node.alerts.active,
@@ -363,18 +367,18 @@ class Facts:
         )
 
     def filling(self) -> bool:
-        """Whether a drive of this node, or of a living one, is being filled, as far as this node has heard."""
+        """Returns whether a drive of this node or of an online peer is known to be rebuilding."""
         if self._node.gate.filling():
             return True
         alive = self._node.membership.alive()
         return any(facts.fills for peer, (_, facts) in self.heard.items() if peer in alive)
 
-    async def order(self, peer: str, order: Order, *, deadline: float) -> bytes:
-        """One node; -> its encoded answer; raises what it answers."""
+    async def send(self, peer: str, order: AdminRequest, *, deadline: float) -> bytes:
+        """Sends a request to one peer and returns the encoded response, or raises the peer's error."""
         return await self._node.peers.call(peer, Method.ADMIN, _encode(order), deadline=deadline)
 
-    async def tell(self, order: Order, *, deadline: float) -> None:
-        """Every living peer, and what they answer is known at once. Who keeps silent is not waited for."""
+    async def broadcast(self, order: AdminRequest, *, deadline: float) -> None:
+        """Sends a request to every online peer and caches their reports, without waiting for unresponsive peers."""
         await self._ask(Method.ADMIN, _encode(order), deadline, self._node.membership.is_quiet)
 
     async def _ask(
@@ -384,7 +388,7 @@ class Facts:
         deadline: float,
         silent: Callable[[str], bool] = lambda _peer: False,
     ) -> None:
-        """`silent`: whose answers are not waited for."""
+        """Calls every online peer and caches the responses. Does not wait for peers that `silent` selects."""
         node = self._node
         fan_out: FanOut[str, bytes] = FanOut()
         for peer in node.membership.alive():
@@ -394,18 +398,18 @@ class Facts:
         for peer, answer in fan_out.results.items():
             self.heard[peer] = (now, _facts.decode(answer))
 
-    def looked(self) -> None:
-        """Somebody looks at the cluster: peers are asked often for a while."""
+    def mark_viewed(self) -> None:
+        """Records that a user is viewing the status, which makes polling more frequent for a while."""
         self._looked_at = self._node.clock.monotonic()
 
-    def living(self) -> dict[str, NodeFacts]:
-        """Of this node and of every living one that was heard."""
+    def online_reports(self) -> dict[str, NodeReport]:
+        """Returns the reports of this node and of every online peer that has sent one."""
         alive = self._node.membership.alive()
         heard = {peer: facts for peer, (_, facts) in self.heard.items() if peer in alive}
         return {self._node.settings.node: self.own(), **heard}
 
-    def time_elsewhere(self) -> float:
-        """The wall clock as most other nodes have it; this node's own where none was heard."""
+    def peer_time(self) -> float:
+        """Returns the median wall-clock time of the peers, or this node's time if none has reported one."""
         now, alive = self._node.clock.monotonic(), self._node.membership.alive()
         clocks = [
             facts.clock_s + now - at
@@ -424,7 +428,7 @@ class Facts:
     async def accept(self, path: str, *, rebuild: bool) -> None:
         paths = self._node.settings.local_paths
         if path not in paths:
-            raise ClientError(f"this node has no drive {path}; it has {', '.join(paths)}")
+            raise ClientError(f"this node has no drive {path}; its drives are {', '.join(paths)}")
         index = paths.index(path)
         if rebuild:
             node = self._node
@@ -433,33 +437,35 @@ class Facts:
                 await node.gate.ask_at(index, drive_ops.Retire(), deadline=deadline)
             except DriveFailed as error:
                 raise ClientError(f"{path} cannot be rebuilt: {error}") from error
-        elif await self._believe(index):
+        elif await self._accept_rolled_back(index):
             return
         await self._node.forming.accept(index)
 
-    async def _believe(self, index: int) -> bool:
-        """Takes a drive as it is that has forgotten something; -> whether it is one."""
+    async def _accept_rolled_back(self, index: int) -> bool:
+        """Accepts a rolled-back drive with its current contents. Returns False if the drive is not rolled back."""
         node = self._node
         drive = node.gate.local_drives()[index]
-        if drive.fault != DriveFault.FORGETFUL or node.engine is None:
+        if drive.fault != DriveFault.ROLLED_BACK or node.engine is None:
             return False
-        known = node.engine.vouching.of_drive(drive.drive_id)
+        known = node.engine.rollback_check.of_drive(drive.drive_id)
         deadline = node.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
         try:
             await node.gate.ask_at(index, drive_ops.Believe(known), deadline=deadline)
         except DriveFailed as error:
-            raise ClientError(f"{drive.path} cannot be taken as it is: {error}") from error
+            raise ClientError(
+                f"{drive.path} cannot be accepted with its current contents: {error}"
+            ) from error
         node.gate.look(drive.drive_id)
         return True
 
 
-def census_facts(taker: RedundancyScanner, now: float) -> CensusFacts:
-    """Of this node; `now` is monotonic."""
+def scan_report(taker: RedundancyScanner, now: float) -> ScanReport:
+    """Returns the report of this node's redundancy scan. `now` is monotonic time."""
     last, walk = taker.last, taker.walk
-    sets: tuple[SetCounts, ...] = ()
+    sets: tuple[SetScanReport, ...] = ()
     if last is not None:
         sets = tuple(
-            SetCounts(
+            SetScanReport(
                 each.index,
                 each.n,
                 each.k,
@@ -477,15 +483,14 @@ def census_facts(taker: RedundancyScanner, now: float) -> CensusFacts:
         )
     finished_s = last.finished_s if last is not None else 0.0
     if walk is None:
-        return CensusFacts(
+        return ScanReport(
             finished_s, sets, seconds=0.0 if taker.running else -1.0, problem=taker.problem
         )
-    return CensusFacts(finished_s, sets, walk.keys, walk.expected, now - walk.began, taker.problem)
+    return ScanReport(finished_s, sets, walk.keys, walk.expected, now - walk.began, taker.problem)
 
 
-def lifecycle_facts(status: LifecycleStatus) -> LifecycleFacts:
-    """Of this node."""
-    return LifecycleFacts(
+def lifecycle_report(status: LifecycleStatus) -> LifecycleReport:
+    return LifecycleReport(
         status.bucket,
         status.expired,
         status.protected,

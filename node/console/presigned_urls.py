@@ -1,7 +1,6 @@
-"""Signed URLs to S3: for uploads straight from the browser, and to share an object for a while.
+"""Creates presigned S3 URLs for direct browser uploads and for sharing objects.
 
-They are signed with the credentials of the session, and S3 judges whoever uses them as its holder. With the key, or
-with the temporary credentials that the session has, they end, too.
+A URL is signed with the session's credentials. It has their permissions and stops working when they do.
 """
 
 from __future__ import annotations
@@ -13,20 +12,22 @@ from fastapi import APIRouter, Request
 from pydantic import BaseModel, ConfigDict, Field
 
 from iam.sigv4 import presign
-from node.admin_api.access import Access
+from node.admin_api.access import AccessControl
 from node.admin_api.services import Services, deadline_of
 from node.console.transfer import disposition
 from node.errors import CodedError
 
-LINK_S = 7 * 86_400  # the longest life of a signed URL
+MAX_EXPIRY_S = 7 * 86_400  # maximum lifetime of a presigned URL
 
-# As node.s3.cors has it: the page that made the URL may use it, whatever the bucket's rules say.
+# Lets the page that created the URL use it regardless of the bucket's CORS rules. See node.s3.cors.
 _ORIGIN = "X-Holdfast-Origin"
 
 
-class NewLink(BaseModel):
-    """`upload_id` and `part`: to send one part. `save`: the browser keeps what it gets as a file; `show_pdf`: it
-    takes that for nothing but a PDF."""
+class PresignRequest(BaseModel):
+    """Requests a presigned URL. `upload_id` and `part` select a part of a multipart upload.
+
+    `save` makes the browser download the object. `show_pdf` forces the PDF content type.
+    """
 
     model_config = ConfigDict(extra="forbid")
 
@@ -37,27 +38,29 @@ class NewLink(BaseModel):
     part: int = 0
     save: bool = False
     show_pdf: bool = False
-    expires_s: int = Field(default=3600, ge=1, le=LINK_S)
+    expires_s: int = Field(default=3600, ge=1, le=MAX_EXPIRY_S)
 
 
-class Link(BaseModel):
+class PresignedUrl(BaseModel):
     url: str
-    expires_s: float  # since 1970
+    expires_s: float  # Unix time
 
 
-def add_links(router: APIRouter, services: Services, access: Access) -> None:
+def add_links(router: APIRouter, services: Services, access: AccessControl) -> None:
     @router.post("/buckets/{bucket}/links")
-    async def link(request: Request, bucket: str, wanted: NewLink) -> Link:
-        """Only who may read an object gets a URL to read it by."""
-        visitor = await access.visitor(request)
+    async def link(request: Request, bucket: str, wanted: PresignRequest) -> PresignedUrl:
+        """Returns a presigned URL. A GET URL requires permission to read the object."""
+        requester = await access.authenticate(request)
         s3 = urlsplit(access.s3_url(request))
-        if not visitor.secret or not s3.netloc:
-            raise CodedError("InvalidRequest", "this takes a session, and a Host header")
+        if not requester.secret or not s3.netloc:
+            raise CodedError(
+                "InvalidRequest", "A presigned URL requires a console session and a Host header."
+            )
         query = [("versionId", wanted.version)] if wanted.version else []
         if wanted.method == "GET":
             await services.data.perform(
                 request.scope,
-                visitor.caller,
+                requester.caller,
                 "HeadObject",
                 bucket,
                 wanted.key,
@@ -79,11 +82,13 @@ def add_links(router: APIRouter, services: Services, access: Access) -> None:
             s3.netloc,
             f"/{bucket}/{quote(wanted.key, safe='/~')}",
             query,
-            visitor.caller.access_key,
-            visitor.secret,
+            requester.caller.access_key,
+            requester.secret,
             services.settings.region,
             now_s,
             wanted.expires_s,
-            session_token=visitor.session_token,
+            session_token=requester.session_token,
         )
-        return Link(url=f"{s3.scheme}://{s3.netloc}{path}", expires_s=now_s + wanted.expires_s)
+        return PresignedUrl(
+            url=f"{s3.scheme}://{s3.netloc}{path}", expires_s=now_s + wanted.expires_s
+        )

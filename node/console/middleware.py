@@ -1,7 +1,7 @@
-"""The console's only way in: every request passes here, through the guard, before FastAPI sees it.
+"""ASGI middleware that applies limits, security headers and error handling to every console request.
 
-Bounds of time, number and size, the headers that every answer carries, one log line for what went
-wrong, and the end of a reply that broke in the middle.
+It enforces timeouts, concurrency limits and body size limits before FastAPI sees the request, logs failures, and
+aborts the connection if a response fails after it has started.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from node import limits
-from node.admin_api.errors import Fault, translate
+from node.admin_api.errors import ErrorInfo, translate
 from node.admin_api.ports import Metrics
 from node.admin_api.services import DEADLINE
 from node.errors import CodedError, Shed
@@ -23,13 +23,13 @@ from node.observe import audit
 from node.observe.log import request_id as request_ids
 from node.runtime.ports import Clock, Rng
 
-REQUEST_ID = "holdfast.request"  # in the ASGI scope
+REQUEST_ID = "holdfast.request"  # ASGI scope key
 
 _SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 
 
-def policy_for(s3_url: str = "") -> str:
-    """What a page may load and ask: itself, and S3 where it is."""
+def content_security_policy(s3_url: str = "") -> str:
+    """Returns the content security policy, which allows only the console itself and the S3 endpoint."""
     s3 = f" {s3_url}" if s3_url else ""
     return (
         f"default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; img-src 'self'; "
@@ -39,7 +39,7 @@ def policy_for(s3_url: str = "") -> str:
 
 
 _HEADERS: tuple[tuple[bytes, bytes], ...] = (
-    (b"content-security-policy", policy_for().encode()),
+    (b"content-security-policy", content_security_policy().encode()),
     (b"x-content-type-options", b"nosniff"),
     (b"x-frame-options", b"DENY"),
     (b"referrer-policy", b"no-referrer"),
@@ -55,13 +55,13 @@ _ARCHIVES = (
     "/admin/v1/identities/import",
     "/admin/v1/identities/correct",
     "/admin/v1/buckets/import",
-)  # requests whose bodies are no small documents
-# Operations of S3 that may take as long as an object takes to be copied.
+)  # routes that accept large bodies
+# S3 operations whose duration grows with the object size.
 _LONG = ("/operations/CopyObject", "/operations/CompleteMultipartUpload")
 
 
-def row_of(method: str, path: str) -> str:
-    """The policy row of a request."""
+def policy_name(method: str, path: str) -> str:
+    """Returns the name of the timeout and concurrency policy in `ADMIN` that applies to a request."""
     if path.startswith("/api/buckets/"):
         if path.endswith("/object") and method != "DELETE":
             return "transfer"
@@ -72,8 +72,8 @@ def row_of(method: str, path: str) -> str:
     return "DEFAULT" if method in _SAFE_METHODS else "change"
 
 
-class _Reply:
-    """Watches what is sent: whether it began, and the headers that all replies have."""
+class _ResponseSender:
+    """Wraps ASGI `send` to add the standard headers and record the status."""
 
     __slots__ = ("_request_id", "_send", "status")
 
@@ -93,8 +93,8 @@ class _Reply:
         await self._send(message)
 
 
-class Edge:
-    """Wraps the console's application."""
+class RequestMiddleware:
+    """Runs each request under its guard policy and turns every exception into a response."""
 
     def __init__(
         self, app: Any, guard: Guard, clock: Clock, rng: Rng, metrics: Metrics, log: Any
@@ -107,11 +107,11 @@ class Edge:
         self._log = log
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        row = row_of(scope["method"], scope["path"])
+        row = policy_name(scope["method"], scope["path"])
         began = self._clock.monotonic()
         request_id = scope[REQUEST_ID] = self._rng.bytes(8).hex().upper()
-        request_ids.set(request_id)  # each request is a task, so its context is its own
-        reply = _Reply(send, request_id)
+        request_ids.set(request_id)  # each request is a task with its own context
+        reply = _ResponseSender(send, request_id)
 
         async def attempt(until: float) -> None:
             scope[DEADLINE] = until
@@ -125,52 +125,54 @@ class Edge:
                 "console", row, policy, None, attempt, deadline=began + policy.total_s
             )
         except asyncio.CancelledError:
-            self._break_off(scope, reply)
+            self._abort(scope, reply)
             raise
-        except Exception as error:  # a chokepoint: nothing leaves here but an answer
-            await self._refuse(scope, reply, error)
+        except Exception as error:  # no exception may escape
+            await self._send_error(scope, reply, error)
         finally:
             if not scope["path"].startswith("/static/"):
                 audit.ended(request_id, reply.status)
             if reply.status >= 500:
                 self._log.warning(
-                    "console request",
+                    "console request failed",
                     path=scope["path"],
                     status=reply.status,
                     seconds=round(self._clock.monotonic() - began, 6),
                 )
 
-    async def _refuse(self, scope: Scope, reply: _Reply, error: Exception) -> None:
+    async def _send_error(self, scope: Scope, reply: _ResponseSender, error: Exception) -> None:
         fault = translate(error)
         if isinstance(error, Shed):
             self._metrics.shed("console")
         if fault is None:
-            self._log.error("unexpected", path=scope["path"], exc_info=error)
-            fault = Fault(
-                status=500, code="InternalError", message="An internal error, see the log"
+            self._log.error(
+                "console request raised unexpected error", path=scope["path"], exc_info=error
+            )
+            fault = ErrorInfo(
+                status=500, code="InternalError", message="An internal error occurred."
             )
         if reply.status:
-            self._break_off(scope, reply)
+            self._abort(scope, reply)
             return
         headers = [(b"content-type", b"application/json")]
         if fault.retry_after_s:
             headers.append((b"retry-after", str(fault.retry_after_s).encode()))
-        body = msgspec.json.encode(fault.told)
+        body = msgspec.json.encode(fault.json_body)
         headers.append((b"content-length", str(len(body)).encode()))
         await reply.send(
             {"type": "http.response.start", "status": fault.status, "headers": headers}
         )
         await reply.send({"type": "http.response.body", "body": body})
 
-    def _break_off(self, scope: Scope, reply: _Reply) -> None:
-        """Never end a reply in good order that is not whole."""
+    def _abort(self, scope: Scope, reply: _ResponseSender) -> None:
+        """Aborts the connection, so that the client cannot mistake a partial response for a complete one."""
         abort = scope.get("extensions", {}).get(ABORT)
         if abort is not None and reply.status:
             abort()
 
 
 def _limited(scope: Scope, receive: Receive) -> Receive:
-    """`receive` of a request whose body is a document."""
+    """Returns a `receive` that enforces the route's body size limit."""
     path, most = scope["path"], limits.ADMIN_BODY_BYTES
     if path in _ARCHIVES:
         most = limits.ARCHIVE_BYTES
@@ -193,4 +195,4 @@ def _limited(scope: Scope, receive: Receive) -> Receive:
 
 
 def _too_large(most: int) -> CodedError:
-    return CodedError("RequestTooLarge", f"the body is longer than {most // limits.KIB} KiB")
+    return CodedError("RequestTooLarge", f"The request body exceeds {most // limits.KIB} KiB.")

@@ -1,6 +1,6 @@
-"""The frame of the console's pages: templates, the menu, errors, and the files that pages load.
+"""Shared page infrastructure: template rendering, the menu, error pages and static files.
 
-A page is a module like node.console.pages.cluster_pages; static/console.js says how one is added.
+The comment at the top of static/console.js explains how to add a page.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ import jinja2
 from fastapi import APIRouter, Request
 from fastapi.responses import HTMLResponse, RedirectResponse, Response
 
-from iam.actions import doubts_of
+from iam.actions import text_warnings
 from node import limits
-from node.admin_api.access import Access, Visitor
-from node.admin_api.errors import Fault
+from node.admin_api.access import AccessControl, Requester
+from node.admin_api.errors import ErrorInfo
 from node.admin_api.services import Services
-from node.console import verdict
-from node.console.edge import REQUEST_ID, policy_for
+from node.console import health_summary
+from node.console.middleware import REQUEST_ID, content_security_policy
 from node.errors import CodedError
 
 _CONSOLE = Path(__file__).parents[1]
@@ -41,8 +41,8 @@ Endpoint = TypeVar("Endpoint", bound=Callable[..., Any])
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Link:
-    """One of the menu's. Who may do `action` sees it; "": everybody. `icon`: of static/icons.svg."""
+class MenuEntry:
+    """A menu entry, shown to users who are allowed `action` (empty: all users). `icon` is an ID in icons.svg."""
 
     group: str
     title: str
@@ -53,13 +53,13 @@ class Link:
 
 class PageRouter(APIRouter):
     def page(self, path: str) -> Callable[[Endpoint], Endpoint]:
-        """A decorator: what it is given answers with the page of this address."""
+        """Returns a decorator that registers a handler for the page at `path`."""
         return self.api_route(path, methods=["GET", "HEAD"], response_model=None)
 
 
 class PageModule(Protocol):
     @property
-    def NAVIGATION(self) -> Sequence[Link]: ...
+    def NAVIGATION(self) -> Sequence[MenuEntry]: ...
     def add_pages(self, router: PageRouter, pages: Pages) -> None: ...
 
 
@@ -86,12 +86,12 @@ def _compiled_templates() -> jinja2.Environment:
         lstrip_blocks=True,
     )
     templates.filters |= {
-        "duration": verdict.duration,
-        "size": verdict.size,
+        "duration": health_summary.duration,
+        "size": health_summary.size,
         "time": clock_time,
         "iso": lambda seconds: clock_time(seconds).replace(" ", "T") + "Z",
         "part": lambda text: quote(text, safe=""),
-        "doubts": lambda document: doubts_of(json.dumps(document)),
+        "doubts": lambda document: text_warnings(json.dumps(document)),
         "pretty": lambda document: json.dumps(document, indent=2, ensure_ascii=False),
     }
     templates.globals |= {"query": query, "admin_page": limits.ADMIN_PAGE}
@@ -101,41 +101,43 @@ def _compiled_templates() -> jinja2.Environment:
 
 
 class Pages:
-    """Templates, read before anybody asks for them: later their disk may not answer (node.console.loading).
+    """Renders pages. Templates are loaded up front, because the disk may be unresponsive later.
 
-    `ways_in`: beside access keys, (title, path) of pages that end in Access.begin.
+    `login_options` lists (title, path) of the login methods other than access keys.
     """
 
-    def __init__(self, services: Services, access: Access, navigation: Sequence[Link]) -> None:
+    def __init__(
+        self, services: Services, access: AccessControl, navigation: Sequence[MenuEntry]
+    ) -> None:
         self.services = services
         self.access = access
-        self.ways_in: list[tuple[str, str]] = []
+        self.login_options: list[tuple[str, str]] = []
         self._navigation = navigation
         self._templates = _compiled_templates()
 
     def render(
-        self, request: Request, name: str, visitor: Visitor | None, **values: Any
+        self, request: Request, name: str, requester: Requester | None, **values: Any
     ) -> HTMLResponse:
         shown = {
             "node": self.services.settings.node,
-            "visitor": visitor,
-            "csrf": visitor.csrf if visitor else "",
-            "menu": self._menu(request, visitor) if visitor else (),
+            "visitor": requester,
+            "csrf": requester.csrf if requester else "",
+            "menu": self._menu(request, requester) if requester else (),
         }
         html = self._templates.get_template(name).render(shown | values)
-        policy = policy_for(self.access.s3_url(request))
+        policy = content_security_policy(self.access.s3_url(request))
         return HTMLResponse(html, headers={"content-security-policy": policy})
 
-    def _menu(self, request: Request, visitor: Visitor) -> list[tuple[str, list[Link]]]:
-        """What the visitor may use, in its groups."""
-        groups: dict[str, list[Link]] = {}
+    def _menu(self, request: Request, requester: Requester) -> list[tuple[str, list[MenuEntry]]]:
+        """Returns the menu entries that the requester may use, by group."""
+        groups: dict[str, list[MenuEntry]] = {}
         for link in self._navigation:
-            if not link.action or self.access.may(request, visitor, link.action):
+            if not link.action or self.access.may(request, requester, link.action):
                 groups.setdefault(link.group, []).append(link)
         return list(groups.items())
 
-    def fault(self, request: Request, fault: Fault) -> HTMLResponse:
-        """An error as a page, for a browser that asked for one."""
+    def fault(self, request: Request, fault: ErrorInfo) -> HTMLResponse:
+        """Renders an error page."""
         request_id = request.scope.get(REQUEST_ID, "")
         response = self.render(request, "fault.html", None, fault=fault, request_id=request_id)
         response.status_code = fault.status
@@ -143,26 +145,30 @@ class Pages:
             response.headers["retry-after"] = str(fault.retry_after_s)
         return response
 
-    # ---- the way in -----------------------------------------------------------------------------------
+    # ---- home and login -------------------------------------------------------------------------------
     async def home(self, request: Request) -> Response:
-        visitor = await self.access.visitor(request)
-        sees = self.access.may(request, visitor, "admin:GetCluster")
+        requester = await self.access.authenticate(request)
+        sees = self.access.may(request, requester, "admin:GetCluster")
         return RedirectResponse("/cluster" if sees else "/buckets", status_code=303)
 
     async def login(self, request: Request, next: str = "/") -> Response:
-        """`next`: the page of ours that somebody wanted to see."""
+        """Renders the login page. `next` is the console page to open after login."""
         return self.render(
-            request, "login.html", None, next=next if is_ours(next) else "/", ways_in=self.ways_in
+            request,
+            "login.html",
+            None,
+            next=next if is_local_path(next) else "/",
+            login_options=self.login_options,
         )
 
 
-def is_ours(address: str) -> bool:
-    """Whether it is a path of this console, and leads nowhere else."""
+def is_local_path(address: str) -> bool:
+    """Returns whether `address` is a path on this host, and so a safe redirect target."""
     return address.startswith("/") and not address.startswith(("//", "/\\"))
 
 
 def to_login(request: Request) -> Response:
-    """And from there back to what was asked for."""
+    """Redirects to the login page, which then returns to the requested page."""
     wanted = request.url.path + (f"?{request.url.query}" if request.url.query else "")
     target = "/login" if wanted == "/" else query("/login", next=wanted)
     return RedirectResponse(target, status_code=303)
@@ -187,7 +193,7 @@ def page_router(pages: Pages, modules: Sequence[PageModule]) -> PageRouter:
     @router.get("/static/{name:path}", response_model=None)
     async def static_file(request: Request, name: str) -> Response:
         if name not in files:
-            raise CodedError("NoSuchPage", "there is no such file")
+            raise CodedError("NoSuchPage", "File not found.")
         headers = {"cache-control": "no-cache", "etag": marks[name]}
         if request.headers.get("if-none-match") == marks[name]:
             return Response(status_code=304, headers=headers)
@@ -198,5 +204,5 @@ def page_router(pages: Pages, modules: Sequence[PageModule]) -> PageRouter:
 
 
 def is_page(path: str) -> bool:
-    """Whether a person looks at what this path answers."""
+    """Returns whether errors for this path are rendered as HTML instead of JSON."""
     return not path.startswith(("/api/", "/admin/", "/static/", "/cluster/part"))

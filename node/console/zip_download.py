@@ -1,4 +1,4 @@
-"""Many objects as one zip file, made while it is sent: one object at a time, a little of it in memory."""
+"""Streams many objects as one zip file, reading one object at a time with little buffering."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ Open = Callable[[str], Awaitable[ObjectReader]]
 _NAMED = 5  # unreadable objects that an error names; the others are counted
 
 
-class _Out:
-    """What ZipFile writes, until it is sent."""
+class _Buffer:
+    """Buffers the output of ZipFile until it is sent."""
 
     def __init__(self) -> None:
         self._data = bytearray()
@@ -33,7 +33,7 @@ class _Out:
         return len(data)
 
     def flush(self) -> None:
-        """Asked for by ZipFile, as is the next."""
+        """Does nothing. ZipFile requires this method and `close`."""
 
     def close(self) -> None: ...
 
@@ -43,9 +43,11 @@ class _Out:
         return data
 
 
-class Archive(Response):
-    """`keys` with their names in the archive. An object that cannot be read breaks the connection: no part is
-    ever taken for the whole."""
+class ZipDownload(Response):
+    """A zip download. `keys` maps object keys to their paths in the archive.
+
+    A read error aborts the connection, so that a partial archive is never mistaken for a complete one.
+    """
 
     def __init__(self, name: str, keys: dict[str, str], open_object: Open) -> None:
         super().__init__()
@@ -63,7 +65,7 @@ class Archive(Response):
         except TimeoutError:
             if not bound.expired():
                 raise
-            raise DeadlineExceeded("the client took the objects too slowly") from None
+            raise DeadlineExceeded("the client read the archive too slowly") from None
 
     async def _send(self, send: Send, bound: asyncio.Timeout) -> None:
         started = False
@@ -75,8 +77,8 @@ class Archive(Response):
         await send({"type": "http.response.body", "body": b"", "more_body": False})
 
     async def _chunks(self, bound: asyncio.Timeout) -> AsyncIterator[bytes]:
-        """Each object has as long as the slowest client may take for it."""
-        out = _Out()
+        """Yields the archive's bytes, resetting the timeout for each object according to its size."""
+        out = _Buffer()
         with ZipFile(out, "w", ZIP_STORED) as archive:
             for key, name in self._keys.items():
                 reading = await self._open(key)
@@ -85,7 +87,7 @@ class Archive(Response):
                 try:
                     when = time.gmtime(max(reading.record.mtime_ns / 1e9, 315_532_800))
                     info = ZipInfo(name, when[:6])
-                    info.file_size = reading.record.size  # so that large ones are marked as such
+                    info.file_size = reading.record.size  # enables ZIP64 for large objects
                     with archive.open(info, "w") as entry:
                         async for chunk in reading.chunks():
                             entry.write(chunk)
@@ -117,7 +119,7 @@ async def check_readable(keys: list[str], open_object: Open) -> None:
 
 
 def names_in_archive(keys: list[str], prefix: str) -> dict[str, str]:
-    """Each key's path in the archive, below `prefix`: one that no program unpacks anywhere else, and no other has."""
+    """Maps each key to a unique path relative to `prefix` that cannot escape the extraction directory."""
     found: dict[str, str] = {}
     taken: set[str] = set()
     for key in keys:

@@ -1,7 +1,7 @@
-"""What a node knows of itself, as files for a bug report (`holdfast support`). Never a secret.
+"""Builds a node's support bundle (`holdfast support`), with secrets redacted.
 
-Settings hide their secrets themselves, and log lines those that have a name. Since a library's message may hold one all
-the same, every secret of the settings is looked for in everything that goes out.
+Settings and named log fields already mask secrets. A library's message may still contain one, so every file is also
+searched for every configured secret.
 """
 
 from __future__ import annotations
@@ -25,21 +25,21 @@ from node.observe.log import HIDDEN, recent
 if TYPE_CHECKING:
     from node.status.parts import Node
 
-_SHORTEST = 6  # a shorter part of an address is no secret, and may stand anywhere
+_SHORTEST = 6  # shorter URL parts are not secret and would match ordinary text
 
 
-class Diagnose(msgspec.Struct, array_like=True, frozen=True, tag=8):
-    """ADMIN: what the node knows of itself; answered by Diagnosis."""
+class GetSupportBundle(msgspec.Struct, array_like=True, frozen=True, tag=8):
+    """ADMIN request for a node's `SupportBundle`."""
 
 
-class Diagnosis(msgspec.Struct, array_like=True, frozen=True):
-    """Texts by the names of their files."""
+class SupportBundle(msgspec.Struct, array_like=True, frozen=True):
+    """File contents by file name."""
 
     files: dict[str, str]
 
 
-def answer(node: Node) -> Diagnosis:
-    """Of this node; there also while it waits for its cluster."""
+def build(node: Node) -> SupportBundle:
+    """Returns this node's support bundle. It is also available during cluster bootstrap."""
     lines, _ = recent.page(None, lambda _line: True, RECENT_LOG_LINES)
     requests, _ = node.trace.page(None, lambda _request: True, RECENT_LOG_LINES)
     health = {
@@ -56,7 +56,9 @@ def answer(node: Node) -> Diagnosis:
                 for name, value, origin in node.settings.shown
             ]
         ),
-        "health.json": _json({name: {"ok": ok, **said} for name, (ok, said) in health.items()}),
+        "health.json": _json(
+            {name: {"ok": ok, **details} for name, (ok, details) in health.items()}
+        ),
         "metrics.txt": node.metrics.render().decode(),
         "log.jsonl": "".join(f"{line.decode(errors='replace')}\n" for line in lines),
         "trace.jsonl": "".join(
@@ -66,7 +68,7 @@ def answer(node: Node) -> Diagnosis:
         "machine.json": _json(_machine(node.settings.local_paths)),
     }
     secrets = sorted(_spellings(node.settings), key=len, reverse=True)
-    return Diagnosis({name: _without(secrets, text) for name, text in files.items()})
+    return SupportBundle({name: _redact(secrets, text) for name, text in files.items()})
 
 
 def _json(value: object) -> str:
@@ -74,14 +76,14 @@ def _json(value: object) -> str:
 
 
 # ---- secrets -----------------------------------------------------------------------------------------
-def _without(secrets: list[str], text: str) -> str:
+def _redact(secrets: list[str], text: str) -> str:
     for secret in secrets:
         text = text.replace(secret, HIDDEN)
     return text
 
 
 def _spellings(settings: Settings) -> set[str]:
-    """Every secret of the settings, as it may stand in JSON or an address."""
+    """Returns every configured secret in plain, JSON-escaped and URL-encoded form."""
     found = set()
     for secret in _secrets_in([getattr(settings, name) for name in settings.__slots__]):
         found |= {secret, quote(secret, safe="")}
@@ -92,7 +94,7 @@ def _spellings(settings: Settings) -> set[str]:
 def _secrets_in(value: Any) -> Iterator[str]:
     if isinstance(value, Secret):
         yield value.value
-        if "://" in value.value:  # a webhook: its password, and what stands behind the host
+        if "://" in value.value:  # a webhook URL: its password and path are secret too
             parts = urlsplit(value.value)
             behind = value.value.partition(parts.netloc)[2].strip("/")
             yield from (p for p in (parts.password, behind) if p and len(p) >= _SHORTEST)
@@ -105,7 +107,7 @@ def _secrets_in(value: Any) -> Iterator[str]:
         yield from _secrets_in([value.secret, getattr(value, "session_token", None)])
 
 
-# ---- the machine -------------------------------------------------------------------------------------
+# ---- system information ------------------------------------------------------------------------------
 def _machine(drives: tuple[str, ...]) -> dict[str, Any]:
     mounts = _read("/proc/self/mountinfo").splitlines()
     return {
@@ -122,7 +124,7 @@ def _machine(drives: tuple[str, ...]) -> dict[str, Any]:
 
 
 def _mount_of(path: str, mounts: list[str]) -> str:
-    """The kernel's line about the file system that holds it."""
+    """Returns the mountinfo line of the file system that contains `path`."""
     above = [
         line
         for line in mounts

@@ -1,0 +1,181 @@
+"""Summarizes the cluster status for the Health page: overall state, fault tolerance and a list of problems.
+
+The summary is a pure function of the status, so that it is independent of the page layout.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+from node.admin_api.models import Cluster, ErasureSet, Node
+from node.limits import RESOLVE_AFTER_S
+
+STALE_S = 10.0  # older status reports are shown with their age
+
+
+class Level(StrEnum):
+    GOOD = "good"
+    DEGRADED = "degraded"
+    BAD = "bad"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HealthSummary:
+    """The text at the top of the Health page.
+
+    `scan_outdated` means that the last redundancy scan found every object healthy, which is no longer true.
+    """
+
+    level: Level
+    headline: str
+    tolerance: str
+    problems: tuple[str, ...]
+    scan_outdated: bool
+
+
+def summarize(status: Cluster) -> HealthSummary:
+    problems = [*_notices(status), *_nodes(status), *_drives(status), *_repair(status)]
+    if status.durability == "relaxed":
+        problems.append(
+            "durability is relaxed: a power failure on several nodes can lose acknowledged writes"
+        )
+    if not status.ready:
+        level, headline = Level.BAD, "Not ready: this node cannot serve reads"
+    elif not status.write_ready:
+        level, headline = Level.BAD, "Read-only: writes are rejected"
+    elif problems:
+        level, headline = Level.DEGRADED, "Degraded: reads and writes are available"
+    else:
+        level, headline = Level.GOOD, "Healthy: all nodes and drives are online"
+    return HealthSummary(
+        level=level,
+        headline=headline,
+        tolerance=_fault_tolerance(status.sets),
+        problems=tuple(problems),
+        scan_outdated=_scan_outdated(status),
+    )
+
+
+def _scan_outdated(status: Cluster) -> bool:
+    repair = status.repair
+    if repair.census is None or not repair.census.whole:
+        return False
+    short = any(each.online - each.rebuilding < each.n for each in status.sets)
+    return short or bool(repair.queue or repair.fills)
+
+
+def _fault_tolerance(sets: tuple[ErasureSet, ...]) -> str:
+    if not sets:
+        return "erasure set status is not available yet"
+    reads = min(sets, key=lambda found: found.read_tolerance)
+    writes = min(sets, key=lambda found: found.write_tolerance)
+    return (
+        f"reads {_may_lose(reads.read_tolerance, reads.drives_per_node)}; "
+        f"writes {_may_lose(writes.write_tolerance, writes.drives_per_node)}"
+    )
+
+
+def _may_lose(drives: int, per_node: int) -> str:
+    if drives < 0:
+        return f"need {count(-drives, 'more drive')}"
+    if drives == 0:
+        return "tolerate no further failure"
+    nodes = drives // max(per_node, 1)
+    if nodes == 0 or per_node == 1:
+        return f"tolerate {count(drives, 'drive failure')}"
+    return f"tolerate {count(nodes, 'node failure')} ({count(drives, 'drive')})"
+
+
+def _nodes(status: Cluster) -> list[str]:
+    lines = []
+    for node in status.nodes:
+        if node.state == "dead":
+            lines.append(_state(node, "offline"))
+        elif node.state == "suspect":
+            lines.append(_state(node, "unresponsive"))
+        elif node.state == "unknown":
+            lines.append(f"{node.name} has not sent a heartbeat yet")
+        else:
+            opened = sorted(name for name, state in node.breakers.items() if state != "closed")
+            if opened:
+                lines.append(f"circuit breakers to {node.name} are not closed: {', '.join(opened)}")
+    return lines
+
+
+def _state(node: Node, what: str) -> str:
+    if node.since_s is None:
+        return f"{node.name} is {what}"
+    return f"{node.name} has been {what} for {duration(node.since_s)}"
+
+
+def _notices(status: Cluster) -> list[str]:
+    """Returns the node's notices, except those about unresponsive drives that are already listed."""
+    silent = tuple(f"{place}: does not answer" for place in _failed_drives(status))
+    return [notice for notice in status.notices if not notice.startswith(silent)]
+
+
+def _drives(status: Cluster) -> list[str]:
+    return [f"{place} is {state}" for place, state in _failed_drives(status).items()]
+
+
+def _failed_drives(status: Cluster) -> dict[str, str]:
+    """Returns the state of each failed drive by name. The drives of offline nodes are not listed separately."""
+    return {
+        f"{node.name}{drive.path}": drive.state
+        for node in status.nodes
+        if node.state in ("up", "suspect")
+        for drive in node.drives
+        if drive.state not in ("online", "unknown")
+    }
+
+
+def _repair(status: Cluster) -> list[str]:
+    repair = status.repair
+    lines = []
+    if repair.queue:
+        line = f"{count(repair.queue, 'object')} being repaired"
+        if repair.paused:
+            line = f"repair is paused with {count(repair.queue, 'object')} queued"
+        elif repair.eta_s is not None:
+            line += f", about {duration(repair.eta_s)} left"
+        lines.append(line)
+    elif repair.paused:
+        lines.append("repair is paused")
+    for fill in repair.fills:
+        line = f"{fill.node}{fill.path} is being rebuilt"
+        lines.append(line if fill.eta_s is None else f"{line}, about {duration(fill.eta_s)} left")
+    # Heartbeats report a replaced drive before its node reports the progress.
+    if not repair.fills and (rebuilding := sum(each.rebuilding for each in status.sets)):
+        lines.append(f"{count(rebuilding, 'drive')} being rebuilt")
+    census = repair.census
+    if census is not None and census.finished_s and not census.whole and not repair.queue:
+        lines.append("the last redundancy scan found objects with missing shards")
+    # Every write is briefly in doubt, so only old ones are reported.
+    if repair.undecided and repair.undecided_oldest_s >= RESOLVE_AFTER_S:
+        lines.append(f"{count(repair.undecided, 'write')} in doubt")
+    return lines
+
+
+def count(number: int, what: str) -> str:
+    return f"{number:,} {what}{'' if number == 1 else 's'}"
+
+
+def duration(seconds: float) -> str:
+    """Formats a duration, such as "8 s", "3 min", "2 h" or "5 d"."""
+    for unit, length in (("d", 86400), ("h", 3600), ("min", 60)):
+        if seconds >= 2 * length:
+            return f"{seconds / length:.0f} {unit}"
+    return f"{seconds:.0f} s"
+
+
+def size(count_bytes: float) -> str:
+    """Formats a size, such as "3.1 GiB"."""
+    value = float(count_bytes)
+    if value < 1024:
+        return f"{value:.0f} B"
+    for unit in ("KiB", "MiB", "GiB", "TiB"):
+        value /= 1024
+        if value < 1024:
+            return f"{value:.3g} {unit}" if value < 999.5 else f"{value:.0f} {unit}"
+    return f"{value / 1024:,.3g} PiB"

@@ -1,0 +1,87 @@
+"""Fetches recent log lines, recent S3 requests and the support bundle from any node for the admin API."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from node.admin_api import models
+from node.errors import ClientError, Unavailable
+from node.status import support_bundle
+from node.status.reports import AdminRequest, LogPage, ReadLog, ReadTrace, StatusExchange, TracePage
+from node.status.support_bundle import GetSupportBundle, SupportBundle
+
+if TYPE_CHECKING:
+    from node.status.parts import Node
+
+_log = msgspec.msgpack.Decoder(LogPage)
+_trace = msgspec.msgpack.Decoder(TracePage)
+_diagnosis = msgspec.msgpack.Decoder(SupportBundle)
+
+
+async def log(
+    node: Node, facts: StatusExchange, name: str, order: ReadLog, *, deadline: float
+) -> models.Log:
+    """Returns recent log lines of the node `name` (default: this one)."""
+    name = name or node.settings.node
+    if name == node.settings.node:
+        page = facts.log(order)
+    else:
+        page = _log.decode(await call_node(node, facts, name, order, deadline))
+    lines = tuple(map(models.LogLine.model_validate_json, page.lines))
+    return models.Log(node=name, lines=lines, next_after=page.next_after)
+
+
+async def trace(
+    node: Node, facts: StatusExchange, name: str, order: ReadTrace, *, deadline: float
+) -> models.Trace:
+    """Returns recent S3 requests of the node `name` (default: this one)."""
+    name = name or node.settings.node
+    if name == node.settings.node:
+        page = facts.trace(order)
+    else:
+        page = _trace.decode(await call_node(node, facts, name, order, deadline))
+    requests = tuple(
+        models.TracedRequest(
+            finished_s=each.finished_s,
+            request_id=each.request_id,
+            operation=each.operation,
+            bucket=each.bucket,
+            status=each.status,
+            code=each.code,
+            seconds=each.seconds,
+            client=each.client,
+        )
+        for each in page.requests
+    )
+    return models.Trace(node=name, requests=requests, next_after=page.next_after)
+
+
+async def diagnose(
+    node: Node, facts: StatusExchange, name: str, *, deadline: float
+) -> models.SupportBundle:
+    """Returns the support bundle of the node `name`."""
+    if name == node.settings.node:
+        found = support_bundle.build(node)
+    else:
+        found = _diagnosis.decode(await call_node(node, facts, name, GetSupportBundle(), deadline))
+    return models.SupportBundle(node=name, files=found.files)
+
+
+async def call_node(
+    node: Node, facts: StatusExchange, name: str, order: AdminRequest, deadline: float
+) -> bytes:
+    """Returns the encoded response of the node `name`. Raises Unavailable, naming that node, if there is none."""
+    check_name(node, name)
+    try:
+        return await facts.send(name, order, deadline=deadline)
+    except Unavailable as error:
+        raise Unavailable(f"{name} is not responding: {error}") from error
+
+
+def check_name(node: Node, name: str) -> None:
+    """Raises ClientError unless `name` is a configured node."""
+    names = node.settings.node_names
+    if name not in names:
+        raise ClientError(f"there is no node {name}; the nodes are {', '.join(names)}")
