@@ -1,8 +1,6 @@
-"""Erasure coding as pure functions.
+"""Reed-Solomon erasure coding and shard layout as pure functions, without I/O, clocks or randomness.
 
-Nothing here reads a file, a socket, a clock or a random number. From a cluster's shape to the bytes
-of a shard: `geometry` groups drives into sets and picks k and n, `placement` says which drive holds
-which shard of a key, `stripe` cuts an object into blocks, `codec` computes parity and lost shards,
-`frame` seals each block with a checksum that knows where the block belongs, and `plan` chooses the
-shards that a read asks for. Every error derives from `errors.ErasureError`.
+`geometry` groups drives into sets and chooses k and n, and `placement` maps each shard of a key to a drive.
+`stripe` splits an object into blocks, `codec` computes parity and lost shards, `frame` adds a position-dependent
+checksum to each block, and `plan` selects the shards to read. Every error derives from `errors.ErasureError`.
 """

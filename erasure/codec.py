@@ -1,13 +1,12 @@
-"""The code itself: parity from data, lost shards from any k that are left.
+"""Reed-Solomon codec: computes parity from data, and reconstructs lost shards from any k others.
 
-zfec defines the code (systematic Reed-Solomon over GF(2^8), polynomial 0x11D). Its generator
-matrix is read out of it with unit vectors and run by ISA-L, which is tens of times faster and gives
-the same bytes. ISA-L is looked for in the libraries that the pyeclib wheel carries, then in the
-system's. It must agree with zfec on a few geometries and lengths when it is loaded, or it is not
-used. Without it zfec computes: the same bytes, slower, and with a new row for each output.
+zfec defines the code (systematic, over GF(2^8) with polynomial 0x11D). Its generator matrix is extracted with unit
+vectors and run by ISA-L, which gives the same bytes tens of times faster. ISA-L is loaded from the pyeclib wheel or
+else from the system, and is used only if it matches zfec in a self-test. The fallback, zfec, allocates each output
+row.
 
-Buffers go to ISA-L by address. Both libraries release the GIL at work, so codecs may be used by
-many threads at once; a codec has no state but caches. Rows must not overlap rows that are written.
+Buffers are passed to ISA-L by address. Both libraries release the GIL, and a codec's only state is its caches, so
+threads may share one. Output rows must not overlap any other row.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ from erasure.geometry import Geometry
 
 Buffer = bytes | bytearray | memoryview
 
-# Patterns of lost shards whose tables are kept, per codec; at most 8 KiB each.
+# Decode tables cached per codec, one for each pattern of lost shards; at most 8 KiB each.
 _PATTERNS = 256
 _GEOMETRIES = 128
 _TABLE_BYTES = 32  # per coefficient, fixed by ISA-L's interface
@@ -47,17 +46,17 @@ _ROW = _ffi.typeof("unsigned char[]")
 
 
 class Backend(StrEnum):
-    """Which library does the arithmetic."""
+    """The library that performs the coding."""
 
     ISA_L = "isa-l"
     ZFEC = "zfec"
 
 
 class Codec:
-    """The k-of-n code. Shards 0 to k-1 are the data rows as they are, k to n-1 are parity.
+    """A k-of-n codec. Shards 0 to k-1 are the unchanged data rows, and k to n-1 are parity.
 
-    `backend` names the library to use, None for the best there is. Raises GeometryError, and
-    BackendUnavailable for a library asked for by name.
+    `backend` names the library, or is None for the fastest available. Raises GeometryError, or BackendUnavailable
+    if the named library cannot be used.
     """
 
     def __init__(self, k: int, n: int, *, backend: str | None = None) -> None:
@@ -73,14 +72,14 @@ class Codec:
 
     @property
     def backend(self) -> str:
-        """The library at work: "isa-l" or "zfec"."""
+        """The library in use: "isa-l" or "zfec"."""
         return self._engine.name
 
     def encode(self, data: Sequence[Buffer], parity: Sequence[Buffer]) -> None:
         """Computes the n-k parity rows from the k data rows, in place.
 
-        All rows are contiguous and equally long, and may lie anywhere; parity rows are writable
-        and overlap nothing. Raises RowsError.
+        Each row must be contiguous and all must have the same length. Parity rows must be writable and must not
+        overlap other rows. Raises RowsError.
         """
         if len(data) != self.k or len(parity) != self.n - self.k:
             raise RowsError(
@@ -93,18 +92,17 @@ class Codec:
     def reconstruct(
         self, present: Mapping[int, Buffer], want: Sequence[int], out: Sequence[Buffer]
     ) -> None:
-        """Computes the shards listed in `want` into the rows of `out`, in place.
+        """Reconstructs the shards listed in `want` into the rows of `out`, in place.
 
-        `present` maps shard indexes to rows, `want` names each shard once. Of more than k the data
-        shards are preferred, then the lower parity shards; the others are not looked at. Raises
-        NotEnoughShards for fewer than k, RowsError for rows that do not fit.
+        `present` maps shard indexes to rows, and only its k lowest indexes are read. `want` must have no
+        duplicates. Raises NotEnoughShards for fewer than k, or RowsError for rows that do not fit.
         """
         if len(want) != len(out):
             raise RowsError(f"{len(want)} shards wanted, {len(out)} rows to hold them")
-        # zfec writes past its own arrays on the C stack if a parity shard is wanted repeatedly, and
-        # loops for ever over repeated or unknown inputs; so both are excluded here, for any engine.
+        # zfec overruns its arrays on the C stack if a parity shard is requested twice, and loops forever on
+        # duplicate or unknown inputs. Both are rejected here, for every backend.
         if len(set(want)) != len(want):
-            raise RowsError(f"a shard is wanted twice: {list(want)}")
+            raise RowsError(f"a shard is requested twice: {list(want)}")
         for shard in (*present, *want):
             if not 0 <= shard < self.n:
                 raise RowsError(f"shard {shard} of {self.n}")
@@ -119,18 +117,18 @@ class Codec:
 
 @lru_cache(maxsize=_GEOMETRIES)
 def get_codec(k: int, n: int) -> Codec:
-    """The shared codec of a geometry, with the best backend there is."""
+    """Returns the shared codec for a geometry, using the fastest available backend."""
     return Codec(k, n)
 
 
 def backend_name() -> str:
-    """The library that `get_codec` uses in this process: "isa-l" or "zfec"."""
+    """Returns the library that `get_codec` uses in this process: "isa-l" or "zfec"."""
     return Backend.ZFEC if _isal() is None else Backend.ISA_L
 
 
 @lru_cache(maxsize=_GEOMETRIES)
 def generator_matrix(k: int, n: int) -> Matrix:
-    """zfec's generator matrix, n rows of k coefficients; the first k rows are the identity."""
+    """Returns zfec's generator matrix: n rows of k coefficients, of which the first k form the identity."""
     # Byte j of the rows is the j-th unit vector, so byte j of the shards is column j.
     units = [bytes(int(i == j) for j in range(k)) for i in range(k)]
     matrix = tuple(bytes(row) for row in Encoder(k, n).encode(units, tuple(range(n))))
@@ -139,7 +137,7 @@ def generator_matrix(k: int, n: int) -> Matrix:
 
 
 class _Engine(Protocol):
-    """Arithmetic on rows that the codec has checked: at least one byte, at least one output."""
+    """A coding backend. The codec has already checked that there is at least one byte and one output row."""
 
     @property
     def name(self) -> str: ...
@@ -157,7 +155,7 @@ class _Engine(Protocol):
 
 
 class _Zfec:
-    """The definition of the code, and the fallback."""
+    """The reference backend, also used as the fallback."""
 
     name = Backend.ZFEC
 
@@ -180,7 +178,7 @@ class _Zfec:
         out: Sequence[Buffer],
         row_bytes: int,
     ) -> None:
-        # The decoder reorders the sequence that it is given: hand it a list of its own.
+        # The decoder reorders its argument, so pass a copy.
         data = tuple(self._decoder.decode(list(rows), chosen))
         computed = self._encoder.encode(data, want)
         for target, row in zip(out, computed, strict=True):
@@ -188,7 +186,7 @@ class _Zfec:
 
 
 class _IsaL:
-    """zfec's matrix, run by ISA-L."""
+    """The fast backend, which applies zfec's matrix with ISA-L."""
 
     name = Backend.ISA_L
 
@@ -197,7 +195,7 @@ class _IsaL:
         self._library = library
         self._matrix = generator_matrix(k, n)
         self._encode_tables = self._tables(self._matrix[k:]) if n > k else None
-        # A method under lru_cache would share one bound between all codecs.
+        # Decorating the method with lru_cache would share one size limit between all codecs.
         self._decode_tables = lru_cache(maxsize=_PATTERNS)(self._build_decode_tables)
 
     def encode(self, data: Sequence[Buffer], parity: Sequence[Buffer], row_bytes: int) -> None:
@@ -241,7 +239,7 @@ class _IsaL:
 
 
 def _row_bytes(rows: Sequence[Buffer]) -> int:
-    """The common length of rows, in bytes; raises RowsError."""
+    """Returns the common length of the rows in bytes. Raises RowsError."""
     lengths = {memoryview(row).nbytes for row in rows}
     if len(lengths) != 1:
         raise RowsError(f"rows of unequal lengths {sorted(lengths)}")
@@ -253,13 +251,13 @@ def _row_bytes(rows: Sequence[Buffer]) -> int:
 
 @lru_cache(maxsize=1)
 def _isal() -> Any | None:
-    """The first ISA-L that can be loaded and agrees with zfec, or None."""
+    """Returns the first ISA-L library that loads and matches zfec, or None."""
     for name in _isal_candidates():
         try:
             library = _ffi.dlopen(name)
             if _agrees_with_zfec(library):
                 return library
-        except (OSError, AttributeError):  # not there; or without one of the two functions
+        except (OSError, AttributeError):  # not installed, or one of the two functions is missing
             continue
     return None
 
@@ -276,7 +274,7 @@ def _isal_candidates() -> Iterator[str]:
 
 
 def _agrees_with_zfec(library: Any) -> bool:
-    """Encodes and reconstructs a little with both. The lengths try tails of vectors."""
+    """Compares both backends on small inputs. The lengths exercise partial SIMD vectors."""
     for k, n in ((1, 2), (8, 16), (12, 16)):
         for length in (1, 33, 64, 517):
             data = [bytes((37 * i + 11 * j + k) & 0xFF for j in range(length)) for i in range(k)]

@@ -1,18 +1,18 @@
-"""What erasure coding can refuse. Errors that callers act on carry their figures."""
+"""Exceptions raised by the erasure coding library."""
 
 from __future__ import annotations
 
 
 class ErasureError(Exception):
-    """Root of every error that this package raises."""
+    """Base class of this package's errors."""
 
 
 class GeometryError(ErasureError):
-    """A shape of cluster, or a k of n, that is not supported; the text says what to do instead."""
+    """The cluster topology or the k-of-n geometry is not supported. The message suggests an alternative."""
 
 
 class LayoutError(ErasureError):
-    """A stripe layout, or a position in it, that cannot exist."""
+    """A stripe layout, or a position in it, is invalid."""
 
 
 class RowsError(ErasureError):
@@ -20,7 +20,7 @@ class RowsError(ErasureError):
 
 
 class BackendUnavailable(ErasureError):
-    """The coding library that was asked for by name is not on this machine or failed its check."""
+    """The requested coding library is not installed or failed its self-test."""
 
     def __init__(self, backend: str) -> None:
         super().__init__(f"the {backend} coding library is not available")
@@ -28,19 +28,16 @@ class BackendUnavailable(ErasureError):
 
 
 class NotEnoughShards(ErasureError):
-    """Fewer shards at hand than the code needs.
-
-    `have` and `need` count distinct shards of one stripe.
-    """
+    """Too few shards are available to decode a stripe. `have` and `need` count distinct shards."""
 
     def __init__(self, have: int, need: int) -> None:
-        super().__init__(f"{have} shards at hand, {need} needed")
+        super().__init__(f"{have} shards available, {need} needed")
         self.have = have
         self.need = need
 
 
 class ShardHeaderError(ErasureError):
-    """Bytes that are not the header of a shard file which this version can read."""
+    """A shard file's header is corrupt or has an unsupported version."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(f"bad shard header: {reason}")
@@ -48,4 +45,4 @@ class ShardHeaderError(ErasureError):
 
 
 class FrameError(ErasureError):
-    """A frame that cannot be sealed: wrong length of the data id, or no room for the checksum."""
+    """A frame cannot be checksummed: the data id has the wrong length, or the frame is too short."""

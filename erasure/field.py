@@ -1,7 +1,7 @@
-"""GF(2^8) with the polynomial 0x11D, which zfec and ISA-L share: just enough to invert a matrix.
+"""Matrix arithmetic over GF(2^8) with the polynomial 0x11D, which zfec and ISA-L both use.
 
-A matrix is a tuple of rows, a row is bytes. Rows are scaled with bytes.translate and added as
-integers, which makes inverting a 16 x 16 matrix a matter of a few hundred microseconds.
+A matrix is a tuple of rows, and a row is `bytes`. Rows are scaled with bytes.translate and added as integers, so
+inverting a 16 x 16 matrix takes a few hundred microseconds.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ Matrix = tuple[bytes, ...]
 
 
 class SingularMatrix(ErasureError):
-    """The matrix has no inverse; no k rows of a generator matrix of an MDS code give one."""
+    """The matrix has no inverse. This never happens for k rows of an MDS code's generator matrix."""
 
 
 def _powers() -> tuple[bytes, bytes]:
@@ -35,7 +35,7 @@ _EXP, _LOG = _powers()
 
 @lru_cache(maxsize=256)
 def times(factor: int) -> bytes:
-    """The table of products with `factor`, for bytes.translate."""
+    """Returns the bytes.translate table that multiplies by `factor`."""
     if factor == 0:
         return bytes(256)
     log = _LOG[factor]
@@ -43,20 +43,20 @@ def times(factor: int) -> bytes:
 
 
 def inverse(value: int) -> int:
-    """The multiplicative inverse of a value that is not zero."""
+    """Returns the multiplicative inverse of a nonzero value."""
     if value == 0:
         raise SingularMatrix("zero has no inverse")
     return _EXP[255 - _LOG[value]]
 
 
 def add(left: bytes, right: bytes) -> bytes:
-    """The sum (and difference) of two rows of equal length."""
+    """Returns the sum, which is also the difference, of two rows of equal length."""
     total = int.from_bytes(left, "little") ^ int.from_bytes(right, "little")
     return total.to_bytes(len(left), "little")
 
 
 def multiply(left: Matrix, right: Matrix) -> Matrix:
-    """The product; rows of `left` are as long as `right` has rows."""
+    """Returns the matrix product. `left` must have as many columns as `right` has rows."""
     product = []
     for row in left:
         total = bytes(len(right[0]))
@@ -68,7 +68,7 @@ def multiply(left: Matrix, right: Matrix) -> Matrix:
 
 
 def invert(matrix: Matrix) -> Matrix:
-    """The inverse of a square matrix, by Gauss and Jordan; raises SingularMatrix."""
+    """Inverts a square matrix by Gauss-Jordan elimination. Raises SingularMatrix."""
     size = len(matrix)
     rows = [row + bytes(int(i == j) for j in range(size)) for i, row in enumerate(matrix)]
     for column in range(size):

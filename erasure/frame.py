@@ -1,14 +1,13 @@
-"""The format of a shard: a header, then blocks, each behind its checksum.
+"""The shard file format: a header followed by checksummed blocks (frames).
 
     shard file := header (256 bytes) frame*
     frame      := XXH3-128 of the payload (16 bytes, big endian) payload
     header     := magic version shard k n block_bytes stripe_data_bytes size_bytes data_id
-                  zeros XXH3-64 of all before it (8 bytes, little endian)
+                  zeros XXH3-64 of the preceding bytes (8 bytes, little endian)
 
-The checksum of a block is seeded by what the block is (data id, shard, block number), so that a
-good block in the wrong place fails like a rotten one. XXH3 finds accidents; it is no defence
-against somebody who can write to the drive. Small objects keep the same frame, without header, in
-the catalog ("inline"), as block 0.
+A block's checksum is seeded with its data id, shard and block number, so a misplaced block fails like a corrupt
+one. XXH3 detects accidental corruption, not tampering by an attacker with write access to the drive. An inline
+shard of a small object is stored in the catalog as one frame (block 0) without a header.
 """
 
 from __future__ import annotations
@@ -51,11 +50,10 @@ Buffer = bytes | bytearray | memoryview
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ShardHeader:
-    """What a shard file says it is.
+    """The header of a shard file, which is enough to derive its layout.
 
-    `data_id` names one upload of one object or part, unique for ever in the cluster; `shard` is
-    the index in the code (0 <= shard < n); `size_bytes` is the size of the object or part, and
-    `stripe_data_bytes` what a full stripe carries of it, so that the header alone gives the layout.
+    `data_id` identifies one upload of an object or part and is never reused. `shard` is the shard's index (0 <=
+    shard < n), `size_bytes` the size of the object or part, and `stripe_data_bytes` the data in a full stripe.
     """
 
     data_id: bytes
@@ -68,7 +66,7 @@ class ShardHeader:
 
     @classmethod
     def of(cls, layout: StripeLayout, *, data_id: bytes, shard: int, n: int) -> ShardHeader:
-        """The header of one shard of an object laid out as `layout`."""
+        """Returns the header for one shard of an object with the given layout."""
         return cls(
             data_id=data_id,
             shard=shard,
@@ -87,7 +85,7 @@ class ShardHeader:
         )
 
     def encode(self) -> bytes:
-        """HEADER_BYTES bytes. Raises ShardHeaderError where `decode` would refuse them."""
+        """Returns the HEADER_BYTES of the header. Raises ShardHeaderError for values that `decode` would reject."""
         self._check()
         packed = _HEADER.pack(
             MAGIC,
@@ -140,7 +138,8 @@ class ShardHeader:
             raise ShardHeaderError(f"shard {self.shard} of {self.n}")
         if self.block_bytes != layout.full_block_bytes:
             raise ShardHeaderError(
-                f"blocks of {self.block_bytes} bytes where stripes give {layout.full_block_bytes}"
+                f"block size is {self.block_bytes} bytes, but the stripe layout requires "
+                f"{layout.full_block_bytes}"
             )
 
 
@@ -150,28 +149,28 @@ def seal(frame: memoryview, *, data_id: bytes, shard: int, block: int) -> None:
     `frame` is writable, contiguous, CHECKSUM_BYTES longer than the payload. No copy is made.
     """
     if len(frame) < CHECKSUM_BYTES:
-        raise FrameError(f"a frame of {len(frame)} bytes has no room for its checksum")
+        raise FrameError(f"a frame of {len(frame)} bytes is too short for its checksum")
     seed = _seed(data_id, shard, block)
     frame[:CHECKSUM_BYTES] = xxh3_128_digest(frame[CHECKSUM_BYTES:], seed=seed)
 
 
 def verify(frame: Buffer, *, data_id: bytes, shard: int, block: int) -> bool:
-    """True if the frame is whole and is this block of this shard of this data. Copies nothing."""
+    """Returns whether the frame is intact and is the given block of the given shard. Makes no copy."""
     return bool(verified({shard: frame}, data_id=data_id, block=block))
 
 
 def seal_inline(payload: Buffer, *, data_id: bytes, shard: int) -> bytes:
-    """The frame (checksum and payload) of an inline shard, which is a single block 0."""
+    """Returns the frame (checksum and payload) of an inline shard, which is a single block 0."""
     return xxh3_128_digest(payload, seed=_seed(data_id, shard, 0)) + payload
 
 
 def verify_inline(frame: Buffer, *, data_id: bytes, shard: int) -> bool:
-    """True if the frame of an inline shard is whole and is this shard of this data."""
+    """Returns whether an inline shard's frame is intact and belongs to the given shard and data id."""
     return verify(frame, data_id=data_id, shard=shard, block=0)
 
 
 def seal_all_inline(payloads: Iterable[Buffer], *, data_id: bytes) -> list[bytes]:
-    """`seal_inline` of shards 0, 1, and so on."""
+    """Applies `seal_inline` to the payloads as shards 0, 1, and so on."""
     _check_id(data_id)
     return [
         xxh3_128_digest(payload, xxh3_64_intdigest(_SEED.pack(data_id, shard, 0))) + payload
@@ -180,7 +179,7 @@ def seal_all_inline(payloads: Iterable[Buffer], *, data_id: bytes) -> list[bytes
 
 
 def verified(frames: Mapping[int, Buffer], *, data_id: bytes, block: int) -> dict[int, memoryview]:
-    """The payloads of the frames that `verify`, by shard; the others are left out. Copies nothing."""
+    """Returns the payloads of the frames that pass `verify`, by shard. Makes no copy."""
     _check_id(data_id)
     good = {}
     for shard, frame in frames.items():

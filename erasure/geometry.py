@@ -1,8 +1,8 @@
-"""Shapes: k of n, quorums, the default parity, and how drives are grouped into erasure sets.
+"""Erasure set geometry: k of n, quorums, default parity, and the grouping of drives into sets.
 
-The promise that the default parity keeps, with four nodes or more: any two nodes dark, everything
-is readable; any one node and more drives dark, everything is writable. (Four single drives: any one
-node, since a majority of four is three.)
+With four or more nodes and the default parity, all data stays readable with any two nodes offline, and writable
+with one node and some further drives offline. (Four single-drive nodes can write with only one node offline,
+because a majority of four is three.)
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from erasure.errors import GeometryError
 
 MAX_SET_DRIVES = 16
-# Beyond 16 nodes a set spans a group of nodes. A smaller group than this could not lose two nodes.
+# Above 16 nodes, a set spans a group of nodes. A smaller group could not tolerate the loss of two.
 MIN_NODE_GROUP = 4
 
 Slot = tuple[int, int]
@@ -22,7 +22,7 @@ Slot = tuple[int, int]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Geometry:
-    """k data shards of n in all, one shard per drive of an erasure set."""
+    """k data shards out of n, one shard per drive of an erasure set."""
 
     k: int
     n: int
@@ -43,26 +43,26 @@ class Geometry:
 
     @property
     def m(self) -> int:
-        """Parity shards: how many of the n may be lost."""
+        """The number of parity shards, which is how many shards may be lost."""
         return self.n - self.k
 
     @property
     def write_quorum(self) -> int:
-        """Drives that must hold a write before it is acknowledged."""
+        """The number of drives that must hold a write before it is acknowledged."""
         return max(self.k, self.n // 2 + 1)
 
     @property
     def read_quorum(self) -> int:
-        """Drives whose metadata a read must see.
+        """The number of drives whose metadata a read must see.
 
-        Fixed by n alone, from the smallest write quorum any k permits, so that a reader that
-        assumes one parity never misses a write made with another: n - n//2 + n//2 + 1 > n.
+        It depends only on n and overlaps the smallest write quorum of any k, so a reader never misses a write made
+        with a different parity: n - n//2 + n//2 + 1 > n.
         """
         return self.n - self.n // 2
 
 
 def default_parity(nodes: int, drives_per_node_in_set: int) -> int:
-    """Parity of a set to which each of `nodes` nodes gives `drives_per_node_in_set` drives."""
+    """Returns the default parity of a set with `drives_per_node_in_set` drives on each of `nodes` nodes."""
     if nodes < 1 or drives_per_node_in_set < 1:
         raise GeometryError("a set needs at least one node and one drive")
     n = nodes * drives_per_node_in_set
@@ -102,10 +102,10 @@ def layout(drives_per_node: Sequence[int]) -> list[list[Slot]]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tolerance:
-    """What a cluster of one shape and parity can store, and what it can lose.
+    """The usable capacity and failure tolerance of a topology and parity.
 
-    Node counts are the worst case: any so many nodes. The spare drives may be dark on top of
-    them, in the same set. Reads are those of fully redundant ("repaired") objects.
+    The `*_dark` values count the nodes or drives that may be offline, in the worst case. The spare drives may be
+    offline in addition to those nodes, in the same set. Read values apply to fully redundant objects.
     """
 
     nodes: int
@@ -119,26 +119,26 @@ class Tolerance:
 
     @property
     def usable_fraction(self) -> float:
-        """Part of the raw capacity that holds data."""
+        """The fraction of raw capacity that holds data."""
         return self.geometry.k / self.geometry.n
 
     @property
     def read_drives_dark(self) -> int:
-        """Any so many drives of a set may be dark and everything is readable."""
+        """How many drives of a set may be offline with all data still readable."""
         return self.geometry.m
 
     @property
     def write_drives_dark(self) -> int:
-        """Any so many drives of a set may be dark and everything is writable."""
+        """How many drives of a set may be offline with writes still possible."""
         return self.geometry.n - self.geometry.write_quorum
 
     def usable_bytes(self, raw_bytes: int) -> int:
-        """Capacity for data in `raw_bytes` of drives, before checksums and metadata."""
+        """Returns the data capacity of `raw_bytes` of drives, before checksums and metadata."""
         return raw_bytes * self.geometry.k // self.geometry.n
 
 
 def tolerance(nodes: int, drives_per_node: int, parity: int | None = None) -> Tolerance:
-    """The tolerance of `nodes` equal nodes; `parity` per set, None for the default.
+    """Returns the tolerance of `nodes` identical nodes. `parity` is per set, or None for the default.
 
     Raises GeometryError where `layout` or `Geometry` would.
     """
@@ -151,8 +151,8 @@ def tolerance(nodes: int, drives_per_node: int, parity: int | None = None) -> To
     # Losing every node is never tolerated, so a set on one node tolerates drives only.
     read_nodes = min(m // per_node, set_nodes - 1)
     spare = n - geometry.write_quorum
-    # A write also needs its lock, granted by more than half of the nodes. That never binds first:
-    # the write quorum is more than half of the drives, so fewer than half of the nodes are spare.
+    # A write also needs a lock from a majority of nodes. That is never the tighter limit: the write quorum is a
+    # majority of drives, so fewer than half of the nodes are spare.
     write_nodes = spare // per_node
     return Tolerance(
         nodes=nodes,
@@ -172,7 +172,7 @@ def _equal_drives(drives_per_node: Sequence[int]) -> int:
     fewest, most = min(drives_per_node), max(drives_per_node)
     if fewest < 1:
         node = list(drives_per_node).index(fewest)
-        raise GeometryError(f"node {node} has no drives: give it some or leave it out")
+        raise GeometryError(f"node {node} has no drives: add drives or remove the node")
     if fewest != most:
         short = [node for node, count in enumerate(drives_per_node) if count < most]
         raise GeometryError(

@@ -1,11 +1,11 @@
-"""Which pool and set, and which drive of it, holds which shard of a key.
+"""Maps an object key to its pool and erasure set, and each of its shards to a drive.
 
-A keyed hash of bucket and key chooses the pool by weight, the set in it, and by how many nodes the shard
-order is rotated. Where a pool is added, or its weight changed, only keys that go to it or leave it move.
-Shards stay grouped by node, so that what one peer holds is one run of the stripe buffer, and the
-rotation spreads data and parity (hence the load of reads) evenly over nodes.
+A keyed hash of bucket and key selects the pool by weight, the set, and the number of nodes by which the shard order
+is rotated. When a pool is added or its weight changes, only keys that enter or leave that pool move. Shards stay
+grouped by node, so one peer's shards are contiguous in the stripe buffer. The rotation spreads data and parity, and
+thus read load, evenly over the nodes.
 
-These functions are part of the format: changing one makes stored objects unfindable.
+These functions are part of the storage format: changing one makes stored objects unreachable.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _ROTATION_PERSON = b"hf-rotation"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Placement:
-    """Where the shards of one key lie. Slots are positions in the set as `layout` lists it."""
+    """The location of one key's shards. Slots are positions in the set, in the order of `layout`."""
 
     set_index: int
     rotation: int
@@ -33,18 +33,18 @@ class Placement:
     n: int
 
     def slot(self, shard: int) -> int:
-        """The slot that holds `shard`."""
+        """Returns the slot that holds `shard`."""
         return slot_of_shard(shard, self.rotation, self.drives_per_node, self.n)
 
     def shard(self, slot: int) -> int:
-        """The shard that `slot` holds."""
+        """Returns the shard that `slot` holds."""
         return shard_of_slot(slot, self.rotation, self.drives_per_node, self.n)
 
 
 def place(
     cluster_id: bytes, bucket: str, key: str, *, sets: int, nodes_in_set: int, drives_per_node: int
 ) -> Placement:
-    """The placement of a key; `drives_per_node` counts the drives a node gives to a set."""
+    """Returns a key's placement. `drives_per_node` is the number of drives that each node has in one set."""
     return Placement(
         set_index=set_of(cluster_id, bucket, key, sets),
         rotation=rotation(cluster_id, bucket, key, nodes_in_set),
@@ -54,14 +54,14 @@ def place(
 
 
 def pool_of(cluster_id: bytes, bucket: str, key: str, weights: Sequence[int]) -> int:
-    """The pool of a key, 0 <= result < len(weights); a pool with weight 0 gets none.
+    """Returns the index of a key's pool. A pool with weight 0 receives no keys.
 
-    Asked from the newest pool down, each takes its share of what the older ones would have; so a pool that comes
-    behind the others takes keys from them and moves none between them.
+    Starting with the newest, each pool takes its share of the keys that would go to the older pools. A new pool
+    therefore takes keys from the others but moves none between them.
     """
     total = sum(weights)
     if total <= 0 or min(weights) < 0:
-        raise GeometryError(f"pools with the weights {tuple(weights)}")
+        raise GeometryError(f"invalid pool weights {tuple(weights)}")
     for pool in range(len(weights) - 1, 0, -1):
         weight = weights[pool]
         if weight == total:
@@ -75,31 +75,31 @@ def pool_of(cluster_id: bytes, bucket: str, key: str, weights: Sequence[int]) ->
 
 
 def set_of(cluster_id: bytes, bucket: str, key: str, sets: int) -> int:
-    """The erasure set of a key, 0 <= result < sets."""
+    """Returns the index of a key's erasure set."""
     return _hash(cluster_id, bucket, key, _SET_PERSON) % _positive(sets, "sets")
 
 
 def rotation(cluster_id: bytes, bucket: str, key: str, nodes_in_set: int) -> int:
-    """The node of the set (0 <= result < nodes_in_set) whose first drive holds shard 0."""
+    """Returns the index, within the set, of the node whose first drive holds shard 0."""
     return _hash(cluster_id, bucket, key, _ROTATION_PERSON) % _positive(nodes_in_set, "nodes")
 
 
 def slot_of_shard(shard: int, rotation: int, drives_per_node: int, n: int) -> int:
-    """The slot, 0 <= result < n, that holds a shard under a rotation by whole nodes."""
+    """Returns the slot that holds a shard, given a rotation in nodes."""
     if not 0 <= shard < n:
         raise GeometryError(f"shard {shard} of a set of {n}")
     return (shard + rotation * drives_per_node) % n
 
 
 def shard_of_slot(slot: int, rotation: int, drives_per_node: int, n: int) -> int:
-    """The shard, 0 <= result < n, that a slot holds; the inverse of `slot_of_shard`."""
+    """Returns the shard that a slot holds. This is the inverse of `slot_of_shard`."""
     if not 0 <= slot < n:
         raise GeometryError(f"slot {slot} of a set of {n}")
     return (slot - rotation * drives_per_node) % n
 
 
 def _hash(cluster_id: bytes, bucket: str, key: str, person: bytes) -> int:
-    # The length in front keeps ("a", "b/c") and ("ab", "/c") apart.
+    # The length prefix distinguishes ("a", "b/c") from ("ab", "/c").
     name = bucket.encode("utf-8", "surrogatepass")
     digest = blake2b(
         len(name).to_bytes(4, "little") + name + key.encode("utf-8", "surrogatepass"),
@@ -112,5 +112,5 @@ def _hash(cluster_id: bytes, bucket: str, key: str, person: bytes) -> int:
 
 def _positive(count: int, what: str) -> int:
     if count < 1:
-        raise GeometryError(f"a placement over {count} {what}")
+        raise GeometryError(f"cannot place a key on {count} {what}")
     return count

@@ -1,16 +1,13 @@
-"""Which shards a read asks for, first and when some of them fail or are late.
+"""Selects the shards that a read requests first, and replacements for those that fail or are late.
 
-Theory of operation. A read needs any k shards of a stripe. What it costs is, in this order: asking
-something that is slow, asking another site (a round trip there takes as long as decoding hundreds of
-MiB), asking over the network, how many peers are asked (a stream each), and decoding (cheap, and needed
-only if a data shard is not among the chosen). So: sources far slower than the rest of their site come
-last; then local shards; then whole peers, near ones before far ones, those with the most shards first,
-and among equals those with more data shards, then the cheaper ones. A source's cost is any figure that
-grows with its expected latency; only ratios count.
+A read needs any k shards of a stripe. Its costs, highest first, are: a slow source, another site (one round trip
+takes as long as decoding hundreds of MiB), the network, the number of peers (one stream each), and decoding (needed
+only if a data shard is not selected). Sources much slower than the rest therefore come last. Otherwise local shards
+come first, then peers: same site before other sites, then by most shards, most data shards and lowest cost. A
+source's cost is any number that grows with its expected latency; only ratios matter.
 
-When shards fail, or are so late that the read hedges, `replace` names as many others, in the same
-order but preferring, at each site, peers that already answer over peers not asked yet, and all of them
-over peers whose shards just failed.
+When shards fail or the read hedges, `replace` selects substitutes in the same order. Within a site it prefers peers
+that are already responding to unused ones, and it tries peers whose shards just failed last.
 """
 
 from __future__ import annotations
@@ -20,17 +17,14 @@ from dataclasses import dataclass
 
 from erasure.errors import NotEnoughShards
 
-# A source this many times dearer than the median one is asked only when nothing else is left.
+# A source that costs this many times the median is used only as a last resort.
 SLOW_FACTOR = 4.0
-_FAR, _FAILING = 2, 4  # ranks of nodes, beside 0 and 1: whoever answers already, and the others
+_FAR, _FAILING = 2, 4  # node ranks; 0 is a peer that is already responding, 1 any other
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ShardSource:
-    """One shard that can be asked for: its index in the code, the node that has it, its cost.
-
-    `far`: the node stands at another site.
-    """
+    """A readable shard: its index, the node that has it and its cost. `far` means the node is at another site."""
 
     shard: int
     node: Hashable
@@ -41,7 +35,7 @@ class ShardSource:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReadPlan:
-    """The k sources a read asks first, in the order of preference."""
+    """The k sources that a read requests first, in order of preference."""
 
     chosen: tuple[ShardSource, ...]
     k: int
@@ -58,7 +52,7 @@ class ReadPlan:
         return tuple(shard for shard in range(self.k) if shard not in chosen)
 
     def by_node(self) -> dict[Hashable, tuple[int, ...]]:
-        """The shards to ask of each node, ascending: one request a node."""
+        """Returns the shards to request from each node, ascending, so that each node gets one request."""
         asked: dict[Hashable, list[int]] = {}
         for source in self.chosen:
             asked.setdefault(source.node, []).append(source.shard)
@@ -76,11 +70,10 @@ def plan_read(available: Sequence[ShardSource], k: int) -> ReadPlan:
 def replace(
     plan: ReadPlan, failed: Collection[int], available: Sequence[ShardSource]
 ) -> tuple[ShardSource, ...]:
-    """Other sources to ask, one for each chosen shard in `failed` (indexes, failed or late).
+    """Returns one substitute source for each chosen shard in `failed` (indexes of failed or late shards).
 
-    Never one of the plan's or of `failed`, so that `available` may be the list that was planned
-    from. Fewer than failed if that is all there is: fatal if the shards are lost, not if they are
-    merely late, which is for the caller to tell.
+    Shards in the plan or in `failed` are never returned, so `available` may be the original list. The result is
+    shorter if sources run out; the caller decides whether that is fatal (lost shards) or not (late ones).
     """
     lost = [source for source in plan.chosen if source.shard in failed]
     asked = {source.shard for source in plan.chosen}
@@ -89,14 +82,14 @@ def replace(
     failing |= {source.node for source in lost}
     answering = {source.node for source in plan.chosen} - failing
 
-    def standing(node: Hashable) -> int:
+    def node_priority(node: Hashable) -> int:
         return _FAILING if node in failing else 0 if node in answering else 1
 
-    return _choose(spare, len(lost), plan.k, standing)
+    return _choose(spare, len(lost), plan.k, node_priority)
 
 
 def _distinct(sources: Iterable[ShardSource]) -> list[ShardSource]:
-    """One source for each shard, the best, in the order of shards."""
+    """Returns the best source for each shard, in shard order."""
     best: dict[int, ShardSource] = {}
     for source in sources:
         rival = best.get(source.shard)
@@ -106,16 +99,16 @@ def _distinct(sources: Iterable[ShardSource]) -> list[ShardSource]:
 
 
 def _choose(
-    sources: list[ShardSource], count: int, k: int, standing: Callable[[Hashable], int]
+    sources: list[ShardSource], count: int, k: int, node_priority: Callable[[Hashable], int]
 ) -> tuple[ShardSource, ...]:
-    """Up to `count` sources, best first. `standing` ranks nodes before anything but slowness."""
+    """Returns up to `count` sources, best first. Only slowness takes precedence over `node_priority`."""
     if not sources:
         return ()
     limit = SLOW_FACTOR * sorted(source.cost for source in sources)[(len(sources) - 1) // 2]
     groups: dict[tuple[bool, int], dict[Hashable, list[ShardSource]]] = {}
     for source in sources:
-        # Local sources are one group however their node stands: a failed drive is not its node.
-        rank = -1 if source.local else standing(source.node) + _FAR * source.far
+        # Local sources ignore their node's rank, because one failed drive does not mean that the node failed.
+        rank = -1 if source.local else node_priority(source.node) + _FAR * source.far
         group = groups.setdefault((source.cost > limit, rank), {})
         group.setdefault(source.node, []).append(source)
     chosen: list[ShardSource] = []
@@ -123,15 +116,15 @@ def _choose(
         nodes = groups[group_key]
         while nodes and len(chosen) < count:
             wanted = count - len(chosen)
-            offers = {node: _offer(held, wanted, k) for node, held in nodes.items()}
+            offers = {node: _best_shards(held, wanted, k) for node, held in nodes.items()}
             best = min(offers, key=lambda node: _node_rank(offers[node], k))
             chosen += offers[best]
             del nodes[best]
     return tuple(chosen)
 
 
-def _offer(held: list[ShardSource], wanted: int, k: int) -> list[ShardSource]:
-    """The best `wanted` of what one node holds: data shards first, then the cheaper."""
+def _best_shards(held: list[ShardSource], wanted: int, k: int) -> list[ShardSource]:
+    """Returns the best `wanted` of one node's shards: data shards first, then by cost."""
     return sorted(held, key=lambda s: (s.shard >= k, s.cost, s.shard))[:wanted]
 
 

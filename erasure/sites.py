@@ -1,11 +1,11 @@
-"""Sites: places that go dark, or are cut off, as a whole; how sets are spread over them, and what survives.
+"""Spreads erasure sets over sites (failure domains) and computes what survives the loss of a site.
 
-Up to 16 nodes every set spans all of them, and so has each site's share anyway. Beyond, `layout` makes groups of
-nodes that follow each other, so nodes are dealt to the groups by turns, site after site (`dealt`). The order
-they get is stored when the pool is formed, and never changes with the names of sites.
+With up to 16 nodes, every set spans all nodes and thus all sites. Above that, `layout` groups consecutive nodes, so
+`interleave_sites` assigns nodes to the groups round-robin, site by site. That order is stored when the pool is
+created and does not change if sites are renamed.
 
-With two equal sites half of the drives are left: enough to read, by a parity of half, and never enough to write,
-since each half would take itself for the rest. From three equal sites on, writes go on as well.
+Losing one of two equal sites leaves half of the drives. With a parity of half that is enough to read, but never to
+write, which would risk a split brain. With three or more equal sites, writes continue too.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SiteLoss:
-    """What goes on while one site is dark. `drives`: the most that a set has there."""
+    """Availability while one site is offline. `drives` is the most that any set has at that site."""
 
     site: str
     nodes: int
@@ -31,10 +31,10 @@ class SiteLoss:
     writable: bool
 
 
-def dealt(nodes: Sequence[T], sites: Sequence[str]) -> tuple[T, ...]:
-    """The order in which `layout` gives every set as even a share of each site as there can be.
+def interleave_sites(nodes: Sequence[T], sites: Sequence[str]) -> tuple[T, ...]:
+    """Orders the nodes so that `layout` spreads every set as evenly as possible over the sites.
 
-    `sites`: one for each node, or none at all. Clusters whose sets span all nodes keep their order.
+    `sites` has one entry per node or is empty. The order is unchanged if each set spans all nodes.
     """
     if not sites or len(nodes) <= MAX_SET_DRIVES:
         return tuple(nodes)
@@ -45,16 +45,16 @@ def dealt(nodes: Sequence[T], sites: Sequence[str]) -> tuple[T, ...]:
 
 
 def site_drives(drives_per_node: int, sites: Sequence[str]) -> dict[str, int]:
-    """The most drives that one set has at each site."""
+    """Returns, for each site, the largest number of drives that one set has there."""
     found: Counter[str] = Counter()
-    at = dealt(sites, sites)
+    at = interleave_sites(sites, sites)
     for members in layout([drives_per_node] * len(sites)) if sites else ():
         found |= Counter(at[node] for node, _ in members)
     return {site: found[site] for site in dict.fromkeys(sites)}
 
 
 def pool_parity(nodes: int, drives_per_node: int, sites: Sequence[str] = ()) -> int:
-    """The default of a pool: any two nodes may go dark, and any site that parity can make up for."""
+    """Returns a pool's default parity: enough to lose any two nodes, or any site with at most half of a set."""
     members = layout([drives_per_node] * nodes)[0]
     set_nodes = len({node for node, _ in members})
     usual = default_parity(set_nodes, len(members) // set_nodes)
@@ -63,8 +63,8 @@ def pool_parity(nodes: int, drives_per_node: int, sites: Sequence[str] = ()) -> 
 
 
 def losses(geometry: Geometry, drives_per_node: int, sites: Sequence[str]) -> tuple[SiteLoss, ...]:
-    """For each site, in order, what survives its loss."""
-    # More than half of the drives of every set are more than half of the nodes: locks are granted as well.
+    """Returns the effect of losing each site, in order."""
+    # A majority of every set's drives implies a majority of nodes, so locks can still be granted.
     return tuple(
         SiteLoss(
             site=site,
@@ -75,3 +75,7 @@ def losses(geometry: Geometry, drives_per_node: int, sites: Sequence[str]) -> tu
         )
         for site, drives in site_drives(drives_per_node, sites).items()
     )
+
+
+# Former names, kept for code that imports them.
+dealt = interleave_sites

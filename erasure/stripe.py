@@ -1,14 +1,12 @@
-"""How an object is cut into stripes, rows, blocks and frames. Arithmetic only.
+"""Computes how an object is split into stripes, rows, blocks and frames.
 
-An object is cut into stripes of `stripe_data_bytes`; the last may be shorter. A stripe is k rows,
-filled one after the other, so that a stripe read from its healthy data rows is sent without joining
-anything. Row r of stripe i is the payload of block i of shard r. What the data does not fill of the
-rows is zero, and parity is computed over it: whoever encodes must clear it.
+An object is split into stripes of `stripe_data_bytes`; the last may be shorter. A stripe's data fills its k rows in
+order, so intact data rows can be sent without reassembly. Row r of stripe i is the payload of block i of shard r.
+Parity covers the padding at the end of the rows, so the caller must zero it before encoding.
 
-Blocks of every stripe but the last have `full_block_bytes`, a multiple of 64, so that frames start
-at fixed, aligned offsets; those of the last are just as long as its data needs. An object small
-enough for one stripe therefore has blocks of ceil(size/k) bytes, whatever the stripe size, which is
-what inline shards are. An empty object has no stripes.
+Blocks of all stripes but the last have `full_block_bytes`, a multiple of 64, so frames start at fixed, aligned
+offsets. The last stripe's blocks are only as long as its data needs. A single-stripe object, such as one with
+inline shards, therefore has blocks of ceil(size/k) bytes whatever the stripe size. An empty object has no stripes.
 """
 
 from __future__ import annotations
@@ -26,10 +24,7 @@ _MAX_BYTES = 1 << 62
 
 @dataclass(frozen=True, slots=True)
 class StripeLayout:
-    """The layout of `size_bytes` of data over k data rows; see the head of the module.
-
-    Raises LayoutError if a figure is out of range.
-    """
+    """The layout of `size_bytes` of data over k data rows. Raises LayoutError if a value is out of range."""
 
     size_bytes: int
     k: int
@@ -63,31 +58,31 @@ class StripeLayout:
         return self.frame_offset(last) + self.frame_bytes(last)
 
     def stripe_start(self, stripe: int) -> int:
-        """Offset in the object of a stripe's first data byte."""
+        """Returns the object offset of a stripe's first data byte."""
         self._check(stripe)
         return stripe * self.stripe_data_bytes
 
     def stripe_bytes(self, stripe: int) -> int:
-        """Data bytes that a stripe carries."""
+        """Returns the number of data bytes in a stripe."""
         return min(self.stripe_data_bytes, self.size_bytes - self.stripe_start(stripe))
 
     def block_bytes(self, stripe: int) -> int:
-        """Payload length of each of a stripe's n blocks: the length of its rows."""
+        """Returns the payload length of each of a stripe's n blocks, which is the length of its rows."""
         if 0 < (stripe + 1) * self.stripe_data_bytes < self.size_bytes:
             return self.full_block_bytes
         return -(-self.stripe_bytes(stripe) // self.k)
 
     def frame_bytes(self, stripe: int) -> int:
-        """Length of a stripe's frame in each shard: checksum and payload."""
+        """Returns the length of a stripe's frame (checksum and payload) in each shard."""
         return CHECKSUM_BYTES + self.block_bytes(stripe)
 
     def frame_offset(self, stripe: int) -> int:
-        """Offset of a stripe's frame in a shard file."""
+        """Returns the offset of a stripe's frame in a shard file."""
         self._check(stripe)
         return HEADER_BYTES + stripe * (CHECKSUM_BYTES + self.full_block_bytes)
 
     def stripes_for(self, start: int, end: int) -> range:
-        """The stripes that hold bytes [start, end) of the object; an empty range for none."""
+        """Returns the stripes that hold bytes [start, end) of the object."""
         if not 0 <= start <= end <= self.size_bytes:
             raise LayoutError(f"bytes {start} to {end} of {self.size_bytes}")
         if start == end:
@@ -95,15 +90,15 @@ class StripeLayout:
         return range(start // self.stripe_data_bytes, (end - 1) // self.stripe_data_bytes + 1)
 
     def data_slices(self, stripe: int) -> list[tuple[int, int]]:
-        """(row, data bytes in the row) for each of the k rows; the rest of a row is padding."""
+        """Returns (row, data bytes) for each of the k rows. The rest of a row is padding."""
         carried, row_bytes = self.stripe_bytes(stripe), self.block_bytes(stripe)
         return [(row, min(max(carried - row * row_bytes, 0), row_bytes)) for row in range(self.k)]
 
     def range_slices(self, stripe: int, start: int, end: int) -> list[tuple[int, int, int]]:
-        """What bytes [start, end) of the object take from a stripe, in order.
+        """Returns the parts of a stripe that lie within bytes [start, end) of the object, in order.
 
-        (row, first, past) are positions in the payloads of the rows; rows that give nothing are
-        left out. The range may begin before or end after the stripe.
+        Each is (row, start offset, end offset) within that row's payload; rows outside the range are omitted. The
+        range may begin before or end after the stripe.
         """
         origin, row_bytes = self.stripe_start(stripe), self.block_bytes(stripe)
         slices = []

@@ -1,4 +1,4 @@
-"""What a cluster of several pools survives: every object lies in one of them, so the weakest pool counts."""
+"""Failure tolerance of a cluster with several pools, which is that of its weakest pool."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from dataclasses import dataclass
 
 from erasure.geometry import tolerance
 
-Shape = tuple[int, int, int]  # nodes, drives of each, parity
+Shape = tuple[int, int, int]  # nodes, drives per node, parity
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Survival:
-    """So many nodes, whichever they are, or so many drives of one set may be dark."""
+    """How many nodes, or how many drives of one set, may be offline for reads and for writes."""
 
     read_nodes: int
     read_drives: int
@@ -20,7 +20,7 @@ class Survival:
     write_drives: int
 
     def is_less_than(self, other: Survival) -> bool:
-        """In any respect."""
+        """Returns whether any of the four tolerances is lower than in `other`."""
         return (
             self.read_nodes < other.read_nodes
             or self.read_drives < other.read_drives
@@ -30,13 +30,13 @@ class Survival:
 
     def __str__(self) -> str:
         return (
-            f"reads with {_dark(self.read_nodes, self.read_drives)} dark; "
-            f"writes with {_dark(self.write_nodes, self.write_drives)} dark"
+            f"{_losses(self.read_nodes, self.read_drives)} offline for reads; "
+            f"{_losses(self.write_nodes, self.write_drives)} offline for writes"
         )
 
 
 def survival(pools: Iterable[Shape]) -> Survival:
-    """Of all these pools together; there is at least one."""
+    """Returns the combined tolerance of one or more pools."""
     every = [tolerance(*pool) for pool in pools]
     return Survival(
         read_nodes=min(each.read_nodes_dark for each in every),
@@ -46,6 +46,6 @@ def survival(pools: Iterable[Shape]) -> Survival:
     )
 
 
-def _dark(nodes: int, drives: int) -> str:
+def _losses(nodes: int, drives: int) -> str:
     some = f"{drives} drive{'s' * (drives != 1)} of a set"
-    return f"any {nodes} node{'s' * (nodes > 1)} or {some}" if nodes else f"{some}, but no node,"
+    return f"any {nodes} node{'s' * (nodes > 1)} or {some}" if nodes else f"{some} (but no node)"

@@ -1,0 +1,3 @@
+"""AWS-compatible identity and access management without I/O: request signatures, policies, users, roles and
+sessions.
+"""

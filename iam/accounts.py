@@ -1,6 +1,6 @@
-"""Accounts beside the first one, and the identity providers of any.
+"""Operations on additional accounts, and on the OpenID Connect identity providers of any account.
 
-An account owns under its name: buckets and objects stay its own when it is removed and made again.
+Ownership is by account name, so an account that is deleted and recreated keeps its buckets and objects.
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ _URL = re.compile(r"https?://[A-Za-z0-9.\-]+(:[0-9]{1,5})?(/[A-Za-z0-9._~\-]+)*"
 
 
 def account_id(name: str) -> str:
-    """12 digits, always the same for a name, and never those of the first account."""
+    """Returns the 12-digit id for an account name. It is deterministic and never that of the default account."""
     digest = hashlib.sha256(b"holdfast-account:" + name.encode()).digest()
     return str(10**11 + int.from_bytes(digest[:8], "big") % (9 * 10**11))
 
 
 def add_account(directory: Directory, name: str, key: AccessKey, *, now_s: float) -> Directory:
-    """An owner with one access key, and no identities yet."""
+    """Adds an account with one access key and no identities."""
     if not _NAME.fullmatch(name):
         raise InvalidName("account", name, f"{name!r} is not a valid account name")
     identifier = account_id(name)
@@ -63,7 +63,7 @@ def add_account(directory: Directory, name: str, key: AccessKey, *, now_s: float
 
 
 def remove_account(directory: Directory, name: str) -> Directory:
-    """Its keys go; what it owns stays and is the account's again when one of this name is made."""
+    """Removes an account and its keys. Its buckets and objects remain, for a later account of the same name."""
     account = _account(directory, name)
     inside = account.identities
     if inside.users or inside.groups or inside.roles or inside.policies:
@@ -76,7 +76,7 @@ def change_keys(
     account: str,
     change: Callable[[tuple[AccessKey, ...]], tuple[AccessKey, ...]],
 ) -> Directory:
-    """Change the keys of the account with this id itself. One always stays, or nobody could go on."""
+    """Changes an account's own access keys. One must stay active so that the account is not locked out."""
     found = next((each for each in directory.accounts if each.id == account), None)
     if found is None:
         raise NoSuchAccount(account)
@@ -98,9 +98,9 @@ def change_keys(
 def within(
     directory: Directory, account: str, modify: Callable[[Directory], Directory]
 ) -> Directory:
-    """Change the identities of the account with this id, by a function of ``iam.directory``.
+    """Applies `modify`, such as a function of ``iam.directory``, to the identities of one account.
 
-    MalformedPolicy where a new trust policy names somebody who is not there.
+    Raises MalformedPolicy if a new trust policy names a principal that does not exist.
     """
     return roles_by_id(_within(directory, account, modify), refuse=True)
 
@@ -127,7 +127,7 @@ def _within(
 
 
 def set_alias(directory: Directory, account: str, alias: str) -> Directory:
-    """Give the account with this id another name for people, or ("") take it away."""
+    """Sets an account's alias, or removes it if `alias` is ""."""
     if alias and any(alias == each.alias for each in directory.identities.values()):
         raise AccountExists(alias)
     return within(directory, account, lambda inside: changed(inside, alias=alias))
@@ -144,10 +144,10 @@ def _account(directory: Directory, name: str) -> Account:
 
 
 def add_provider(directory: Directory, provider: Provider) -> Directory:
-    """Nodes will read documents there: other accounts, who may not know the network inside, need https."""
+    """Adds a provider. Nodes fetch from its URL, so other accounts must use HTTPS to protect the internal network."""
     known = provider.url.startswith("https://") or directory.account == ACCOUNT_ID
     if len(provider.url) > 255 or not _URL.fullmatch(provider.url) or not known:
-        raise InvalidName("provider", provider.url, f"{provider.url!r} is no URL of an issuer")
+        raise InvalidName("provider", provider.url, f"{provider.url!r} is not a valid issuer URL")
     if provider.name in directory.provider_index:
         raise ProviderExists(provider.name)
     if len(directory.providers) >= MAX_PROVIDERS:
@@ -157,7 +157,7 @@ def add_provider(directory: Directory, provider: Provider) -> Directory:
 
 
 def change_provider(directory: Directory, provider: Provider) -> Directory:
-    """The provider of this name gets other clients or thumbprints."""
+    """Replaces the client IDs and thumbprints of an existing provider."""
     find_provider(directory, provider.name)
     _check_clients(provider)
     return changed(

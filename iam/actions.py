@@ -1,7 +1,7 @@
-"""Names of actions, to find the misspelt ones in policies.
+"""The list of known action names, used to warn about misspelled actions in policies.
 
-A policy may name actions that nobody here asks for: AWS has more services, and more actions next year. So an unknown
-name is stored, and told: a Deny with a typo protects nothing, and looks as if it did.
+AWS has more services and keeps adding actions, so a policy with an unknown action is accepted. It causes a warning,
+because a Deny with a typo protects nothing while appearing to.
 
 Sources: "Actions, resources, and condition keys for Amazon S3" in the service authorization reference; the
 operations of the IAM and STS APIs; the administration API.
@@ -120,39 +120,39 @@ KNOWN = {
     for service, names in _ACTIONS.items()
     for name in names.split()
 }
-_ALIKE = 0.75  # of difflib: "GetObjekt" is 0.9 like "GetObject"
+_SIMILARITY_CUTOFF = 0.75  # difflib similarity cutoff; "GetObjekt" scores 0.9 against "GetObject"
 
 
-def doubts(document: Document) -> tuple[str, ...]:
-    """What to tell of actions that no request asks for, one sentence each."""
+def policy_warnings(document: Document) -> tuple[str, ...]:
+    """Returns one warning for each unknown action in the policy."""
     named = {action for statement in document.statements for action in statement.actions}
     if document.minio:
-        named = {each for each in named if not _is_of_minio(each)}
-    return tuple(filter(None, map(_doubt, sorted(named))))
+        named = {each for each in named if not _is_minio_action(each)}
+    return tuple(filter(None, map(_warning, sorted(named))))
 
 
-def _is_of_minio(action: str) -> bool:
+def _is_minio_action(action: str) -> bool:
     pattern = action.lower()
     return is_administrative(action) or any(fnmatchcase(each, pattern) for each in S3_ACTIONS)
 
 
-def doubts_of(text: str) -> tuple[str, ...]:
-    """The same of a policy's text; nothing of one that is malformed, which others refuse."""
+def text_warnings(text: str) -> tuple[str, ...]:
+    """Like `policy_warnings`, for a policy's text. A malformed policy gives none; it is rejected elsewhere."""
     try:
-        return doubts(parse(text))
+        return policy_warnings(parse(text))
     except MalformedPolicy:
         return ()
 
 
-def new_doubts(before: Directory, after: Directory) -> dict[str, tuple[str, ...]]:
-    """What a change of identities brings: the doubtful policies by name."""
+def new_policy_warnings(before: Directory, after: Directory) -> dict[str, tuple[str, ...]]:
+    """Returns the warnings for policies that a directory change added or modified, by policy name."""
     known = {text for _, text in _documents(before)}
-    found = {name: doubts_of(text) for name, text in _documents(after) if text not in known}
-    return {name: said for name, said in found.items() if said}
+    found = {name: text_warnings(text) for name, text in _documents(after) if text not in known}
+    return {name: warnings for name, warnings in found.items() if warnings}
 
 
 def _documents(directory: Directory) -> Iterator[tuple[str, str]]:
-    """Managed policies and those inside users, groups and roles, of all accounts."""
+    """Yields the name and text of the managed and inline policies of all accounts."""
     for policy in directory.policies:
         yield policy.name, policy.document
     holders: tuple[Holder, ...] = (*directory.users, *directory.groups, *directory.roles)
@@ -163,13 +163,19 @@ def _documents(directory: Directory) -> Iterator[tuple[str, str]]:
         yield from _documents(account.identities)
 
 
-def _doubt(action: str) -> str:
+def _warning(action: str) -> str:
     pattern = action.lower()
     service, _, name = pattern.partition(":")
     if service not in _ACTIONS or "*" in service or pattern in KNOWN:
         return ""
     if ("*" in name or "?" in name) and any(fnmatchcase(known, pattern) for known in KNOWN):
         return ""
-    near = difflib.get_close_matches(pattern, KNOWN, n=1, cutoff=_ALIKE)
+    near = difflib.get_close_matches(pattern, KNOWN, n=1, cutoff=_SIMILARITY_CUTOFF)
     hint = f": did you mean {KNOWN[near[0]]}?" if near else ""
-    return f"no request asks for the action {action}{hint}"
+    return f"unknown action {action}{hint}"
+
+
+# Former names, kept for code that imports them.
+doubts = policy_warnings
+doubts_of = text_warnings
+new_doubts = new_policy_warnings

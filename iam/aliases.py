@@ -1,7 +1,7 @@
-"""Names that stand for others: actions of Holdfast's own for those of AWS, and built-in policies with two names.
+"""Aliases in policies: Holdfast's action names for AWS actions, and built-in policies that have two names.
 
-A deed has one name, whatever door it comes through: AWS's where AWS has one. Policies that were written with
-the names of the admin API go on saying the same; and a rule about a policy holds for its other name too.
+Every API authorizes an operation under one action name, which is AWS's if there is one. Policies that use the admin
+API's names keep their meaning, and a condition on a built-in policy also applies to its other name.
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ from collections.abc import Callable, Mapping, Sequence
 
 from .patterns import Wild, glob, parse_tokens
 
-# What each action of the admin API is at AWS. Those that are not here concern the cluster: AWS has no name for them.
+# The AWS equivalents of admin API actions. The others concern the cluster and have no AWS name.
 STANDS_FOR: Mapping[str, tuple[str, ...]] = {
     "admin:ListUsers": ("iam:ListUsers", "iam:ListAttachedUserPolicies", "iam:ListAccessKeys"),
     "admin:CreateUser": ("iam:CreateUser",),
-    # To switch a user off has no name at AWS, but is nothing for those who are kept from iam:*.
+    # AWS has no action to disable a user. This name ensures that a Deny of iam:* covers it.
     "admin:UpdateUser": ("iam:SetUserEnabled",),
     "admin:DeleteUser": ("iam:DeleteUser",),
     "admin:AttachPolicy": ("iam:AttachUserPolicy",),
@@ -38,7 +38,7 @@ _STANDS_FOR = {
     for name, actions in STANDS_FOR.items()
 }
 
-# Built-in policies that are one, under the name that scripts for AWS attach.
+# The AWS name of each built-in policy that has two names.
 SAME_POLICY: Mapping[str, str] = {
     "admin": "AdministratorAccess",
     "readwrite": "AmazonS3FullAccess",
@@ -50,22 +50,25 @@ _POLICY_KEYS = frozenset({"iam:policyarn", "iam:permissionsboundary"})
 
 
 def actions_behind(named: Callable[[str], bool]) -> set[str]:
-    """What a statement says beside the actions that it names, in lower case."""
+    """Returns, in lower case, the AWS equivalents of the admin actions that `named` matches."""
     return {action for name, actions in _STANDS_FOR.items() if named(name) for action in actions}
 
 
 def with_other_names(operator: str, key: str, values: Sequence[str]) -> Sequence[str]:
-    """The values of a condition; one that means a built-in policy means it by both its names."""
+    """Returns a condition's values, adding both ARNs of each built-in policy that one of them matches."""
     if key.lower() not in _POLICY_KEYS:
         return values
     wild = "Like" in operator or "Arn" in operator
     more = [
-        arn for both in _SAME_ARNS if any(_means(v, both, wild) for v in values) for arn in both
+        arn
+        for both in _SAME_ARNS
+        if any(_matches_policy(v, both, wild) for v in values)
+        for arn in both
     ]
     return (*values, *more)
 
 
-def _means(value: str, arns: tuple[str, str], wild: bool) -> bool:
+def _matches_policy(value: str, arns: tuple[str, str], wild: bool) -> bool:
     if not wild:
         return value in arns
     tokens = parse_tokens(value, wildcards=True, variables=False)

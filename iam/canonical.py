@@ -1,7 +1,7 @@
-"""The canonical request of Signature Version 4 and the keys derived for it.
+"""Builds the Signature Version 4 canonical request and derives signing keys.
 
-The canonical form is S3's: the path is decoded once and encoded once, never normalised (``//``,
-``.`` and ``..`` are parts of keys); the query is decoded ("+" is a space), encoded and sorted.
+The canonical form is S3's: the path is decoded once and encoded once, never normalized (``//``, ``.`` and ``..``
+are parts of keys); the query is decoded ("+" is a space), encoded and sorted.
 
 Source: "Authenticating Requests (AWS Signature Version 4)" in the Amazon S3 API reference.
 """
@@ -25,7 +25,7 @@ SIGNING_KEYS_KEPT = 4096
 
 _SAFE = re.compile(rb"[A-Za-z0-9\-._~]*")
 _SAFE_PATH = re.compile(rb"[A-Za-z0-9\-._~/]*")
-# Pairs that are encoded as the canonical form has it: what a signer sends.
+# Matches a query that is already canonically encoded, as signers send it.
 _CANONICAL = re.compile(
     rb"(?:T+=T*&)*+T+=T*".replace(
         b"T",
@@ -35,28 +35,28 @@ _CANONICAL = re.compile(
 
 
 def canonical_path(raw_path: bytes) -> str:
-    """The canonical URI of a path as it came on the wire (percent-encoded, without the query)."""
+    """Returns the canonical URI of a raw request path (percent-encoded, without the query)."""
     if _SAFE_PATH.fullmatch(raw_path):
         return raw_path.decode("ascii") or "/"
     return quote_from_bytes(unquote_to_bytes(raw_path), safe="/-_.~")
 
 
 def decode_query(raw: bytes) -> bytes:
-    """A name or a value of a query string, decoded as S3 does it: "+" is a space."""
+    """Decodes a query name or value as S3 does: "+" is a space."""
     if b"+" in raw:
         raw = raw.replace(b"+", b" ")
     return unquote_to_bytes(raw) if b"%" in raw else raw
 
 
 def encode_query(value: bytes) -> str:
-    """A name or a value of a query string in its canonical encoding."""
+    """Returns the canonical encoding of a query name or value."""
     if _SAFE.fullmatch(value):
         return value.decode("ascii")
     return quote_from_bytes(value, safe="-_.~")
 
 
 def canonical_query(raw_query: bytes, leave_out: bytes = b"") -> str:
-    """The canonical query string; the parameter named ``leave_out`` (decoded) is skipped."""
+    """Returns the canonical query string, without the parameter whose decoded name is ``leave_out``."""
     if not raw_query:
         return ""
     if _CANONICAL.fullmatch(raw_query):
@@ -83,10 +83,10 @@ def canonical_request(
     signed_headers: Iterable[str],
     payload: str,
 ) -> bytes:
-    """The canonical request, as bytes.
+    """Returns the canonical request.
 
-    ``path`` and ``query`` are canonical already. ``headers`` has lower-case names and, for a
-    repeated header, its values joined by commas; a signed header it lacks counts as empty.
+    ``path`` and ``query`` must already be canonical. ``headers`` has lower-case names, with the values of a
+    repeated header joined by commas. A missing signed header counts as empty.
     """
     lines = [f"{method}\n{path}\n{query}".encode()]
     names = list(signed_headers)
@@ -102,12 +102,11 @@ def string_to_sign(amz_date: str, scope: str, canonical: bytes) -> str:
     return f"{ALGORITHM}\n{amz_date}\n{scope}\n{hashlib.sha256(canonical).hexdigest()}"
 
 
-# Keyed by the secret itself, not by its id: a key derived from a secret that was replaced can
-# never be found again. Callers derive only for the current date and their own region, so a
-# stranger cannot push entries out.
+# Cached by the secret rather than its id, so a key derived from a replaced secret is never returned. Callers derive
+# keys only for the current date and their own region, so an attacker cannot evict entries.
 @lru_cache(maxsize=SIGNING_KEYS_KEPT)
 def signing_key(secret_key: str, date: str, region: str, service: str) -> bytes:
-    """The derived key (32 bytes) of one secret for one day, region and service."""
+    """Returns the 32-byte signing key for a secret, day, region and service."""
     key = hmac.digest(b"AWS4" + secret_key.encode(), date.encode(), "sha256")
     key = hmac.digest(key, region.encode(), "sha256")
     key = hmac.digest(key, service.encode(), "sha256")
@@ -115,7 +114,7 @@ def signing_key(secret_key: str, date: str, region: str, service: str) -> bytes:
 
 
 def sign_string(key: bytes, text: str) -> str:
-    """The signature of ``text``, in lower-case hex."""
+    """Returns the signature of ``text`` in lower-case hex."""
     signature = _keyed(key).copy()
     signature.update(text.encode())
     return signature.hexdigest()
@@ -123,22 +122,22 @@ def sign_string(key: bytes, text: str) -> str:
 
 @lru_cache(maxsize=SIGNING_KEYS_KEPT)
 def _keyed(key: bytes) -> hmac.HMAC:
-    """OpenSSL takes longer to set one up than to sign with it."""
+    """Returns a cached HMAC object, because OpenSSL takes longer to set one up than to sign with it."""
     return hmac.new(key, digestmod="sha256")
 
 
 def amz_date(now_s: float) -> str:
-    """Seconds since 1970 as YYYYMMDDTHHMMSSZ."""
+    """Formats Unix time as YYYYMMDDTHHMMSSZ."""
     return datetime.fromtimestamp(now_s, UTC).strftime("%Y%m%dT%H%M%SZ")
 
 
 def iso_date(now_s: float) -> str:
-    """Seconds since 1970 as an S3 error document writes them."""
+    """Formats Unix time as in an S3 error document."""
     return datetime.fromtimestamp(now_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def date_seconds(value: str) -> float:
-    """Seconds since 1970 of a YYYYMMDDTHHMMSSZ; ValueError when there is no such moment."""
+    """Parses YYYYMMDDTHHMMSSZ into Unix time. Raises ValueError for an invalid date."""
     return datetime(
         int(value[0:4]),
         int(value[4:6]),

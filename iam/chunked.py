@@ -1,7 +1,7 @@
-"""aws-chunked bodies without I/O: bytes in, payload slices out, the signature chain checked.
+"""Incremental decoder for aws-chunked request bodies, which also verifies the chunk signatures.
 
-Theory of operation. The body is a run of chunks ``size[;chunk-signature=hex]CRLF data CRLF``, then
-one of size zero without data, then (in the trailer forms) header lines, then CRLF:
+The body is a sequence of chunks ``size[;chunk-signature=hex]CRLF data CRLF``, then one of size zero without data,
+then (in the trailer forms) header lines, then CRLF:
 
     state     input                     next
     HEADER    size line, size > 0       DATA
@@ -13,13 +13,11 @@ one of size zero without data, then (in the trailer forms) header lines, then CR
     LAST      CRLF                      DONE
     DONE      anything                  refused
 
-A chunk's bytes are handed out before its signature can be known, since a chunk may be as long as
-the object: whoever stores them commits only after ``finish()``. Line ends are CRLF and nothing
-else, with one exception: Amazon's published form of a trailer line ends in LF CRLF, some clients
-send it so, and in a trailer (where nothing can hide behind it) it is accepted.
+A chunk may be as long as the object, so its bytes are returned before its signature is checked: the caller must not
+commit until ``finish()`` succeeds. Lines end in CRLF. Only a trailer line, where it is harmless, may end in LF
+CRLF, as in Amazon's published example and in some clients.
 
-Source: "Transferring Payload in Multiple Chunks" and "Including Trailing Headers" in the Amazon S3
-API reference.
+Source: "Transferring Payload in Multiple Chunks" and "Including Trailing Headers" in the Amazon S3 API reference.
 """
 
 from __future__ import annotations
@@ -35,7 +33,7 @@ from .claim import PayloadKind
 from .errors import AuthError
 
 MAX_CHUNK_BYTES = 5 * 1024**3
-MAX_CHUNK_HEADER_BYTES = 128  # 16 digits, ";chunk-signature=", 64 digits, with room to spare
+MAX_CHUNK_HEADER_BYTES = 128  # 16 digits, ";chunk-signature=" and 64 digits, plus a margin
 MAX_TRAILER_BYTES = 8192
 MAX_TRAILERS = 16
 TRAILER_SIGNATURE = "x-amz-trailer-signature"
@@ -111,7 +109,7 @@ class ChunkedDecoder:
         self._length = decoded_length
         self._received = 0
         self._left = 0  # bytes of the current chunk still to come
-        self._line = bytearray()  # a line of which only the beginning has come
+        self._line = bytearray()  # the start of an incomplete line
         self._state = _State.HEADER
         self._hash = hashlib.sha256()
         self._chunk_signature = ""
@@ -122,7 +120,7 @@ class ChunkedDecoder:
 
     @property
     def received(self) -> int:
-        """Payload bytes given out so far."""
+        """The number of payload bytes returned so far."""
         return self._received
 
     @property
@@ -130,7 +128,7 @@ class ChunkedDecoder:
         return self._state is _State.DONE
 
     def feed(self, data: bytes | memoryview) -> list[memoryview]:
-        """Take the next bytes of the body; returns the payload in them as slices of ``data``."""
+        """Consumes the next bytes of the body and returns their payload as slices of ``data``."""
         view = memoryview(data)
         out: list[memoryview] = []
         position = 0
@@ -139,10 +137,10 @@ class ChunkedDecoder:
             while position < end:
                 if self._state is _State.DATA:
                     take = min(self._left, end - position)
-                    piece = view[position : position + take]
+                    chunk = view[position : position + take]
                     position += take
-                    self._take_data(piece)
-                    out.append(piece)
+                    self._take_data(chunk)
+                    out.append(chunk)
                 else:
                     position = self._take_line(view, position)
         except AuthError:
@@ -151,9 +149,9 @@ class ChunkedDecoder:
         return out
 
     def finish(self) -> dict[str, str]:
-        """The end of the body has come: its trailers (lower-case names), or an error."""
+        """Checks that the body is complete and returns its trailers (lower-case names). Raises AuthError."""
         if self._state is _State.FAILED:
-            raise _bad_framing("it was refused before")
+            raise _bad_framing("it was already rejected")
         if self._state is not _State.DONE:
             self._state = _State.FAILED
             raise _incomplete(f"the body ended after {self._received} of {self._length} bytes")
@@ -161,24 +159,24 @@ class ChunkedDecoder:
 
     # ---- data -----------------------------------------------------------------------------------
 
-    def _take_data(self, piece: memoryview) -> None:
+    def _take_data(self, chunk: memoryview) -> None:
         if self._signed:
-            self._hash.update(piece)
-        self._left -= len(piece)
-        self._received += len(piece)
+            self._hash.update(chunk)
+        self._left -= len(chunk)
+        self._received += len(chunk)
         if self._left == 0:
             self._state = _State.DATA_END
 
     # ---- lines ----------------------------------------------------------------------------------
 
     def _take_line(self, view: memoryview, position: int) -> int:
-        """Use one line of ``view``, or keep its beginning; returns the position after it."""
+        """Processes one line of ``view``, or buffers an incomplete one. Returns the position after it."""
         if self._state is _State.DONE or self._state is _State.FAILED:
             raise _bad_framing("there are bytes after its end")
         limit = MAX_TRAILER_BYTES if self._state is _State.TRAILER else MAX_CHUNK_HEADER_BYTES
-        room = limit + 2 - len(self._line)
+        capacity = limit + 2 - len(self._line)
         before = len(self._line)
-        self._line += view[position : position + room]
+        self._line += view[position : position + capacity]
         found = self._line.find(b"\r\n", max(before - 1, 0))
         if found < 0:
             self._check_open_line(limit)
@@ -215,7 +213,7 @@ class ChunkedDecoder:
     def _on_header(self, line: bytes) -> None:
         match = (_SIGNED_HEADER if self._signed else _PLAIN_HEADER).fullmatch(line)
         if match is None:
-            raise _bad_framing("a chunk header is not of the form announced")
+            raise _bad_framing("a chunk header does not match the declared payload type")
         size = int(match[1], 16)
         if size > MAX_CHUNK_BYTES:
             raise _bad_framing(f"a chunk is larger than {MAX_CHUNK_BYTES} bytes")
@@ -262,14 +260,14 @@ class ChunkedDecoder:
         if name not in self._expected_trailers:
             raise _bad_trailer(f"{name} was not announced by x-amz-trailer")
         if name in self._trailers or len(self._trailers) >= MAX_TRAILERS:
-            raise _bad_trailer(f"{name} is there twice, or there are too many")
+            raise _bad_trailer(f"{name} is duplicated, or there are too many trailers")
         self._trailers[name] = text
         self._trailer_text += f"{name}:{text}\n".encode()
 
     def _check_trailers(self) -> None:
         missing = self._expected_trailers - self._trailers.keys()
         if missing:
-            raise _bad_trailer(f"{', '.join(sorted(missing))} was announced and is not there")
+            raise _bad_trailer(f"{', '.join(sorted(missing))} was announced but is missing")
         # Without announced trailers there is nothing to sign; some clients then leave it out.
         if not self._signed or (not self._trailers and not self._trailer_signature):
             return
@@ -277,7 +275,7 @@ class ChunkedDecoder:
         text = f"{ALGORITHM}-TRAILER\n{self._context}\n{self._previous}\n{digest}"
         self._compare(sign_string(self._key, text), self._trailer_signature)
 
-    # ---- the chain ------------------------------------------------------------------------------
+    # ---- signature chain ------------------------------------------------------------------------
 
     def _check_chunk(self) -> None:
         if not self._signed:

@@ -1,4 +1,4 @@
-"""What a request claims about who sent it, proved by nobody yet: the values that ``claim_parser`` reads.
+"""Types for a request's authentication fields, as ``claim_parser`` reads them before they are verified.
 
 Source: "Authenticating Requests (AWS Signature Version 4)" in the Amazon S3 API reference.
 """
@@ -56,7 +56,7 @@ PAYLOAD_NAMES: Mapping[str, PayloadKind] = {
 
 
 class RequestParts(msgspec.Struct, frozen=True):
-    """The signed parts of a request as they came: header names in lower case, nothing decoded."""
+    """The signed parts of a request, undecoded, with header names in lower case."""
 
     # msgspec structs here, not dataclasses: one of each is built per request.
 
@@ -64,13 +64,13 @@ class RequestParts(msgspec.Struct, frozen=True):
     raw_path: bytes
     raw_query: bytes
     headers: Sequence[tuple[bytes, bytes]]
-    # The bucket that the host names, "" where the path does; None: not for S3. Signatures of version 2 say nothing of
-    # the host, so they are only taken where this is known.
+    # The bucket in the host name, "" for a path-style request, or None outside S3. Version 2 signatures do not
+    # cover the host, so they are accepted only if this is known.
     host_bucket: str | None = None
 
 
 class Authentication(msgspec.Struct, frozen=True, kw_only=True):
-    """What a request claims about itself. Nothing of it is proved before ``verify``."""
+    """A request's authentication fields. They are untrusted until ``verify`` succeeds."""
 
     kind: AuthKind
     access_key: str = ""
@@ -83,7 +83,7 @@ class Authentication(msgspec.Struct, frozen=True, kw_only=True):
     payload: PayloadKind = PayloadKind.UNSIGNED
     payload_sha256: str = ""  # hex, only for PayloadKind.SIGNED
     expires_s: int = 0  # only for PRESIGNED
-    expires_at_s: int = 0  # since 1970; only for PRESIGNED by version 2, which has no scope
+    expires_at_s: int = 0  # Unix time; only for PRESIGNED with version 2, which has no scope
     session_token: str = ""
 
     @property
@@ -92,7 +92,7 @@ class Authentication(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def signed(self) -> bool:
-        """True when the request names an access key, so that ``verify`` has something to do."""
+        """Whether the request names an access key and therefore needs ``verify``."""
         return self.kind is AuthKind.HEADER or self.kind is AuthKind.PRESIGNED
 
     @property
@@ -107,7 +107,7 @@ class Authentication(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def content_sha256_mismatch(claimed: str, computed: str) -> AuthError:
-    """The error for a body whose SHA-256 is not the signed one (both in hex)."""
+    """Returns the error for a body whose SHA-256 differs from the signed one (both in hex)."""
     return AuthError(
         "XAmzContentSHA256Mismatch",
         "The provided 'x-amz-content-sha256' header does not match what was computed.",

@@ -1,4 +1,4 @@
-"""Reads what a request claims about who sent it, without any secret: from its headers or its query.
+"""Parses a request's authentication fields from its headers or query string, without verifying them.
 
 Source: "Authenticating Requests (AWS Signature Version 4)" in the Amazon S3 API reference.
 """
@@ -39,7 +39,7 @@ _QUERY_INCOMPLETE = (
 
 
 def parse(parts: RequestParts) -> Authentication:
-    """Read the claim of a request. Raises AuthError with S3's code when it is malformed."""
+    """Parses the authentication fields. Raises AuthError with S3's error code if they are malformed."""
     authorization: bytes | None = None
     content_sha256 = amz_date = date = token = content_type = b""
     for name, value in parts.headers:
@@ -151,7 +151,7 @@ def _parse_header(
 
 
 def _authorization_fields(value: str) -> dict[str, str]:
-    """Credential, SignedHeaders and Signature of an Authorization header."""
+    """Returns the Credential, SignedHeaders and Signature of an Authorization header."""
     if not value:
         raise AuthError("AccessDenied", "The Authorization header is empty")
     if len(value) > MAX_AUTHORIZATION_BYTES:
@@ -186,8 +186,8 @@ def _authorization_fields(value: str) -> dict[str, str]:
 
 
 def split_credential(value: str, error: _ErrorMaker) -> list[str]:
-    """Access key, date, region, service and terminator of a credential scope."""
-    # From the right: an access key id chosen by an operator may hold a slash.
+    """Splits a credential into access key, date, region, service and terminator."""
+    # Split from the right, because an access key id chosen by an operator may contain a slash.
     found = value.rsplit("/", 4)
     if len(found) != 5 or not found[0]:
         raise error(
@@ -209,7 +209,7 @@ def _signed_headers(value: str, error: _ErrorMaker) -> tuple[str, ...]:
         raise error("SignedHeaders must be lower-case header names separated by semicolons.", None)
     names = tuple(value.split(";"))
     if len(names) > MAX_SIGNED_HEADERS or len(set(names)) != len(names):
-        raise error("SignedHeaders names a header twice, or too many.", None)
+        raise error("SignedHeaders contains a duplicate or too many headers.", None)
     return names
 
 
@@ -223,7 +223,7 @@ def _iso_basic(value: str) -> str:
 
 
 def _header_date(value: str) -> str:
-    """The time of a request without x-amz-date, from its Date header in either form."""
+    """Returns the request time from the Date header, in either format, for a request without x-amz-date."""
     if _ISO_BASIC.fullmatch(value):
         return value
     try:
@@ -236,7 +236,7 @@ def _header_date(value: str) -> str:
 
 
 def _auth_query(raw_query: bytes) -> dict[str, str]:
-    """The authentication parameters of a query, decoded; empty when it has none."""
+    """Returns a query's decoded authentication parameters, or an empty dict."""
     if not (b"Amz-" in raw_query or b"Signature=" in raw_query or b"AWSAccessKeyId" in raw_query):
         return {}
     found: dict[str, str] = {}

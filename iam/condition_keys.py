@@ -1,12 +1,12 @@
-"""The condition keys that a policy may name, and who sets them.
+"""The condition keys that a policy may use, and the component that sets each.
 
-A key that no request ever has would silently decide a condition (a negated operator over it always holds), so keys
-that are not here are refused when a policy is written. Some belong to what does not exist here: a VPC, an
-organisation, a service that asks on somebody's behalf. Requests lack them, as they do at AWS where none of that is
-involved; ``iam.effects`` refuses a Deny that would wait for one.
+A key that no request has would silently decide a condition (a negated operator on it is always true), so unlisted
+keys are rejected when a policy is written. Some listed keys refer to things that Holdfast lacks: VPCs,
+organizations, services acting for a user. As in AWS, requests then do not have them; ``iam.new_policies`` rejects a
+Deny that depends on one.
 
-Source: "AWS global condition context keys" in the IAM user guide; "Actions, resources, and condition keys" for Amazon
-S3, IAM and STS in the service authorization reference.
+Source: "AWS global condition context keys" in the IAM user guide; "Actions, resources, and condition keys" for
+Amazon S3, IAM and STS in the service authorization reference.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from .patterns import normal_key
 
 
 class SetBy(StrEnum):
-    """Where a key gets its value."""
+    """The component that sets a condition key."""
 
-    DECISION = "iam.decide"  # who asks, and whose the resource is
+    DECISION = "iam.decide"  # the principal and the resource's owner
     FACES = "node.s3.authorization.context, node.iam_api.api"  # any request
     S3 = "node.s3.authorization.context"
     QUERY = "node.iam_api.api"  # IAM, and STS where it concerns a role
@@ -59,11 +59,11 @@ _KEYS = {
         aws:SourceAccount aws:SourceIdentity sts:SourceIdentity aws:CalledVia iam:ResourceTag
     """,
 }
-# By their normal names; those that end with a slash go on with the name of a tag.
+# By normalized name. A key that ends with a slash is followed by a tag name.
 CONDITION_KEYS: Mapping[str, SetBy] = {
     key.lower(): setter for setter, keys in _KEYS.items() for key in keys.split()
 }
-# Those that requests here may have, as AWS writes them.
+# The keys that requests can have here, in AWS's spelling.
 WRITTEN = tuple(
     key for setter, keys in _KEYS.items() if setter is not SetBy.NOBODY for key in keys.split()
 )
@@ -73,12 +73,12 @@ CLAIMS = ("sub", "aud", "oaud", "azp", "amr", "email", "groups")
 
 
 def is_known_key(key: str) -> bool:
-    """Whether policies may use the condition key, in any case of letters."""
+    """Returns whether policies may use the condition key, ignoring case."""
     return setter_of(key) is not None
 
 
 def setter_of(key: str) -> SetBy | None:
-    """None: there is no such key."""
+    """Returns the component that sets the key, or None if the key is unknown."""
     head, slash, tag = normal_key(key).partition("/")
     if not slash or tag:
         found = CONDITION_KEYS.get(head + slash)

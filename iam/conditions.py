@@ -1,19 +1,17 @@
-"""Condition operators of policies: String, Numeric, Date, Bool, Binary, IpAddress, Arn and Null.
+"""Policy condition operators: String, Numeric, Date, Bool, Binary, IpAddress, Arn and Null.
 
-How one condition is decided (the operator's test says whether one value of the request matches
-any value of the policy):
+An operator tests whether one request value matches any policy value. The condition is then evaluated as follows:
 
-    the key is missing      IfExists: holds; ForAllValues: holds; ForAnyValue: fails;
-                            else it holds exactly for the negated operators
-    no set prefix           holds when any value matches; negated: when none does
-    ForAllValues            holds when each value matches; negated: when none does
-    ForAnyValue             holds when any value matches; negated: when any does not
+    key is missing      IfExists: true; ForAllValues: true; ForAnyValue: false; otherwise true only if negated
+    no set prefix       true if any value matches; negated: if none does
+    ForAllValues        true if every value matches; negated: if none does
+    ForAnyValue         true if any value matches; negated: if any does not
 
-A variable without a value matches nothing. That must not widen what an Allow grants, so a negated
-operator over such a variable fails in an Allow and holds in a Deny.
+A variable without a value matches nothing. That must not widen an Allow, so a negated operator on such a variable
+is false in an Allow and true in a Deny.
 
-A condition that reads an unverified key (``patterns.UNVERIFIED``), as its key or as a variable,
-fails in an Allow and holds in a Deny, whatever its operator: the caller could have chosen the value.
+A condition that reads an unverified key (``patterns.UNVERIFIED``), as its key or as a variable, is always false in
+an Allow and true in a Deny, because the caller could have chosen the value.
 
 Source: "IAM JSON policy elements: Condition operators" in the IAM user guide.
 """
@@ -37,8 +35,7 @@ from .patterns import UNVERIFIED, Context, Pattern, Token, Variable, normal_key,
 
 _NUMBER = re.compile(r"[+-]?[0-9]{1,40}(?:\.[0-9]{1,40})?(?:[eE][+-]?[0-9]{1,3})?")
 
-# One value of the request against all values of the policy. None: it does not match, but one of
-# the policy's values could not be known.
+# Tests one request value against all policy values. None means no match, with one policy value unresolved.
 Test: TypeAlias = Callable[[str, Context], bool | None]
 Maker: TypeAlias = Callable[[Sequence[str], bool], Test]
 
@@ -105,7 +102,7 @@ def _folded(token: Token) -> Token:
 
 
 class _Folded(Context):
-    """A context whose values are case-folded, for variables inside a case-blind comparison."""
+    """A context with case-folded values, for variables in a case-insensitive comparison."""
 
     __slots__ = ("_inner",)
 
@@ -118,7 +115,7 @@ class _Folded(Context):
 
 
 def _arns(values: Sequence[str], variables: bool) -> Test:
-    """Each of the six parts on its own, so that a star does not run over a colon."""
+    """Matches the six parts of an ARN separately, so that a wildcard does not cross a colon."""
     compiled = []
     for value in values:
         parts = _split_arn(value)
@@ -167,7 +164,7 @@ def _split_arn(value: str) -> list[str]:
 
 
 def parse_number(text: str) -> float:
-    """Raises ValueError for what is not a finite decimal number."""
+    """Parses a finite decimal number. Raises ValueError otherwise."""
     if not _NUMBER.fullmatch(text):
         raise ValueError(f"{text!r} is not a number")
     number = float(text)
@@ -177,7 +174,7 @@ def parse_number(text: str) -> float:
 
 
 def parse_date(text: str) -> float:
-    """Seconds since 1970 of an ISO 8601 date (UTC unless it says otherwise) or of such seconds."""
+    """Parses an ISO 8601 date (UTC by default) or a number of seconds into Unix time."""
     if _NUMBER.fullmatch(text) and not (len(text) == 8 and text.isdigit()):
         return parse_number(text)
     when = datetime.fromisoformat(text)
@@ -297,10 +294,10 @@ class CompiledCondition:
     negated: bool
     test: Test | None  # None: the Null operator
     null_wanted: frozenset[bool] = frozenset()
-    variables: frozenset[str] = frozenset()  # the keys that its values name
+    variables: frozenset[str] = frozenset()  # the keys used as variables in its values
 
     def holds(self, context: Context, allow: bool) -> bool:
-        """Whether the condition holds; ``allow`` says what its statement does (see above)."""
+        """Evaluates the condition. ``allow`` is whether its statement is an Allow (see the module docstring)."""
         unverified = context.get(UNVERIFIED)
         if unverified and (self.key in unverified or not self.variables.isdisjoint(unverified)):
             return not allow
@@ -334,7 +331,7 @@ def compile_condition(
     elif prefix in (Quantifier.FOR_ALL, Quantifier.FOR_ANY):
         quantifier = Quantifier(prefix)
     else:
-        raise MalformedPolicy(f"there is no condition operator {name!r}")
+        raise MalformedPolicy(f"unknown condition operator {name!r}")
     if base == "Null" and not colon:
         return CompiledCondition(
             key=normal_key(key),
@@ -347,7 +344,7 @@ def compile_condition(
     if_exists = base.endswith("IfExists")
     found = _OPERATORS.get(base.removesuffix("IfExists"))
     if found is None:
-        raise MalformedPolicy(f"there is no condition operator {name!r}")
+        raise MalformedPolicy(f"unknown condition operator {name!r}")
     maker, negated = found
     return CompiledCondition(
         key=normal_key(key),

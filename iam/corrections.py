@@ -7,7 +7,7 @@ from dataclasses import replace
 import msgspec
 
 from .directory import changed
-from .imports import Deed, Export, Plan, plan
+from .imports import Export, ImportStep, Plan, plan
 from .model import Directory
 
 
@@ -16,12 +16,15 @@ def correction(directory: Directory, export: Export, *, root: str, now_s: float)
     found = plan(directory, export, root=root, root_key="", now_s=now_s)
     policies = {each.name: each for each in found.outdated if not each.owner}
     keys = {each.name: each for each in found.outdated if each.owner}
-    deeds = [
-        Deed("iam:CreatePolicyVersion", {"PolicyName": name}, f"policy {name}") for name in policies
+    steps = [
+        ImportStep("iam:CreatePolicyVersion", {"PolicyName": name}, f"policy {name}")
+        for name in policies
     ]
-    deeds += [
+    steps += [
         # Changing the policy of a key is as powerful as creating a key.
-        Deed("iam:CreateAccessKey", {"UserName": each.owner}, f"policy of the access key {name}")
+        ImportStep(
+            "iam:CreateAccessKey", {"UserName": each.owner}, f"policy of the access key {name}"
+        )
         for name, each in keys.items()
     ]
     edit = msgspec.structs.replace
@@ -46,8 +49,8 @@ def correction(directory: Directory, export: Export, *, root: str, now_s: float)
     )
     return replace(
         found,
-        directory=new if deeds else directory,
-        deeds=tuple(deeds),
+        directory=new if steps else directory,
+        deeds=tuple(steps),
         lost=(),
         outdated=(),
         differences=found.surplus,

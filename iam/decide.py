@@ -1,17 +1,17 @@
-"""Who an access key proves, and what they may do: the directory in use.
+"""Authorizes a principal's request by combining all the policies in the directory that apply to it.
 
-    explicit deny anywhere                     no
-    a principal of the resource's own account  an allow in its policies or in the resource's
-    a principal of another account             an allow in both
-    one with a permissions boundary,           an allow in each of these, too, or one in the policy of its
-    a session that was narrowed                account's resource that names the very user or session
-    an access key with a policy of its own     an allow in this, too, whoever else allows it
+    an explicit deny in any policy             denies
+    a principal in the resource's account      needs an allow in its own policies or in the resource's
+    a principal in another account             needs an allow in both
+    a permissions boundary or session policy   must each allow too, unless a resource policy in the same
+                                               account names that exact user or session
+    an access key's own policy                 must always allow too
 
-Temporary credentials of a key's own holder (GetSessionToken) reach the identities only with a second factor, whoever
-that is: lasting keys would outlive them.
+Temporary credentials from GetSessionToken need MFA for IAM actions, even root's, because they could otherwise
+create keys that outlive them.
 
-The root is above policies, so that none can lock everybody out. The owner of an account may all in it, and
-with it, but nothing that concerns the cluster; no policy keeps it from those of its own buckets.
+Policies do not apply to root, so they cannot lock out every user. An account's owner may do anything in the account
+except cluster actions, and can always manage its own buckets' policies.
 
 Source: "Policy evaluation logic", "Cross-account policy evaluation logic" and "Permissions for GetSessionToken" in
 the IAM user guide.
@@ -45,8 +45,8 @@ from .model import (
 from .patterns import ContextValue
 from .session import Session
 
-OWN_KEPT = 4096  # principals whose policies and condition keys a directory remembers
-CLUSTER_ACTIONS = ("admin:", "organizations:", "kms:")  # for the first account alone
+OWN_KEPT = 4096  # principals whose policies and condition keys are cached per directory
+CLUSTER_ACTIONS = ("admin:", "organizations:", "kms:")  # for the default account only
 IDENTITY_ACTIONS = ("iam:", "organizations:")
 POLICY_ACTIONS = frozenset({"s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"})
 
@@ -70,7 +70,7 @@ _PRINCIPAL_KEYS = frozenset(
 
 
 _PRINCIPAL_TAG = "aws:principaltag/"
-# No service asks here on behalf of anybody.
+# No AWS service makes requests on a user's behalf here.
 _BY_NO_SERVICE: dict[str, ContextValue] = {
     "aws:PrincipalIsAWSService": "false",
     "aws:ViaAWSService": "false",
@@ -78,7 +78,7 @@ _BY_NO_SERVICE: dict[str, ContextValue] = {
 
 
 def lookup(directory: Directory, access_key_id: str) -> Credential | None:
-    """The credential of an active key of an enabled user, or None. The root's is not in here."""
+    """Returns the credential of an enabled user's active key, or None. Root's key is not in the directory."""
     return directory.credential_index.get(access_key_id)
 
 
@@ -90,43 +90,46 @@ def authorize(
     resource_policy: AnyPolicy | None = None,
     owner: str = "",
 ) -> Decision:
-    """Decide a request of a verified principal. ``owner`` owns the resource; "": nobody else does.
+    """Evaluates an authenticated principal's request. ``owner`` owns the resource; "" means the principal's
+    account.
 
-    The principal's own condition keys (aws:username and the like) are set here, over whatever the request has.
+    The principal's condition keys (such as aws:username) are set here and override any in the request.
     """
     if lacks_second_factor(principal, request.action):
         return Decision.EXPLICIT_DENY
     if principal.kind is PrincipalKind.ROOT:
         return Decision.ALLOW
-    found = _own(directory, principal)
+    found = _principal_policies(directory, principal)
     if found is None:
         return Decision.IMPLICIT_DENY
     account = directory.account_of(owner) if owner else principal.account
-    at_home = account == principal.account
-    if principal.kind is PrincipalKind.OWNER and request.action in POLICY_ACTIONS and at_home:
+    same_account = account == principal.account
+    if principal.kind is PrincipalKind.OWNER and request.action in POLICY_ACTIONS and same_account:
         return Decision.ALLOW
-    asked = _asked(principal, request, found.keys, account)
+    asked = _with_principal(principal, request, found.keys, account)
     resource = [] if resource_policy is None else [resource_policy]
-    limits = _limits(directory, principal, found)
+    limits = _restricting_policies(directory, principal, found)
 
     def decide(asked: Request) -> Decision:
-        return _by_policies(directory, principal, found.policies, limits, asked, resource, at_home)
+        return _by_policies(
+            directory, principal, found.policies, limits, asked, resource, same_account
+        )
 
     others = (each for policies in (resource, *limits) for each in policies)
     if not _has_minio_policy(principal, found) and not any(each.minio for each in others):
         return decide(asked)
-    # All policies have to agree on one and the same permission of MinIO.
+    # All policies must allow the same MinIO permission.
     facts = {name: request.context[name] for name in FACTS if name in request.context}
     return by_permissions(replace(asked, context={**asked.context, **facts}), decide)
 
 
 def has_minio_policy(directory: Directory, principal: Principal) -> bool:
     """Returns whether a policy of the principal or of its access key is in MinIO's dialect."""
-    found = _own(directory, principal)
+    found = _principal_policies(directory, principal)
     return found is not None and _has_minio_policy(principal, found)
 
 
-def _has_minio_policy(principal: Principal, own: Own) -> bool:
+def _has_minio_policy(principal: Principal, own: PrincipalPolicies) -> bool:
     of_key = bool(principal.key_policy) and load(principal.key_policy).minio
     return of_key or any(policy.minio for policy in own.policies)
 
@@ -138,29 +141,31 @@ def _by_policies(
     limits: Sequence[Sequence[CompiledPolicy]],
     asked: Request,
     resource: Sequence[AnyPolicy],
-    at_home: bool,
+    same_account: bool,
 ) -> Decision:
     if not _key_allows(principal, asked):
-        return Decision.EXPLICIT_DENY  # neither an ACL nor a bucket's policy makes up for it
+        return Decision.EXPLICIT_DENY  # neither an ACL nor a bucket policy can override this
     limited = [evaluate(limit, asked) for limit in limits]
     if Decision.EXPLICIT_DENY in limited:
         return Decision.EXPLICIT_DENY
     decision = evaluate([*policies, *resource], asked)
     if decision is not Decision.ALLOW or principal.kind is PrincipalKind.ANONYMOUS:
         return decision
-    if not at_home:
+    if not same_account:
         for side in (policies, resource):
             if evaluate(side, asked) is not Decision.ALLOW:
                 return Decision.IMPLICIT_DENY
     if principal.account != directory.account and asked.action.lower().startswith(CLUSTER_ACTIONS):
         return Decision.IMPLICIT_DENY
-    if Decision.IMPLICIT_DENY in limited and not (at_home and _names_itself(resource, asked)):
+    if Decision.IMPLICIT_DENY in limited and not (
+        same_account and _names_principal_directly(resource, asked)
+    ):
         return Decision.IMPLICIT_DENY
     return decision
 
 
 def lacks_second_factor(principal: Principal, action: str) -> bool:
-    """Whether it acts on identities by a session of its own key without the code of an MFA device."""
+    """Returns whether this is an IAM action by a GetSessionToken session that was issued without MFA."""
     session = principal.session
     by_own_key = session is not None and bool(session.parent) and not principal.mfa_s
     return by_own_key and action.lower().startswith(IDENTITY_ACTIONS)
@@ -174,19 +179,19 @@ def may_assume(
     context: Mapping[str, ContextValue],
     action: str = "sts:AssumeRole",
 ) -> bool:
-    """Whether the role's trust policy and the principal's own policies let it take on the role.
+    """Returns whether the trust policy and the principal's own policies allow it to assume the role.
 
-    A trust policy that names the principal is enough inside an account; one that names its account leaves
-    the choice to the policies there.
+    Within one account, a trust policy that names the principal is sufficient. One that names the account delegates
+    the decision to that account's policies.
     """
     if principal.kind is PrincipalKind.ROOT:
         return True
-    found = _own(directory, principal)
+    found = _principal_policies(directory, principal)
     if found is None:
         return False
     arn = iam_arn(account, "role", role.name, role.path)
     request = Request(action, arn, context)
-    asked = _asked(principal, request, found.keys, account)
+    asked = _with_principal(principal, request, found.keys, account)
     if not _key_allows(principal, asked):
         return False
     trust = [load_trust(role.trust, role.principals or ())]
@@ -198,25 +203,26 @@ def may_assume(
     if principal.account != account:
         return False
     if any(
-        evaluate(each, asked) is not Decision.ALLOW for each in _limits(directory, principal, found)
+        evaluate(each, asked) is not Decision.ALLOW
+        for each in _restricting_policies(directory, principal, found)
     ):
-        return _names_itself(trust, asked)
+        return _names_principal_directly(trust, asked)
     return evaluate(trust, replace(asked, direct=True)) is Decision.ALLOW
 
 
 def is_public(resource_policy: AnyPolicy, request: Request) -> bool:
-    """Whether a bucket policy alone lets a stranger do this."""
-    stranger = authorize(Directory(), ANONYMOUS, request, resource_policy=resource_policy)
-    return stranger is Decision.ALLOW
+    """Returns whether the bucket policy alone allows this request from an anonymous caller."""
+    decision = authorize(Directory(), ANONYMOUS, request, resource_policy=resource_policy)
+    return decision is Decision.ALLOW
 
 
-# ---- parts --------------------------------------------------------------------------------------
+# ---- helpers ------------------------------------------------------------------------------------
 
 
-def _asked(
+def _with_principal(
     principal: Principal, request: Request, own: dict[str, ContextValue], account: str
 ) -> Request:
-    """The request with who asks, whatever it said itself about that. ``account`` has the resource."""
+    """Returns the request with the principal's condition keys, replacing any it had. ``account`` owns the resource."""
     context: dict[str, ContextValue] = {"aws:ResourceAccount": account}
     if request.action.startswith("s3:"):
         context["s3:ResourceAccount"] = account
@@ -245,24 +251,24 @@ def _asked(
     )
 
 
-class Own(NamedTuple):
-    """What the directory says of a principal."""
+class PrincipalPolicies(NamedTuple):
+    """A principal's identity policies, condition keys and permissions boundary."""
 
     policies: tuple[CompiledPolicy, ...]
     keys: dict[str, ContextValue]  # condition keys
     boundary: tuple[CompiledPolicy, ...] = ()  # none or one
 
 
-def _own(directory: Directory, principal: Principal) -> Own | None:
-    """The principal's policies and condition keys; None when it is gone or switched off.
+def _principal_policies(directory: Directory, principal: Principal) -> PrincipalPolicies | None:
+    """Returns the principal's policies and condition keys, or None if it was deleted or disabled.
 
-    They are the same for as long as this version of the directory is: every request asks for them.
+    Every request needs them, so they are cached for each version of the directory.
     """
     session = principal.session
     name = principal.arn if session is None else session.access_key_id
-    found: Own | None = directory.own_facts.get(name)
+    found: PrincipalPolicies | None = directory.own_facts.get(name)
     if found is None:
-        found = _gathered(directory, principal)
+        found = _collect_policies(directory, principal)
         if found is not None:
             if len(directory.own_facts) >= OWN_KEPT:
                 directory.own_facts.clear()
@@ -270,10 +276,10 @@ def _own(directory: Directory, principal: Principal) -> Own | None:
     return found
 
 
-def _gathered(directory: Directory, principal: Principal) -> Own | None:
+def _collect_policies(directory: Directory, principal: Principal) -> PrincipalPolicies | None:
     kind = principal.kind
     if kind is PrincipalKind.ANONYMOUS:
-        return Own((), {"aws:PrincipalType": kind.value, **_BY_NO_SERVICE})
+        return PrincipalPolicies((), {"aws:PrincipalType": kind.value, **_BY_NO_SERVICE})
     identities = directory.identities.get(principal.account)
     if identities is None:
         return None
@@ -292,10 +298,12 @@ def _gathered(directory: Directory, principal: Principal) -> Own | None:
             return None
         identifier = principal_id(principal.account, user)
         keys |= {"aws:username": user.name, "aws:userid": identifier, **_tag_keys(user.tags)}
-        return Own(identities.compiled_policies(user), keys, _boundary(identities, user))
+        return PrincipalPolicies(
+            identities.compiled_policies(user), keys, _boundary(identities, user)
+        )
     if kind is PrincipalKind.OWNER:
         keys |= {"aws:PrincipalType": "Account", "aws:userid": principal.account}
-        return Own(_ALL, keys)
+        return PrincipalPolicies(_ALL, keys)
     session = principal.session
     role = identities.role_index.get(session.role) if session is not None else None
     if session is None or role is None or role.created_s != session.role_created_s:
@@ -306,7 +314,7 @@ def _gathered(directory: Directory, principal: Principal) -> Own | None:
         **_tag_keys(role.tags),
         **session.claims,
     }
-    return Own(identities.compiled_policies(role), keys, _boundary(identities, role))
+    return PrincipalPolicies(identities.compiled_policies(role), keys, _boundary(identities, role))
 
 
 def _boundary(identities: Directory, holder: User | Role) -> tuple[CompiledPolicy, ...]:
@@ -320,9 +328,8 @@ def _tag_keys(tags: Tags) -> dict[str, ContextValue]:
 _ALL = (load(BUILT_IN_POLICIES["admin"].document),)
 
 
-def _names_itself(resource: Sequence[AnyPolicy], asked: Request) -> bool:
-    """Whether the resource's policy allows it to the user or the session by its own ARN: not by its role's, nor
-    to everybody."""
+def _names_principal_directly(resource: Sequence[AnyPolicy], asked: Request) -> bool:
+    """Returns whether the resource policy allows the user or session by its own ARN, not by its role or by "*"."""
     named = replace(asked, canonical_id="", role="", role_id="", direct=True)
     if evaluate(resource, named) is not Decision.ALLOW:
         return False
@@ -330,23 +337,29 @@ def _names_itself(resource: Sequence[AnyPolicy], asked: Request) -> bool:
 
 
 def _key_allows(principal: Principal, asked: Request) -> bool:
-    """Whether the policy of the access key that was used, if it has one, allows it."""
+    """Returns whether the access key's own policy, if it has one, allows the request."""
     text = principal.key_policy
     return not text or evaluate([load(text)], asked) is Decision.ALLOW
 
 
-def _limits(directory: Directory, principal: Principal, own: Own) -> list[Sequence[CompiledPolicy]]:
-    """Sets of policies of which each has to allow, whatever grants the permission."""
+def _restricting_policies(
+    directory: Directory, principal: Principal, own: PrincipalPolicies
+) -> list[Sequence[CompiledPolicy]]:
+    """Returns the sets of policies that must each allow a request: the boundary and the session policies."""
     limits: list[Sequence[CompiledPolicy]] = [own.boundary] if own.boundary else []
     session = principal.session
     if session is not None and session.narrowed:
-        limits.append(_narrowing(directory, principal, session))
+        limits.append(_session_policies(directory, principal, session))
     return limits
 
 
-def _narrowing(
+def _session_policies(
     directory: Directory, principal: Principal, session: Session
 ) -> list[CompiledPolicy]:
     index = directory.identities[principal.account].policy_index
     texts = [index[name].document for name in session.policies if name in index]
     return [load(text) for text in (session.policy, *texts) if text]
+
+
+# Former names, kept for code that imports them.
+Own = PrincipalPolicies

@@ -1,13 +1,7 @@
-"""Changes of a directory. Each returns a new one, or raises an error that says what is wrong.
+"""Operations on the users, access keys, groups and roles of an immutable `Directory`.
 
-users    add_user move_user remove_user set_user_enabled
-keys     add_access_key change_access_key remove_access_key set_access_key_status
-groups   add_group remove_group add_member remove_member
-roles    add_role change_role remove_role
-
-What they may do is in ``policies``, their second factors in ``mfa``.
-
-They act on the identities of one account; ``accounts.within`` leads to another one's.
+Each returns a new directory or raises an IamError. They act on one account; use ``accounts.within`` for another.
+Policy operations are in ``policies`` and MFA devices in ``mfa``.
 """
 
 from __future__ import annotations
@@ -19,7 +13,6 @@ from typing import TypeVar
 import msgspec
 
 from .document import PolicyKind
-from .effects import parse_new
 from .errors import (
     AccessKeyExists,
     GroupExists,
@@ -46,13 +39,14 @@ from .model import (
     Tags,
     User,
 )
+from .new_policies import parse_new
 
 MAX_USERS = 10_000
 MAX_GROUPS = 1_000
 MAX_MEMBERS = 10_000
 MAX_ROLES = 1_000
 MAX_TAGS = 50
-MAX_ACCESS_KEYS = 20  # of one user
+MAX_ACCESS_KEYS = 20  # per user
 
 USER_NAME = re.compile(r"[A-Za-z0-9_+=,.@\-]{1,64}")
 OTHER_NAME = re.compile(r"[A-Za-z0-9_+=,.@\-]{1,128}")
@@ -78,10 +72,10 @@ def add_user(
 ) -> Directory:
     check_name(USER_NAME, "user", name)
     check_path(path)
-    # Users of the first account own for themselves: their names and those of accounts are one space.
+    # Users of the default account are owners themselves, so they share a namespace with accounts.
     if _is_taken(name, directory.owner_names):
         raise UserExists(name)
-    check_room("user", name, len(directory.users), MAX_USERS)
+    check_limit("user", name, len(directory.users), MAX_USERS)
     return changed(
         directory,
         users=(
@@ -92,7 +86,7 @@ def add_user(
 
 
 def remove_user(directory: Directory, name: str) -> Directory:
-    """The user, its access keys and MFA devices, its attachments and its memberships go together."""
+    """Removes a user with their access keys, MFA devices, policy attachments and group memberships."""
     _user(directory, name)
     groups = tuple(
         msgspec.structs.replace(group, members=without(group.members, name))
@@ -114,7 +108,7 @@ def move_user(directory: Directory, name: str, path: str) -> Directory:
 
 
 def rename_user(directory: Directory, name: str, new: str) -> Directory:
-    """It keeps what it made, its keys and all it has; nobody else gets its first name."""
+    """Renames a user, who keeps everything that they own. Their original name stays reserved."""
     user = _user(directory, name)
     if new == name:
         return directory
@@ -148,7 +142,7 @@ def add_access_key(directory: Directory, user_name: str, key: AccessKey) -> Dire
     if key.id in directory.taken_keys:
         raise AccessKeyExists(key.id)
     count = len(_user(directory, user_name).access_keys)
-    check_room("access key", user_name, count, MAX_ACCESS_KEYS)
+    check_limit("access key", user_name, count, MAX_ACCESS_KEYS)
     return _with_user(
         directory,
         user_name,
@@ -163,7 +157,7 @@ def remove_access_key(directory: Directory, access_key_id: str) -> Directory:
 
 
 def change_access_key(directory: Directory, key: AccessKey) -> Directory:
-    """The access key with this id gets another secret, policy, end or whatever else it has."""
+    """Replaces the access key that has the same id, for example to change its secret, policy or expiry."""
     check_key(key)
     return _with_keys(
         directory, key.id, lambda keys: tuple(key if each.id == key.id else each for each in keys)
@@ -181,8 +175,8 @@ def set_access_key_status(directory: Directory, access_key_id: str, status: KeyS
 
 
 def set_tags(directory: Directory, holder: User | Role | Policy, tags: Tags) -> Directory:
-    """The tags of a user, a role or a policy of this directory are these from now on."""
-    check_room("tag", holder.name, len(tags) - 1, MAX_TAGS)
+    """Replaces the tags of a user, role or policy."""
+    check_limit("tag", holder.name, len(tags) - 1, MAX_TAGS)
     tagged = msgspec.structs.replace(holder, tags=tags)
     if isinstance(tagged, Policy):
         return changed(directory, policies=replaced(directory.policies, tagged))
@@ -196,14 +190,14 @@ def add_role(directory: Directory, role: Role) -> Directory:
     check_name(USER_NAME, "role", role.name)
     if _is_taken(role.name, directory.role_index):
         raise RoleExists(role.name)
-    check_room("role", role.name, len(directory.roles), MAX_ROLES)
+    check_limit("role", role.name, len(directory.roles), MAX_ROLES)
     check_path(role.path)
     parse_new(role.trust, PolicyKind.TRUST)
     return changed(directory, roles=(*directory.roles, role))
 
 
 def change_role(directory: Directory, role: Role) -> Directory:
-    """The role of this name gets another trust policy, description or longest session."""
+    """Replaces the role of the same name, to change its trust policy, description or maximum session duration."""
     old = holder_of(directory, role=role.name)
     check_path(role.path)
     if not isinstance(old, Role) or role.trust != old.trust:
@@ -213,7 +207,7 @@ def change_role(directory: Directory, role: Role) -> Directory:
 
 
 def remove_role(directory: Directory, name: str) -> Directory:
-    """Its permissions and the sessions that were given go with it."""
+    """Removes a role, which also invalidates its sessions."""
     holder_of(directory, role=name)
     return changed(directory, roles=tuple(role for role in directory.roles if role.name != name))
 
@@ -226,13 +220,13 @@ def add_group(directory: Directory, name: str, *, now_s: float, path: str = "/")
     check_path(path)
     if _is_taken(name, directory.group_index):
         raise GroupExists(name)
-    check_room("group", name, len(directory.groups), MAX_GROUPS)
+    check_limit("group", name, len(directory.groups), MAX_GROUPS)
     group = Group(name=name, created_s=now_s, path=path)
     return changed(directory, groups=(*directory.groups, group))
 
 
 def change_group(directory: Directory, name: str, *, new: str, path: str) -> Directory:
-    """Another name and another path, with the same members and policies."""
+    """Renames or moves a group, keeping its members and policies."""
     group = _group(directory, name)
     check_name(OTHER_NAME, "group", new)
     check_path(path)
@@ -256,7 +250,7 @@ def add_member(directory: Directory, group_name: str, user_name: str) -> Directo
     group = _group(directory, group_name)
     if user_name in group.members:
         return directory
-    check_room("member", group_name, len(group.members), MAX_MEMBERS)
+    check_limit("member", group_name, len(group.members), MAX_MEMBERS)
     return with_holder(
         directory, msgspec.structs.replace(group, members=(*group.members, user_name))
     )
@@ -271,11 +265,11 @@ def remove_member(directory: Directory, group_name: str, user_name: str) -> Dire
     )
 
 
-# ---- parts of operations ------------------------------------------------------------------------
+# ---- helpers ------------------------------------------------------------------------------------
 
 
 def changed(directory: Directory, **fields: object) -> Directory:
-    """The next version, with other values for some fields. Indexes are built anew."""
+    """Returns the next version of the directory with the given fields replaced. Its indexes are rebuilt."""
     return msgspec.structs.replace(directory, version=directory.version + 1, **fields)
 
 
@@ -286,25 +280,27 @@ def check_name(pattern: re.Pattern[str], kind: str, name: str) -> None:
 
 def check_path(path: str) -> None:
     if not _PATH.fullmatch(path):
-        raise InvalidName("path", path, f"{path!r} is no path: it begins and ends with a slash")
+        raise InvalidName(
+            "path", path, f"{path!r} is not a valid path: it must begin and end with a slash"
+        )
 
 
 def check_key(key: AccessKey) -> None:
     check_name(_KEY_ID, "access key", key.id)
     if not _SECRET.fullmatch(key.secret):
         raise InvalidName(
-            "access key", key.id, "a secret key has 8 to 128 visible ASCII characters"
+            "access key", key.id, "a secret key must have 8 to 128 visible ASCII characters"
         )
     if key.policy:
         parse_new(key.policy)
 
 
 def _is_taken(name: str, others: Iterable[str]) -> bool:
-    """Names that differ only by the case of their letters are one."""
+    """Returns whether the name is in use, ignoring case."""
     return name.lower() in {other.lower() for other in others}
 
 
-def check_room(kind: str, name: str, count: int, limit: int) -> None:
+def check_limit(kind: str, name: str, count: int, limit: int) -> None:
     if count >= limit:
         raise LimitExceeded(kind, name, limit)
 
@@ -324,9 +320,9 @@ def _group(directory: Directory, name: str) -> Group:
 
 
 def holder_of(directory: Directory, *, user: str = "", group: str = "", role: str = "") -> Holder:
-    """Whoever has policies, by one of the names."""
+    """Returns the named user, group or role."""
     if bool(user) + bool(group) + bool(role) != 1:
-        raise ValueError("name a user, a group or a role, one of them")
+        raise ValueError("specify exactly one of user, group and role")
     if user:
         return _user(directory, user)
     if group:
@@ -368,3 +364,7 @@ def replaced(items: tuple[_T, ...], new: _T) -> tuple[_T, ...]:
 
 def without(names: tuple[str, ...], name: str) -> tuple[str, ...]:
     return tuple(other for other in names if other != name)
+
+
+# Former names, kept for code that imports them.
+check_room = check_limit

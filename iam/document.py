@@ -1,9 +1,8 @@
-"""Policy documents: the JSON as it was written, checked, and its meaning as values.
+"""Parses and validates JSON policy documents.
 
-A document is checked when it is written, not when it is used: an element, an operator or a
-condition key that the evaluator does not know is refused, since ignoring it would grant or deny
-something else than its author meant. The text is kept, so that what is read back is what was
-written.
+A document is validated when it is written. Unknown elements, operators and condition keys are rejected, because
+ignoring them would change what the policy grants or denies. The original text is kept so that it reads back
+unchanged.
 
 A document with the element ``"Dialect": "MinIO"`` has MinIO's grammar and meaning (``iam.minio``).
 
@@ -33,7 +32,7 @@ _RESOURCE = re.compile(r"\*|arn:[^:]*:[^:]*:[^:]*:[^:]*:.+", re.DOTALL)
 _ACCOUNT = re.compile(r"[0-9]{12}")
 _PRINCIPAL_KINDS = ("AWS", "CanonicalUser", "Federated", "Service")
 _S3_ARN = "arn:aws:s3:::"
-# Condition keys of MinIO that no request has here, just as no request of its built-in users has them.
+# MinIO condition keys that are accepted but never set, as for MinIO's own built-in users.
 _MINIO_KEY = re.compile(r"(jwt|ldap):\w+|aws:groups|(sts|svc):DurationSeconds")
 
 
@@ -50,16 +49,15 @@ class Effect(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Principals:
-    """A Principal or (``negated``) NotPrincipal element; ``everyone`` is "*".
+    """A Principal or (``negated``) NotPrincipal element. ``everyone`` is "*".
 
-    ``ids`` has those of whom an entry meant when the policy was stored: it stands for them alone from then on
-    (``iam.principals``).
+    ``ids`` binds entries to the principals that they named when the policy was stored (see ``iam.ids``).
     """
 
     negated: bool
     everyone: bool
     entries: tuple[tuple[str, str], ...]  # ("AWS", arn), ("Federated", provider), ...
-    ids: tuple[tuple[str, str], ...] = ()  # an entry's text and the id, "" for nobody
+    ids: tuple[tuple[str, str], ...] = ()  # entry text and id, or "" if it did not exist
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,7 +83,7 @@ class Statement:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Document:
-    """A checked policy. ``text`` is the source and settles equality together with ``kind``."""
+    """A validated policy. ``text`` is the source, which together with ``kind`` determines equality."""
 
     text: str
     kind: PolicyKind
@@ -96,7 +94,7 @@ class Document:
 
     @property
     def variables(self) -> bool:
-        """Whether ``${...}`` has a meaning; in the version of 2008 it is plain text."""
+        """Whether ``${...}`` is a variable. In version 2008-10-17 it is plain text."""
         return self.version == VERSIONS[0]
 
     def __hash__(self) -> int:
@@ -106,15 +104,15 @@ class Document:
 def parse(
     source: bytes | str, kind: PolicyKind = PolicyKind.IDENTITY, *, bucket: str = ""
 ) -> Document:
-    """Read and check a policy document, or raise MalformedPolicy.
+    """Parses and validates a policy document. Raises MalformedPolicy.
 
-    For a resource policy, ``bucket`` is the one it is to be put on: it may speak of no other.
+    For a resource policy, ``bucket`` is the target bucket, and the policy must not refer to any other.
     """
     text = _decode(source)
     top = _object(_load(text), "")
     minio = DIALECT in top
     if minio and (top[DIALECT] != MINIO or kind is PolicyKind.TRUST):
-        raise MalformedPolicy(f"must be {MINIO}, and a trust policy has none", DIALECT)
+        raise MalformedPolicy(f"must be {MINIO}, and is not allowed in a trust policy", DIALECT)
     _only(top, ("Version", "Id", "Statement", *((DIALECT, "ID") if minio else ())), "")
     version = top.get("Version", VERSIONS[1])
     if version not in VERSIONS:
@@ -123,7 +121,7 @@ def parse(
     listed = top.get("Statement")
     raw_statements = listed if isinstance(listed, list) else [listed]
     if listed is None or not raw_statements:
-        raise MalformedPolicy("there is no statement", "Statement")
+        raise MalformedPolicy("at least one statement is required", "Statement")
     statements = tuple(
         _statement(_object(raw, f"Statement[{n}]"), kind, variables, minio, f"Statement[{n}]")
         for n, raw in enumerate(raw_statements)
@@ -150,7 +148,7 @@ def parse(
 
 
 class _Number(str):
-    """A JSON number in its own spelling: conditions compare "1.0" as it was written."""
+    """A JSON number in its original spelling, so that conditions compare "1.0" as written."""
 
     __slots__ = ()
 
@@ -164,7 +162,8 @@ def _decode(source: bytes | str) -> str:
     if len(raw) > MAX_DOCUMENT_BYTES:
         raise MalformedPolicy(f"the document is larger than {MAX_DOCUMENT_BYTES} bytes")
     try:
-        return raw.decode(json.detect_encoding(raw))  # editors write UTF-16 as well, and marks
+        # Editors may write UTF-16 or a byte order mark.
+        return raw.decode(json.detect_encoding(raw))
     except UnicodeDecodeError:
         raise MalformedPolicy("the document is not UTF-8") from None
 
@@ -189,7 +188,7 @@ def _without_duplicates(pairs: list[tuple[str, object]]) -> dict[str, object]:
     if len(found) != len(pairs):
         names = [name for name, _ in pairs]
         twice = next(name for name in names if names.count(name) > 1)
-        raise MalformedPolicy(f"{twice!r} is there twice")
+        raise MalformedPolicy(f"duplicate key {twice!r}")
     return found
 
 
@@ -206,11 +205,11 @@ def _object(value: object, where: str) -> dict[str, object]:
 def _only(found: dict[str, object], allowed: Iterable[str], where: str) -> None:
     for name in found:
         if name not in allowed:
-            raise MalformedPolicy(f"the element {name!r} is not known here", where)
+            raise MalformedPolicy(f"unknown element {name!r}", where)
 
 
 def _texts(value: object, where: str) -> tuple[str, ...]:
-    """A string or a list of them, not empty."""
+    """Validates a string or a non-empty list of strings, and returns it as a tuple."""
     listed: list[Any] = value if isinstance(value, list) else [value]
     if not listed:
         raise MalformedPolicy("must not be empty", where)
@@ -247,7 +246,7 @@ def _statement(
         raise MalformedPolicy("must be Allow or Deny", f"{where}.Effect")
     principals = _principals(raw, kind, where)
     if principals and principals.negated and effect == "Allow":
-        raise MalformedPolicy("is for Deny only", f"{where}.NotPrincipal")
+        raise MalformedPolicy("is allowed only with Deny", f"{where}.NotPrincipal")
     if minio and principals and (principals.negated or not principals.everyone):
         raise MalformedPolicy(
             f'a bucket policy with the element "{DIALECT}" applies to anonymous requests only, so its '
@@ -261,7 +260,7 @@ def _statement(
     not_resource = False
     if kind is PolicyKind.TRUST:
         if "Resource" in raw or "NotResource" in raw:
-            raise MalformedPolicy("a trust policy has no resources", where)
+            raise MalformedPolicy("a trust policy must not have resources", where)
     elif not minio or {"Resource", "NotResource"} & raw.keys() or _concerns_s3(actions, not_action):
         resources, not_resource = _either(raw, "Resource", "NotResource", where)
     for resource in resources:
@@ -287,7 +286,7 @@ def _either(
     raw: dict[str, object], plain: str, negated: str, where: str
 ) -> tuple[tuple[str, ...], bool]:
     if (plain in raw) == (negated in raw):
-        raise MalformedPolicy(f"there must be one of {plain} and {negated}", where)
+        raise MalformedPolicy(f"exactly one of {plain} and {negated} is required", where)
     name = plain if plain in raw else negated
     return _texts(raw[name], f"{where}.{name}"), name == negated
 
@@ -299,7 +298,7 @@ def _check_action(action: str, kind: PolicyKind, where: str) -> None:
 
 
 def _check_resource(resource: str, variables: bool, where: str) -> None:
-    # Variables hold colons; what counts is the shape around them.
+    # Variables contain colons, so they are masked before the ARN is checked.
     shape = re.sub(r"\$\{[^}]*\}", "x", resource) if variables else resource
     if not _RESOURCE.fullmatch(shape):
         raise MalformedPolicy(f"{resource!r} is not an ARN", where)
@@ -313,7 +312,7 @@ def _check_variables(text: str, variables: bool, where: str) -> None:
         raise MalformedPolicy(error.message, where) from None
     for key in pattern.variables:
         if not is_known_key(key):
-            raise MalformedPolicy(f"there is no policy variable {key!r}", where)
+            raise MalformedPolicy(f"unknown policy variable {key!r}", where)
 
 
 def _check_bucket(statements: Iterable[Statement], bucket: str, minio: bool) -> None:
@@ -337,10 +336,10 @@ def _principals(raw: dict[str, object], kind: PolicyKind, where: str) -> Princip
     present = [name for name in ("Principal", "NotPrincipal") if name in raw]
     if kind is PolicyKind.IDENTITY:
         if present:
-            raise MalformedPolicy(f"an identity policy has no {present[0]}", where)
+            raise MalformedPolicy(f"an identity policy must not have a {present[0]}", where)
         return None
     if len(present) != 1:
-        raise MalformedPolicy("there must be one of Principal and NotPrincipal", where)
+        raise MalformedPolicy("exactly one of Principal and NotPrincipal is required", where)
     name = present[0]
     value = raw[name]
     inside = f"{where}.{name}"
@@ -380,10 +379,10 @@ def _conditions(raw: object, variables: bool, minio: bool, where: str) -> tuple[
         for key, listed in _object(pairs, inside).items():
             values = _condition_values(listed, f"{inside}.{key}")
             if not is_known_key(key) and not (minio and _MINIO_KEY.fullmatch(key)):
-                raise MalformedPolicy(f"there is no condition key {key!r}", f"{inside}.{key}")
+                raise MalformedPolicy(f"unknown condition key {key!r}", f"{inside}.{key}")
             _check_condition(name, key, values, variables, f"{inside}.{key}")
             if key.lower() in seen and "/" not in key:
-                raise MalformedPolicy(f"{key!r} is there twice", inside)
+                raise MalformedPolicy(f"duplicate key {key!r}", inside)
             seen.add(key.lower())
             found.append(Condition(operator=name, key=key, values=values))
         if not seen:

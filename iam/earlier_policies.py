@@ -1,6 +1,6 @@
 """Reproduces how versions below feature level 4 stored MinIO's policies, so that those can be recognized.
 
-They stored AWS policies, which grant other rights than the originals. Nothing stores this form any more.
+They stored AWS policies, which grant different permissions than the originals. This form is no longer written.
 """
 
 from __future__ import annotations

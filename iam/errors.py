@@ -1,4 +1,4 @@
-"""Errors of the identity core. One root; each error carries what a caller needs to answer."""
+"""Exceptions raised by the IAM library. Each carries the data needed to build an error response."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ _NO_DETAILS: Mapping[str, str] = MappingProxyType({})
 
 
 class IamError(Exception):
-    """Root of every error that the package raises on purpose."""
+    """Base class of this package's errors."""
 
 
 class AuthError(IamError):
-    """A request cannot be authenticated, or its signed body does not hold.
+    """A request failed authentication, or its signed body is invalid.
 
-    ``code`` and ``message`` are S3's; ``details`` are further elements of the S3 error document
-    (``StringToSign``, ``Region``, ``Expires`` and so on), for the client and never for a log.
+    ``code`` and ``message`` are S3's. ``details`` are extra elements of the S3 error document (``StringToSign``,
+    ``Region``, ``Expires`` and so on); they are for the client and must not be logged.
     """
 
     def __init__(self, code: str, message: str, details: Mapping[str, str] = _NO_DETAILS) -> None:
@@ -27,7 +27,7 @@ class AuthError(IamError):
 
 
 class MalformedPolicy(IamError):
-    """A policy document was refused. ``where`` is a path inside it, like ``Statement[0].Action``."""
+    """A policy document is invalid. ``where`` is a path inside it, such as ``Statement[0].Action``."""
 
     def __init__(self, message: str, where: str = "") -> None:
         super().__init__(f"{where}: {message}" if where else message)
@@ -36,7 +36,7 @@ class MalformedPolicy(IamError):
 
 
 class DirectoryError(IamError):
-    """A change of the directory was refused. ``kind`` is what it concerns, ``name`` which one."""
+    """A directory change was rejected. ``kind`` and ``name`` identify the entity concerned."""
 
     def __init__(self, kind: str, name: str, message: str) -> None:
         super().__init__(message)
@@ -51,22 +51,22 @@ class InvalidName(DirectoryError):
 
 class NoSuchUser(DirectoryError):
     def __init__(self, name: str) -> None:
-        super().__init__("user", name, f"there is no user named {name!r}")
+        super().__init__("user", name, f"user {name!r} does not exist")
 
 
 class UserExists(DirectoryError):
     def __init__(self, name: str) -> None:
-        super().__init__("user", name, f"a user named {name!r} exists")
+        super().__init__("user", name, f"user {name!r} already exists")
 
 
 class NoSuchGroup(DirectoryError):
     def __init__(self, name: str) -> None:
-        super().__init__("group", name, f"there is no group named {name!r}")
+        super().__init__("group", name, f"group {name!r} does not exist")
 
 
 class GroupExists(DirectoryError):
     def __init__(self, name: str) -> None:
-        super().__init__("group", name, f"a group named {name!r} exists")
+        super().__init__("group", name, f"group {name!r} already exists")
 
 
 class GroupInUse(DirectoryError):
@@ -79,22 +79,22 @@ class GroupInUse(DirectoryError):
 
 class NoSuchRole(DirectoryError):
     def __init__(self, name: str) -> None:
-        super().__init__("role", name, f"there is no role named {name!r}")
+        super().__init__("role", name, f"role {name!r} does not exist")
 
 
 class RoleExists(DirectoryError):
     def __init__(self, name: str) -> None:
-        super().__init__("role", name, f"a role named {name!r} exists")
+        super().__init__("role", name, f"role {name!r} already exists")
 
 
 class NoSuchProvider(DirectoryError):
     def __init__(self, name: str) -> None:
-        super().__init__("provider", name, f"there is no identity provider {name!r}")
+        super().__init__("provider", name, f"identity provider {name!r} does not exist")
 
 
 class ProviderExists(DirectoryError):
     def __init__(self, name: str) -> None:
-        super().__init__("provider", name, f"the identity provider {name!r} exists")
+        super().__init__("provider", name, f"identity provider {name!r} already exists")
 
 
 class NodesTooOld(DirectoryError):
@@ -104,27 +104,29 @@ class NodesTooOld(DirectoryError):
         super().__init__(
             "directory",
             "",
-            f"this needs feature level {level}, which {', '.join(nodes)} lack: upgrade them first, or unset their "
-            "HOLDFAST_FEATURE_LEVEL",
+            f"this needs feature level {level}, which is not supported by {', '.join(nodes)}: "
+            "upgrade these nodes first, or unset their HOLDFAST_FEATURE_LEVEL",
         )
         self.nodes = nodes
 
 
 class NoSuchAccount(DirectoryError):
     def __init__(self, name: str) -> None:
-        super().__init__("account", name, f"there is no account {name!r}")
+        super().__init__("account", name, f"account {name!r} does not exist")
 
 
 class AccountExists(DirectoryError):
     def __init__(self, name: str) -> None:
-        super().__init__("account", name, f"an account or a user named {name!r} exists")
+        super().__init__("account", name, f"an account or user named {name!r} already exists")
 
 
 class AccountInUse(DirectoryError):
     """The account still has users, groups, roles or policies."""
 
     def __init__(self, name: str) -> None:
-        super().__init__("account", name, f"the account {name!r} still has identities of its own")
+        super().__init__(
+            "account", name, f"the account {name!r} still has users, groups, roles or policies"
+        )
 
 
 class LastAccessKey(DirectoryError):
@@ -134,7 +136,7 @@ class LastAccessKey(DirectoryError):
         super().__init__(
             "account",
             name,
-            f"it is the last active access key of the account {name!r}: add one first",
+            f"this is the last active access key of the account {name!r}: add another one first",
         )
 
 
@@ -146,16 +148,16 @@ class NoSuchInlinePolicy(DirectoryError):
 
 class NoSuchPolicy(DirectoryError):
     def __init__(self, name: str) -> None:
-        super().__init__("policy", name, f"there is no policy named {name!r}")
+        super().__init__("policy", name, f"policy {name!r} does not exist")
 
 
 class PolicyExists(DirectoryError):
     def __init__(self, name: str) -> None:
-        super().__init__("policy", name, f"a policy named {name!r} exists")
+        super().__init__("policy", name, f"policy {name!r} already exists")
 
 
 class PolicyInUse(DirectoryError):
-    """The policy is still attached: ``users``, ``groups`` and ``roles`` name to whom."""
+    """The policy is still attached to the listed ``users``, ``groups`` and ``roles``."""
 
     def __init__(
         self,
@@ -198,19 +200,21 @@ class NotAMember(DirectoryError):
 
 class NoSuchAccessKey(DirectoryError):
     def __init__(self, access_key_id: str) -> None:
-        super().__init__("access key", access_key_id, f"there is no access key {access_key_id!r}")
+        super().__init__(
+            "access key", access_key_id, f"access key {access_key_id!r} does not exist"
+        )
 
 
 class NoSuchMfaDevice(DirectoryError):
     def __init__(self, name: str) -> None:
         super().__init__(
-            "MFA device", name, f"there is no MFA device {name!r}, or it is another user's"
+            "MFA device", name, f"MFA device {name!r} does not exist or belongs to another user"
         )
 
 
 class MfaDeviceExists(DirectoryError):
     def __init__(self, name: str) -> None:
-        super().__init__("MFA device", name, f"an MFA device named {name!r} exists")
+        super().__init__("MFA device", name, f"MFA device {name!r} already exists")
 
 
 class MfaDeviceInUse(DirectoryError):
@@ -219,31 +223,33 @@ class MfaDeviceInUse(DirectoryError):
 
 
 class WrongCode(DirectoryError):
-    """The code is not the device's, or was used already."""
+    """The MFA code is incorrect or was already used."""
 
     def __init__(self, name: str) -> None:
         super().__init__(
             "MFA device",
             name,
-            f"the code is not the one that the MFA device {name!r} shows now, or it was used before",
+            f"the code for the MFA device {name!r} is incorrect or was already used",
         )
 
 
 class NoSuchMasterKey(DirectoryError):
     def __init__(self, name: str) -> None:
-        super().__init__("master key", name, f"there is no master key named {name!r}")
+        super().__init__("master key", name, f"master key {name!r} does not exist")
 
 
 class AccessKeyExists(DirectoryError):
     def __init__(self, access_key_id: str) -> None:
-        super().__init__("access key", access_key_id, f"the access key {access_key_id!r} exists")
+        super().__init__(
+            "access key", access_key_id, f"access key {access_key_id!r} already exists"
+        )
 
 
 class LimitExceeded(DirectoryError):
-    """A bound of the directory (``limit``) would be passed."""
+    """The change would exceed a directory ``limit``."""
 
     def __init__(self, kind: str, name: str, limit: int) -> None:
-        super().__init__(kind, name, f"{name!r} has its limit of {limit} ({kind})")
+        super().__init__(kind, name, f"{name!r} would exceed the limit of {limit} ({kind})")
         self.limit = limit
 
 
@@ -252,19 +258,19 @@ class CorruptDirectory(IamError):
 
 
 class SecretError(IamError):
-    """Root of what can go wrong with keys and sealed bytes."""
+    """Base class of errors about keys and encrypted data."""
 
 
 class WrongSecret(SecretError):
-    """The cluster secret does not open the wrapped key."""
+    """The cluster secret cannot unwrap the data key."""
 
     def __init__(self) -> None:
         super().__init__(
-            "the cluster secret does not open the identity data of this cluster: start this node "
-            "with the HOLDFAST_CLUSTER_SECRET the other nodes have; if it was just changed, give "
-            "the former one in HOLDFAST_CLUSTER_SECRET_PREVIOUS as well"
+            "the cluster secret cannot decrypt this cluster's identity data: start this node "
+            "with the same HOLDFAST_CLUSTER_SECRET as the other nodes; if it was just "
+            "changed, also set the previous one in HOLDFAST_CLUSTER_SECRET_PREVIOUS"
         )
 
 
 class SealBroken(SecretError):
-    """Sealed bytes were altered, cut, moved to another place, or written by a newer version."""
+    """Encrypted data was modified, truncated, moved to another location or written by a newer version."""

@@ -1,8 +1,8 @@
-"""Deciding a request by policies.
+"""Compiles policies and evaluates requests against them.
 
-An explicit deny in any policy wins; else an allow in any policy allows; else the request is
-denied implicitly. A statement applies when its principal (resource and trust policies), its
-action, its resource and all its conditions match. Documents are compiled once and kept.
+An explicit deny in any policy wins; otherwise any allow wins; otherwise the request is implicitly denied. A
+statement applies when its principal (in resource and trust policies), action, resource and all its conditions
+match. Compiled documents are cached.
 
 Source: "Policy evaluation logic" in the IAM user guide.
 """
@@ -33,14 +33,14 @@ class Decision(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """What is asked: ``s3:GetObject`` on ``arn:aws:s3:::bucket/key`` by ``principal``.
+    """A request to evaluate, such as ``s3:GetObject`` on ``arn:aws:s3:::bucket/key`` by ``principal``.
 
-    ``context`` has the condition keys (``aws:SourceIp``, ``s3:prefix``, ...; their case does not
-    count). ``principal`` is the ARN or, for the type Federated, the provider; "" is anonymous.
-    ``canonical_id`` is the other name that S3 has for it, ``role`` the ARN of the role it has taken on.
-    ``principal_id`` and ``role_id`` are the same for as long as they are there, whatever their names.
-    ``direct``: a policy that names the principal's whole account does not speak of it.
-    ``permission`` is what policies in MinIO's dialect are asked in place of the action (``by_permissions``).
+    ``context`` holds the case-insensitive condition keys (``aws:SourceIp``, ``s3:prefix``, ...).
+    ``principal`` is an ARN, the provider for the type Federated, or "" if anonymous.
+    ``canonical_id`` is its S3 canonical user id, and ``role`` the ARN of the role that it has assumed.
+    ``principal_id`` and ``role_id`` are unique ids that do not change with a rename.
+    With ``direct``, a policy that names only the principal's account does not match it.
+    ``permission`` replaces the action for policies in MinIO's dialect (``by_permissions``).
     """
 
     action: str
@@ -56,8 +56,8 @@ class Request:
     permission: Permission | None = None
 
 
-class Names:
-    """A set of patterns without variables: exact names, prefixes, and the rest, fastest first."""
+class PatternSet:
+    """A set of patterns without variables, matched fastest first: exact names, prefixes, then other wildcards."""
 
     __slots__ = ("_everything", "_exact", "_globs", "_prefixes")
 
@@ -108,8 +108,8 @@ class CompiledStatement:
         principals = statement.principals
         self._principals = None if principals is None else CompiledPrincipals(principals)
         actions = [_plain(action.lower()) for action in statement.actions]
-        actions += [[action] for action in actions_behind(Names(actions).__contains__)]
-        self._actions = Names(actions)
+        actions += [[action] for action in actions_behind(PatternSet(actions).__contains__)]
+        self._actions = PatternSet(actions)
         self._not_action = statement.not_action
         self._without_resource = trust
         self._not_resource = statement.not_resource
@@ -122,7 +122,7 @@ class CompiledStatement:
                 fixed.append(plain)
             else:
                 patterns.append(Pattern(tokens))
-        self._resources = Names(fixed)
+        self._resources = PatternSet(fixed)
         self._patterns = tuple(patterns)
         self._conditions: tuple[CompiledCondition, ...] = tuple(
             compile_condition(
@@ -135,7 +135,7 @@ class CompiledStatement:
         )
 
     def applies(self, action: str, request: Request, context: Context) -> bool:
-        """``action`` is the request's in lower case."""
+        """Returns whether the statement matches. ``action`` is the request's action in lower case."""
         if (action in self._actions) is self._not_action:
             return False
         if self._principals is not None and request not in self._principals:
@@ -150,10 +150,10 @@ class CompiledStatement:
             for pattern in self._patterns:
                 matched = pattern.matches(resource, context)
                 if matched is None and self._allow:
-                    # Unknown: under NotResource it must not widen what an Allow grants.
+                    # An unresolved variable under NotResource must not widen an Allow.
                     matched = self._not_resource
                 elif matched is None:
-                    # An unverified value must not lead its holder out of a Deny.
+                    # An unverified value must not let the caller escape a Deny.
                     matched = not self._not_resource and pattern.might_match(resource, context)
                 if matched:
                     found = True
@@ -199,12 +199,12 @@ def compiled(document: Document) -> CompiledPolicy:
 
 @lru_cache(maxsize=COMPILED_KEPT)
 def load(text: str, kind: PolicyKind = PolicyKind.IDENTITY) -> CompiledPolicy:
-    """The compiled policy of a document's text; raises MalformedPolicy (and keeps nothing)."""
+    """Parses and compiles a policy's text, with caching. Raises MalformedPolicy."""
     return compiled(parse(text, kind))
 
 
 def evaluate(policies: Iterable[Document | CompiledPolicy], request: Request) -> Decision:
-    """Decide a request by all policies that concern it."""
+    """Evaluates a request against all the given policies."""
     ready = [
         policy if isinstance(policy, CompiledPolicy) else compiled(policy) for policy in policies
     ]
@@ -222,7 +222,7 @@ def evaluate(policies: Iterable[Document | CompiledPolicy], request: Request) ->
 
 
 def by_permissions(request: Request, decide: Callable[[Request], Decision]) -> Decision:
-    """Decide a request once for each permission that MinIO requires for it, and combine the results."""
+    """Evaluates a request once for each permission that MinIO requires for it, and combines the results."""
     refusals: list[Decision] = []
     for permissions in required(request):
         found = {decide(replace(request, permission=each)) for each in permissions}
@@ -230,3 +230,7 @@ def by_permissions(request: Request, decide: Callable[[Request], Decision]) -> D
             return Decision.ALLOW
         refusals += found
     return Decision.EXPLICIT_DENY if Decision.EXPLICIT_DENY in refusals else Decision.IMPLICIT_DENY
+
+
+# Former names, kept for code that imports them.
+Names = PatternSet

@@ -1,4 +1,4 @@
-"""Takes in policies that were written for MinIO or RustFS, and says where Holdfast grants less than they do.
+"""Imports policies written for MinIO or RustFS, and reports where Holdfast grants less than they do.
 
 A policy is stored as it was written, with the element that selects MinIO's dialect (``iam.minio``).
 """
@@ -10,11 +10,11 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from .document import DIALECT, MINIO, VERSIONS, Document, Effect, PolicyKind, parse
-from .effects import parse_new
 from .errors import MalformedPolicy
 from .minio.actions import is_administrative, is_served
 from .minio.requests import S3_ARN
 from .minio.statements import VARIABLE, is_variable, limits_kms_keys
+from .new_policies import parse_new
 
 _MARK = f'"{DIALECT}":"{MINIO}",'
 _NOT_SERVED = (
@@ -147,7 +147,7 @@ def bucket_policy(source: bytes | str, bucket: str, *, into: str = "") -> Transl
 
 
 def differences(text: str) -> tuple[str, ...]:
-    """Returns what a stored policy allows at MinIO and not here, beside its `lost` parts."""
+    """Returns what a stored policy allows in MinIO but not here, in addition to its `lost` parts."""
     document = parse(text)
     found = []
     for statement in document.statements if document.minio else ():
@@ -172,7 +172,7 @@ def differences(text: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys(found))
 
 
-def says_the_same(one: str, other: str) -> bool:
+def equivalent(one: str, other: str) -> bool:
     """Returns whether two policies, or "" for none, differ at most in layout, order and statement ids.
 
     MinIO keeps actions, resources and condition values in sets, and writes them in a new order each time.

@@ -1,10 +1,8 @@
-"""Policies go on meaning whom they named: users and roles have ids that nobody has after them.
+"""Binds the principals in a policy to the unique ids of users and roles, which are never reused.
 
-A policy with principals is kept as it was written, by names: so it reads back as it was, and every version of this
-software can judge by it. Beside it is kept which ids its names had when it was stored. A user who is renamed keeps
-what policies give to him; one who is made under a name that was free again gets nothing of it.
-
-What was stored without ids gets those that its names have when it is read.
+A policy is stored as written, with names, so it reads back unchanged and every version of Holdfast can evaluate it.
+The ids that those names had at the time are stored with it. A renamed user thus keeps their permissions, and a new
+user who reuses a name inherits none. A policy stored without ids is bound to the current ones when it is read.
 
 Source: "AWS JSON policy elements: Principal" in the IAM user guide.
 """
@@ -29,8 +27,8 @@ from .model import (
     Role,
     canonical_id,
     iam_arn,
-    owner_of_its_own,
     principal_id,
+    unique_owner_name,
 )
 from .principals import whole_account
 
@@ -40,15 +38,15 @@ _HOLDER = re.compile(r"arn:aws:iam::([0-9]{12}):(user|role)/(?:.*/)?([^/]+)")
 _SESSION = re.compile(r"arn:aws:sts::([0-9]{12}):assumed-role/([^/]+)/([^/]+)")
 
 
-class Named(NamedTuple):
-    """Whom the principals of a policy are."""
+class ResolvedPrincipals(NamedTuple):
+    """The ids of a policy's principals."""
 
     ids: Ids
-    missing: tuple[str, ...]  # principals that there are not
+    missing: tuple[str, ...]  # principals that do not exist
 
 
-def named_in(directory: Directory, document: Document) -> Named:
-    """By the names of today. ``directory`` is that of the cluster."""
+def named_in(directory: Directory, document: Document) -> ResolvedPrincipals:
+    """Resolves a policy's principals by their current names. ``directory`` is the cluster's top-level directory."""
     ids: dict[str, str] = {}
     missing: list[str] = []
     for kind, text in _entries(document):
@@ -57,7 +55,7 @@ def named_in(directory: Directory, document: Document) -> Named:
             missing.append(text)
         if found or (found is None and not whole_account(text)):
             ids[text] = found or ""
-    return Named(tuple(ids.items()), tuple(missing))
+    return ResolvedPrincipals(tuple(ids.items()), tuple(missing))
 
 
 def _entries(document: Document) -> Iterator[tuple[str, str]]:
@@ -67,7 +65,7 @@ def _entries(document: Document) -> Iterator[tuple[str, str]]:
 
 
 def _id_of(directory: Directory, kind: str, text: str) -> str | None:
-    """Of a principal. "": it goes by its name for good, as accounts and services do; None: there is none."""
+    """Returns a principal's id, "" if it is always matched by name (accounts, services), or None if it is unknown."""
     if kind == "CanonicalUser":
         name = directory.canonical_index.get(text)
         user = directory.user_index.get(name or "")
@@ -80,28 +78,28 @@ def _id_of(directory: Directory, kind: str, text: str) -> str | None:
         return "" if account in directory.identities else None
     if found := _HOLDER.fullmatch(text):
         account, what, name = found.groups()
-        identities = directory.identities.get(account, _NOBODY)
+        identities = directory.identities.get(account, _EMPTY)
         index = identities.user_index if what == "user" else identities.role_index
         holder = index.get(name)
-        there = holder is not None and iam_arn(account, what, name, holder.path) == text
-        return principal_id(account, holder) if holder is not None and there else None
+        existing = holder is not None and iam_arn(account, what, name, holder.path) == text
+        return principal_id(account, holder) if holder is not None and existing else None
     if found := _SESSION.fullmatch(text):
         account, name, session = found.groups()
-        role = directory.identities.get(account, _NOBODY).role_index.get(name)
+        role = directory.identities.get(account, _EMPTY).role_index.get(name)
         return None if role is None else f"{principal_id(account, role)}:{session}"
     return None
 
 
-_NOBODY = Directory()
+_EMPTY = Directory()
 
 
 def role_id(directory: Directory, arn: str) -> str:
-    """ "" where there is no such role."""
+    """Returns the id of the role with this ARN, or "" if there is none."""
     return (_id_of(directory, "AWS", arn) or "") if ":role/" in arn else ""
 
 
 def role_by_id(directory: Directory, identifier: str) -> tuple[str, Role] | None:
-    """The account that has it, and the role."""
+    """Returns the account id and the role for a role id, or None."""
     found = _HOLDER.fullmatch(directory.principal_index.get(identifier, ""))
     if found is None or found[2] != "role":
         return None
@@ -112,7 +110,7 @@ def role_by_id(directory: Directory, identifier: str) -> tuple[str, Role] | None
 
 
 def with_ids(document: Document, ids: Ids) -> Document:
-    """The same policy, whose principals are those with these ids."""
+    """Returns the policy with its principals bound to these ids."""
     if not ids:
         return document
     statements = tuple(
@@ -128,9 +126,9 @@ def load_trust(text: str, ids: Ids) -> CompiledPolicy:
 
 
 def roles_by_id(directory: Directory, *, refuse: bool = False) -> Directory:
-    """The whole directory, with ids for the trust policies that have none yet.
+    """Returns the directory with principal ids added to the trust policies that have none yet.
 
-    ``refuse``: these were written now; MalformedPolicy where they name somebody who is not there.
+    With ``refuse``, meant for newly written policies, an unknown principal raises MalformedPolicy.
     """
     changed = {
         account: identities
@@ -168,28 +166,29 @@ def invalid_principal(text: str) -> MalformedPolicy:
 # ---- owners -----------------------------------------------------------------------------------------
 
 
-def owners_apart(old: Directory, new: Directory) -> Directory:
-    """The new directory, whose new users own nothing yet, whoever had their names before.
+def assign_owner_names(old: Directory, new: Directory) -> Directory:
+    """Gives each new user a unique owner name, so that they do not inherit a deleted namesake's buckets and
+    objects.
 
-    What a user made stays when he is gone, and his name is free again. Users of other accounts own for these.
+    Users of other accounts need none, because their account owns what they create.
     """
     if new.users is old.users:
         return new
-    there = {(user.first_name, user.created_s) for user in old.users}
+    existing = {(user.first_name, user.created_s) for user in old.users}
     users = tuple(
         user
-        if (user.first_name, user.created_s) in there
-        else msgspec.structs.replace(user, made_as=owner_of_its_own(user))
+        if (user.first_name, user.created_s) in existing
+        else msgspec.structs.replace(user, made_as=unique_owner_name(user))
         for user in new.users
     )
     return msgspec.structs.replace(new, users=users)
 
 
-# ---- as people read them ----------------------------------------------------------------------------
+# ---- display ----------------------------------------------------------------------------------------
 
 
 def shown(directory: Directory, text: str, ids: Ids) -> str:
-    """The document with the names that its principals have now, and ids in the place of those that are gone."""
+    """Returns the policy with its principals' current names, and with ids for those that were deleted."""
     names = {old: _name_of(directory, old, each) for old, each in ids if each}
     names = {old: name for old, name in names.items() if name != old}
     if not names:
@@ -214,3 +213,8 @@ def _name_of(directory: Directory, old: str, identifier: str) -> str:
     if arn is None:
         return identifier
     return old if session or not old.startswith("arn:") else arn
+
+
+# Former names, kept for code that imports them.
+Named = ResolvedPrincipals
+owners_apart = assign_owner_names

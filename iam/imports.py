@@ -1,8 +1,8 @@
-"""Identities that another server gave out, and what becomes of them here: all of them in one change, or none.
+"""Plans the import of another server's users, groups, keys and policies as one atomic directory change.
 
-A name that exists here already has to mean the same, which a user shows by his secret, a policy by its text and a
-group by its policies. Then it gets what it lacks, and nothing else happens to it: so an import can be repeated.
-Everything else is a conflict, and whoever imports decides: nobody gets what was meant for another of his name.
+An existing name must refer to the same entity: a user with the same secret, a policy with the same text, or a group
+with the same policies. It then only gains what it is missing, so an import can be repeated. Anything else is a
+conflict for the operator to resolve, so that no user receives permissions meant for a namesake.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from .actions import doubts_of
+from .actions import text_warnings
 from .directory import (
     MAX_ACCESS_KEYS,
     MAX_GROUPS,
@@ -24,8 +24,8 @@ from .directory import (
     USER_NAME,
     changed,
     check_key,
+    check_limit,
     check_name,
-    check_room,
 )
 from .earlier_policies import stored_earlier
 from .errors import IamError, MalformedPolicy
@@ -35,24 +35,24 @@ from .foreign_policies import (
     GENERAL_DIFFERENCES,
     as_written,
     differences,
-    says_the_same,
+    equivalent,
     translated,
 )
 from .model import BUILT_IN_POLICIES, AccessKey, Directory, Group, KeyStatus, Policy, User
 from .policies import MAX_ATTACHED, MAX_POLICIES
 
-# Policies that their servers bring along: those that nobody has are left there.
-_THEIR_BUILT_IN = frozenset({"consoleAdmin", "diagnostics", "readonly", "readwrite", "writeonly"})
-# Built-in policies of theirs and of ours that give the same.
-_ALL_RIGHTS = "admin"
-SAME = {"consoleAdmin": _ALL_RIGHTS}
-_PREFIX = "minio-"  # for a policy of theirs whose name ours has for something else
+# MinIO's built-in policies, which are imported only if they are attached.
+_MINIO_BUILT_IN = frozenset({"consoleAdmin", "diagnostics", "readonly", "readwrite", "writeonly"})
+# MinIO's built-in policies that are equivalent to one of Holdfast's.
+_ADMIN_POLICY = "admin"
+SAME = {"consoleAdmin": _ADMIN_POLICY}
+_PREFIX = "minio-"  # for an imported policy whose name a different built-in policy has
 _EQUIVALENT = {"consoleAdmin": (ALL_OF_MINIO, ALL_OF_MINIO[::2]), "readwrite": ((ALL_OF_S3,),)}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ForeignUser:
-    """His access key has his name."""
+    """An exported user, whose access key id is the user name."""
 
     secret: str = field(repr=False)
     enabled: bool
@@ -66,7 +66,7 @@ class ForeignGroup:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ForeignKey:
-    """An access key that is not its owner's first: a service account. `policy`: its own as JSON has it, or None."""
+    """An exported service account (an additional access key). `policy` is its own policy as parsed JSON, or None."""
 
     owner: str
     secret: str = field(repr=False)
@@ -79,7 +79,7 @@ class ForeignKey:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Export:
-    """All identities of another server, by name. `attached` are policies of users, `groups_have` those of groups."""
+    """All identities of another server, by name. `attached` and `groups_have` list users' and groups' policies."""
 
     policies: Mapping[str, Any]
     users: Mapping[str, ForeignUser]
@@ -87,12 +87,12 @@ class Export:
     keys: Mapping[str, ForeignKey]
     attached: Mapping[str, tuple[str, ...]]
     groups_have: Mapping[str, tuple[str, ...]]
-    others: tuple[str, ...] = ()  # who has policies there and is no user: of LDAP or OpenID
-    ours: bool = False  # by Holdfast: its policies are in our language
+    others: tuple[str, ...] = ()  # LDAP or OpenID principals that have policies but are not users
+    ours: bool = False  # exported by Holdfast, so its policies need no translation
 
 
-class Deed(NamedTuple):
-    """A part of the change, as IAM calls it, with what it concerns."""
+class ImportStep(NamedTuple):
+    """One step of an import: its IAM action, that action's parameters (`given`) and a description (`said`)."""
 
     action: str
     given: Mapping[str, str]
@@ -103,49 +103,50 @@ class Outdated(NamedTuple):
     """A policy that is stored as an earlier version translated it. With `owner`, `name` is an access key."""
 
     name: str
-    text: str  # what is to replace it
+    text: str  # the replacement text
     owner: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """What an import would do. With `conflicts`, `directory` is no use."""
+    """The outcome that an import would have. `directory` must not be used if there are `conflicts`."""
 
     directory: Directory
-    deeds: tuple[Deed, ...]
-    lost: tuple[str, ...]  # what has no counterpart here
+    deeds: tuple[ImportStep, ...]
+    lost: tuple[str, ...]  # items that cannot be imported
     conflicts: tuple[str, ...]
     differences: tuple[str, ...] = ()  # what MinIO allows and Holdfast refuses
-    surplus: tuple[str, ...] = ()  # what existing users may do here and not there
+    surplus: tuple[str, ...] = ()  # permissions that existing users have here but not on the source
     outdated: tuple[Outdated, ...] = ()
 
 
 def plan(directory: Directory, export: Export, *, root: str, root_key: str, now_s: float) -> Plan:
-    """`root`: the name of the root there, whose access keys become those of a user with all rights. `root_key`: the
-    access key of the root here, which nobody else can have."""
-    work = _Work(directory, export, root, root_key, now_s)
-    work.take_policies()
-    work.find_blocked_users()
-    work.take_users()
-    work.take_keys()
-    work.take_groups()
+    """Plans an import. `root` is the source's root user, whose service accounts go to a new administrator of that
+    name. `root_key` is this cluster's root access key, which no imported user may have.
+    """
+    planner = _Planner(directory, export, root, root_key, now_s)
+    planner.take_policies()
+    planner.find_blocked_users()
+    planner.take_users()
+    planner.take_keys()
+    planner.take_groups()
     for name in export.others:
-        work.lost.append(
-            f"the policies of {name!r}, who is no user but of another identity provider"
+        planner.lost.append(
+            f"the policies of {name!r}, who belongs to an external identity provider"
         )
     return Plan(
-        directory=work.result(),
-        deeds=tuple(work.deeds),
-        lost=tuple(work.lost),
-        conflicts=tuple(work.conflicts),
-        differences=(*work.differences, *(() if export.ours else GENERAL_DIFFERENCES)),
-        surplus=tuple(work.surplus),
-        outdated=tuple(work.outdated),
+        directory=planner.result(),
+        deeds=tuple(planner.steps),
+        lost=tuple(planner.lost),
+        conflicts=tuple(planner.conflicts),
+        differences=(*planner.differences, *(() if export.ours else GENERAL_DIFFERENCES)),
+        surplus=tuple(planner.surplus),
+        outdated=tuple(planner.outdated),
     )
 
 
-class _Work:
-    """An import while it is planned: the new values of the directory by name."""
+class _Planner:
+    """Builds an import plan, holding the directory's new entities by name."""
 
     def __init__(
         self, directory: Directory, export: Export, root: str, root_key: str, now_s: float
@@ -153,7 +154,7 @@ class _Work:
         self._before = directory
         self._export = export
         self._root = root
-        self._said = as_written if export.ours else translated
+        self._translate = as_written if export.ours else translated
         self._now_s = now_s
         self._users = dict(directory.user_index)
         self._groups = dict(directory.group_index)
@@ -161,18 +162,18 @@ class _Work:
         self._taken_keys = {*directory.taken_keys, root_key}
         self._named = {name.lower(): name for name in directory.owner_names}
         self._groups_named = {name.lower(): name for name in directory.group_index}
-        self._here: dict[str, str] = {}  # their policies by name, and what these are called here
-        self.deeds: list[Deed] = []
+        self._local_names: dict[str, str] = {}  # local name of each imported policy
+        self.steps: list[ImportStep] = []
         self.lost: list[str] = []
         self.conflicts: list[str] = []
         self.differences: list[str] = []
         self.surplus: list[str] = []
         self.outdated: list[Outdated] = []
         self._blocked: dict[str, str] = {}  # users who must not be enabled here, with the reason
-        self._skipped: set[str] = set()  # those of them who are enabled here already
+        self._skipped: set[str] = set()  # blocked users who are already enabled here
 
     def result(self) -> Directory:
-        if not self.deeds:
+        if not self.steps:
             return self._before
         return changed(
             self._before,
@@ -181,11 +182,11 @@ class _Work:
             policies=tuple(self._policies.values()),
         )
 
-    def _do(self, said: str, action: str, **given: str) -> None:
-        self.deeds.append(Deed(f"iam:{action}", given, said))
+    def _add_step(self, description: str, action: str, **given: str) -> None:
+        self.steps.append(ImportStep(f"iam:{action}", given, description))
 
     def _try(self, what: str, check: Callable[[], object]) -> bool:
-        """Whether the directory can have it; what it cannot is told as lost."""
+        """Runs a validation check and returns whether it passed. A failure is recorded in `lost`."""
         try:
             check()
         except IamError as error:
@@ -202,50 +203,52 @@ class _Work:
             for name in names
         }
         for name, document in export.policies.items():
-            if name in used or name not in _THEIR_BUILT_IN:
+            if name in used or name not in _MINIO_BUILT_IN:
                 self._take_policy(name, document)
         for name in sorted(used - export.policies.keys()):
             self.lost.append(f"the policy {name!r}, which is attached but not in the archive")
 
     def _take_policy(self, name: str, document: Any) -> None:
         if _is_unchanged_built_in(name, document):
-            self._here[name] = SAME.get(name, name)
+            self._local_names[name] = SAME.get(name, name)
             return
         try:
-            text, lost = self._said(document)
+            text, lost = self._translate(document)
         except MalformedPolicy as error:
             self.lost.append(f"the policy {name!r}: {error}")
             return
         built_in = BUILT_IN_POLICIES.get(name)
         if built_in and self._export.ours:
-            self._here[name] = name
+            self._local_names[name] = name
             return
         ours = _PREFIX + name if built_in or name in SAME else name
         if not self._try(f"the policy {name!r}", lambda: check_name(OTHER_NAME, "policy", ours)):
             return
-        lost = (*lost, *doubts_of(text))
+        lost = (*lost, *text_warnings(text))
         self.lost += [f"a part of the policy {name!r}: {each}" for each in lost]
         self.differences += [f"the policy {name!r}: {each}" for each in differences(text)]
-        self._here[name] = ours
-        there = self._policies.get(ours)
-        if there is None:
-            check_room("policy", ours, len(self._policies), MAX_POLICIES)
+        self._local_names[name] = ours
+        existing = self._policies.get(ours)
+        if existing is None:
+            check_limit("policy", ours, len(self._policies), MAX_POLICIES)
             self._policies[ours] = Policy(name=ours, document=text, created_s=self._now_s)
             called = f" as {ours}" if ours != name else ""
-            self._do(f"policy {name}{called}", "CreatePolicy", PolicyName=ours)
-        elif self._is_outdated(there.document, document):
+            self._add_step(f"policy {name}{called}", "CreatePolicy", PolicyName=ours)
+        elif self._is_outdated(existing.document, document):
             self.outdated.append(Outdated(ours, text))
-        elif not says_the_same(there.document, text):
-            self.conflicts.append(f"a policy {ours!r} exists here with another text")
+        elif not equivalent(existing.document, text):
+            self.conflicts.append(f"the policy {ours!r} already exists with a different document")
 
     def _is_outdated(self, stored: str, document: Any) -> bool:
         if self._export.ours or document is None:
             return False
-        return says_the_same(stored, stored_earlier(document))
+        return equivalent(stored, stored_earlier(document))
 
     def _attached(self, names: tuple[str, ...]) -> tuple[str, ...]:
-        """Returns what the policies that are not lost are called here."""
-        return tuple(dict.fromkeys(self._here[name] for name in names if name in self._here))
+        """Returns the local names of the policies that were imported."""
+        return tuple(
+            dict.fromkeys(self._local_names[name] for name in names if name in self._local_names)
+        )
 
     def _may_deny(self, policy: str) -> bool:
         document = self._export.policies.get(policy)
@@ -257,16 +260,16 @@ class _Work:
         export = self._export
         for name, policies in export.attached.items():
             for policy in policies:
-                if policy not in self._here and self._may_deny(policy):
+                if policy not in self._local_names and self._may_deny(policy):
                     self._blocked[name] = f"the policy {policy!r} is not imported and may deny"
         for name, group in export.groups.items():
             reason = (
                 "" if group.enabled else f"MinIO denies everything to the disabled group {name!r}"
             )
             for policy in export.groups_have.get(name, ()):
-                if not (policy in self._here and OTHER_NAME.fullmatch(name)) and self._may_deny(
-                    policy
-                ):
+                if not (
+                    policy in self._local_names and OTHER_NAME.fullmatch(name)
+                ) and self._may_deny(policy):
                     reason = (
                         f"the policy {policy!r} of the group {name!r} is not imported and may deny"
                     )
@@ -294,22 +297,24 @@ class _Work:
                 for each in here.policies
                 if each not in policies
             ]
-            self._give(name, policies)
+            self._attach(name, policies)
 
     def _take_user(self, name: str, user: ForeignUser) -> bool:
-        """Whether he is here now."""
+        """Imports a user, and returns whether the user now exists here."""
         key = AccessKey(id=name, secret=user.secret, created_s=self._now_s)
-        there = self._before.user_index.get(name)
-        if there is not None:
-            if self._is_same(there, user):
+        existing = self._before.user_index.get(name)
+        if existing is not None:
+            if self._is_same(existing, user):
                 return True
-            self.conflicts.append(f"a user {name!r} exists here with another secret")
+            self.conflicts.append(f"the user {name!r} already exists with a different secret")
             return False
         if other := self._named.get(name.lower()):
-            self.conflicts.append(f"the name {name!r} is taken here by {other!r}")
+            self.conflicts.append(f"the name {name!r} is already used by {other!r}")
             return False
         if name in self._taken_keys:
-            self.conflicts.append(f"the access key {name!r} exists here and is somebody else's")
+            self.conflicts.append(
+                f"the access key {name!r} already exists and belongs to another user"
+            )
             return False
         if not self._try(f"the user {name!r}", lambda: _check_user(name, key)):
             return False
@@ -318,35 +323,35 @@ class _Work:
         )
         return True
 
-    def _is_same(self, there: User, theirs: ForeignUser) -> bool:
-        """By the access key that has his name; where he has none in the archive, by any other."""
-        here = {key.id: key.secret for key in there.access_keys}
-        if theirs.secret:
-            return here.get(there.name) == theirs.secret
+    def _is_same(self, existing: User, exported: ForeignUser) -> bool:
+        """Compares users by the secret of the key with their name or, if the archive has none, of any other key."""
+        here = {key.id: key.secret for key in existing.access_keys}
+        if exported.secret:
+            return here.get(existing.name) == exported.secret
         keys = self._export.keys.items()
-        return any(key.owner == there.name and here.get(id_) == key.secret for id_, key in keys)
+        return any(key.owner == existing.name and here.get(id_) == key.secret for id_, key in keys)
 
     def _add_user(self, name: str, keys: tuple[AccessKey, ...], enabled: bool) -> None:
-        check_room("user", name, len(self._users), MAX_USERS)
+        check_limit("user", name, len(self._users), MAX_USERS)
         self._users[name] = User(
             name=name, access_keys=keys, enabled=enabled, created_s=self._now_s
         )
         self._named[name.lower()] = name
         self._taken_keys |= {key.id for key in keys}
-        off = "" if enabled else ", switched off"
-        self._do(f"user {name}{off}", "CreateUser", UserName=name)
+        off = "" if enabled else ", disabled"
+        self._add_step(f"user {name}{off}", "CreateUser", UserName=name)
         if keys:
-            self._do(
+            self._add_step(
                 f"access key {name} of {name}", "CreateAccessKey", UserName=name, AccessKeyId=name
             )
 
-    def _give(self, name: str, policies: tuple[str, ...]) -> None:
+    def _attach(self, name: str, policies: tuple[str, ...]) -> None:
         user = self._users[name]
         new = tuple(each for each in policies if each not in user.policies)
-        check_room("attached policy", name, len(user.policies) + len(new) - 1, MAX_ATTACHED)
+        check_limit("attached policy", name, len(user.policies) + len(new) - 1, MAX_ATTACHED)
         self._users[name] = msgspec.structs.replace(user, policies=(*user.policies, *new))
         for each in new:
-            self._do(
+            self._add_step(
                 f"policy {each} for {name}", "AttachUserPolicy", UserName=name, PolicyName=each
             )
 
@@ -358,128 +363,141 @@ class _Work:
                 if owner in self._users:
                     self._take_key(identifier, key)
                 else:
-                    self.lost.append(f"the access key {identifier!r} of {owner!r}, who is lost")
+                    self.lost.append(
+                        f"the access key {identifier!r} of {owner!r}, who is not imported"
+                    )
             elif owner != self._root:
                 self.lost.append(
-                    f"the access key {identifier!r} of {owner!r}, who is no user in the archive: "
-                    "if he is the root of that server, say so"
+                    f"the access key {identifier!r} of {owner!r}, who is not a user in the "
+                    "archive: if that is the source's root user, specify it as root"
                 )
             elif self._has_root():
                 self._take_key(identifier, key)
 
     def _has_root(self) -> bool:
-        """Whether the root of that server is a user here now, with all rights."""
+        """Creates the source's root as an administrator if necessary, and returns whether it now exists as one."""
         name = self._root
-        if (there := self._users.get(name)) is None and name.lower() not in self._named:
+        if (existing := self._users.get(name)) is None and name.lower() not in self._named:
             if not self._try(f"the root {name!r}", lambda: check_name(USER_NAME, "user", name)):
                 return False
             self._add_user(name, (), enabled=True)
-            self._give(name, (_ALL_RIGHTS,))
-        elif there is None or _ALL_RIGHTS not in there.policies:
-            self.conflicts.append(f"the name {name!r} is taken here, by a user without all rights")
+            self._attach(name, (_ADMIN_POLICY,))
+        elif existing is None or _ADMIN_POLICY not in existing.policies:
+            self.conflicts.append(
+                f"the name {name!r} is already used by a user who is not an administrator"
+            )
             return False
         return True
 
-    def _take_key(self, identifier: str, theirs: ForeignKey) -> None:
+    def _take_key(self, identifier: str, exported: ForeignKey) -> None:
         what, policy = f"the access key {identifier!r}", ""
-        owner = self._users[theirs.owner]
-        there = next((each for each in owner.access_keys if each.id == identifier), None)
-        if there is None and owner.name in self._skipped:
+        owner = self._users[exported.owner]
+        existing = next((each for each in owner.access_keys if each.id == identifier), None)
+        if existing is None and owner.name in self._skipped:
             return
-        if theirs.policy is not None:
+        if exported.policy is not None:
             try:
-                policy, lost = self._said(theirs.policy)
+                policy, lost = self._translate(exported.policy)
             except MalformedPolicy as error:
-                self.lost.append(f"{what}, whose own policy cannot be said here: {error}")
+                self.lost.append(f"{what}, whose own policy is not supported: {error}")
                 return
             self.lost += [f"a part of the policy of {what}: {each}" for each in lost]
             self.differences += [f"the policy of {what}: {each}" for each in differences(policy)]
             if owner.name not in self._export.users and "aws:principaltype" in policy:
-                self.lost.append(f"{what}, whose aws:principaltype is that of a root only there")
+                self.lost.append(
+                    f"{what}, whose policy uses aws:principaltype, which identifies root only on the source"
+                )
                 return
         key = AccessKey(
             id=identifier,
-            secret=theirs.secret,
-            status=KeyStatus.ACTIVE if theirs.enabled else KeyStatus.INACTIVE,
+            secret=exported.secret,
+            status=KeyStatus.ACTIVE if exported.enabled else KeyStatus.INACTIVE,
             created_s=self._now_s,
             policy=policy,
-            expires_s=theirs.expires_s,
-            title=theirs.title,
-            description=theirs.description,
+            expires_s=exported.expires_s,
+            title=exported.title,
+            description=exported.description,
         )
-        if there is not None:
-            if there.secret == key.secret and self._is_outdated(there.policy, theirs.policy):
+        if existing is not None:
+            if existing.secret == key.secret and self._is_outdated(
+                existing.policy, exported.policy
+            ):
                 self.outdated.append(Outdated(identifier, policy, owner.name))
-            elif there.secret != key.secret or not says_the_same(there.policy, key.policy):
-                self.conflicts.append(f"{what} exists here with another secret or policy")
+            elif existing.secret != key.secret or not equivalent(existing.policy, key.policy):
+                self.conflicts.append(f"{what} already exists with a different secret or policy")
             return
         if identifier in self._taken_keys:
-            self.conflicts.append(f"{what} exists here and is somebody else's")
+            self.conflicts.append(f"{what} already exists and belongs to another user")
             return
         if len(owner.access_keys) >= MAX_ACCESS_KEYS:
             self.lost.append(
-                f"{what}: {owner.name!r} has {MAX_ACCESS_KEYS} already, the most that a user can have"
+                f"{what}: {owner.name!r} already has the maximum of {MAX_ACCESS_KEYS} access keys"
             )
             return
         if self._try(what, lambda: check_key(key)):
             self._taken_keys.add(identifier)
             keys = (*owner.access_keys, key)
             self._users[owner.name] = msgspec.structs.replace(owner, access_keys=keys)
-            said, given = f"access key {identifier} of {owner.name}", {"AccessKeyId": identifier}
-            self._do(said, "CreateAccessKey", UserName=owner.name, **given)
+            description, given = (
+                f"access key {identifier} of {owner.name}",
+                {"AccessKeyId": identifier},
+            )
+            self._add_step(description, "CreateAccessKey", UserName=owner.name, **given)
 
     # ---- groups ---------------------------------------------------------------------------------
     def take_groups(self) -> None:
         for name, group in self._export.groups.items():
-            theirs = self._export.groups_have.get(name, ())
-            policies = self._attached(theirs)
+            exported = self._export.groups_have.get(name, ())
+            policies = self._attached(exported)
             if policies and not group.enabled:
-                self.lost.append(f"the policies of the group {name!r}, which is switched off there")
+                self.lost.append(
+                    f"the policies of the group {name!r}, which is disabled on the source"
+                )
                 policies = ()
             self._take_group(name, group, policies)
 
-    def _take_group(self, name: str, theirs: ForeignGroup, policies: tuple[str, ...]) -> None:
-        there = self._groups.get(name)
-        if there is not None and not _is_same_group(there, theirs, policies):
-            self.conflicts.append(f"a group {name!r} exists here with other policies")
+    def _take_group(self, name: str, exported: ForeignGroup, policies: tuple[str, ...]) -> None:
+        existing = self._groups.get(name)
+        if existing is not None and not _is_same_group(existing, exported, policies):
+            self.conflicts.append(f"the group {name!r} already exists with different policies")
             return
-        if there is None:
+        if existing is None:
             if other := self._groups_named.get(name.lower()):
                 self.conflicts.append(
-                    f"a group {other!r} exists here, and {name!r} differs by case alone"
+                    f"the group {other!r} already exists and differs from {name!r} only in case"
                 )
                 return
             if not self._try(f"the group {name!r}", lambda: check_name(OTHER_NAME, "group", name)):
                 return
-            check_room("group", name, len(self._groups), MAX_GROUPS)
-            there = Group(name=name, created_s=self._now_s)
+            check_limit("group", name, len(self._groups), MAX_GROUPS)
+            existing = Group(name=name, created_s=self._now_s)
             self._groups_named[name.lower()] = name
-            self._do(f"group {name}", "CreateGroup", GroupName=name)
-        if not there.policies:
-            check_room("attached policy", name, len(policies) - 1, MAX_ATTACHED)
-            there = msgspec.structs.replace(there, policies=policies)
+            self._add_step(f"group {name}", "CreateGroup", GroupName=name)
+        if not existing.policies:
+            check_limit("attached policy", name, len(policies) - 1, MAX_ATTACHED)
+            existing = msgspec.structs.replace(existing, policies=policies)
             for each in policies:
-                self._do(
+                self._add_step(
                     f"policy {each} for the group {name}",
                     "AttachGroupPolicy",
                     GroupName=name,
                     PolicyName=each,
                 )
-        for member in theirs.members:
+        for member in exported.members:
             if member not in self._export.users or member not in self._users:
                 self.lost.append(
                     f"the member {member!r} of the group {name!r}, who is not imported"
                 )
-            elif member not in there.members and member not in self._skipped:
-                check_room("member", name, len(there.members), MAX_MEMBERS)
-                there = msgspec.structs.replace(there, members=(*there.members, member))
-                self._do(
+            elif member not in existing.members and member not in self._skipped:
+                check_limit("member", name, len(existing.members), MAX_MEMBERS)
+                existing = msgspec.structs.replace(existing, members=(*existing.members, member))
+                self._add_step(
                     f"{member} in the group {name}",
                     "AddUserToGroup",
                     GroupName=name,
                     UserName=member,
                 )
-        self._groups[name] = there
+        self._groups[name] = existing
 
 
 def _check_user(name: str, key: AccessKey) -> None:
@@ -488,21 +506,25 @@ def _check_user(name: str, key: AccessKey) -> None:
         check_key(key)
 
 
-def _is_same_group(there: Group, theirs: ForeignGroup, policies: tuple[str, ...]) -> bool:
+def _is_same_group(existing: Group, exported: ForeignGroup, policies: tuple[str, ...]) -> bool:
     """An earlier import may have left the group without its policies; then its members show that it is the same."""
-    if there.inline:
+    if existing.inline:
         return False
-    if there.policies or not policies:
-        return {*there.policies} == {*policies}
-    return bool(there.members) and {*there.members} <= {*theirs.members}
+    if existing.policies or not policies:
+        return {*existing.policies} == {*policies}
+    return bool(existing.members) and {*existing.members} <= {*exported.members}
 
 
 def _is_unchanged_built_in(name: str, document: Any) -> bool:
     """MinIO lets administrators overwrite its built-in policies, so the name alone proves nothing."""
     try:
         return any(
-            says_the_same(translated(document).text, translated({"Statement": [*each]}).text)
+            equivalent(translated(document).text, translated({"Statement": [*each]}).text)
             for each in _EQUIVALENT.get(name, ())
         )
     except MalformedPolicy:
         return False
+
+
+# Former names, kept for code that imports them.
+Deed = ImportStep

@@ -1,4 +1,4 @@
-"""Master keys in the directory: made, rotated, found. What they wrap opens for as long as they are there."""
+"""Creates, rotates and looks up the master keys that wrap the keys of encrypted objects."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from .errors import InvalidName, LimitExceeded, NoSuchMasterKey
 from .model import Directory, MasterKey
 
 MAX_MASTER_KEYS = 1_000
-MAX_VERSIONS = 1_000  # of one key
+MAX_VERSIONS = 1_000  # per key
 
 _NAME = re.compile(r"[A-Za-z0-9_/:.@\-]{1,256}")
 
@@ -20,10 +20,10 @@ def find(directory: Directory, name: str) -> MasterKey | None:
 
 
 def create(directory: Directory, name: str, key: bytes) -> Directory:
-    """A new master key with this first version; one that is there already stays as it is."""
+    """Adds a master key with `key` as its first version. An existing key of that name is left unchanged."""
     if not _NAME.fullmatch(name):
         raise InvalidName(
-            "master key", name, "a master key's name has 1 to 256 letters, digits and _/:.@-"
+            "master key", name, "a master key name must have 1 to 256 letters, digits or _/:.@-"
         )
     if find(directory, name) is not None:
         return directory
@@ -33,15 +33,15 @@ def create(directory: Directory, name: str, key: bytes) -> Directory:
 
 
 def rotate(directory: Directory, name: str, key: bytes) -> Directory:
-    """From now on `key` wraps; older versions go on opening what they wrapped."""
-    there = find(directory, name)
-    if there is None:
+    """Adds `key` as the version that wraps new keys. Older versions still unwrap existing ones."""
+    existing = find(directory, name)
+    if existing is None:
         raise NoSuchMasterKey(name)
-    if len(there.versions) >= MAX_VERSIONS:
+    if len(existing.versions) >= MAX_VERSIONS:
         raise LimitExceeded("versions", f"master key {name}", MAX_VERSIONS)
-    rotated = MasterKey(name=name, versions=(*there.versions, key))
+    rotated = MasterKey(name=name, versions=(*existing.versions, key))
     return _changed(
-        directory, tuple(rotated if one is there else one for one in directory.master_keys)
+        directory, tuple(rotated if one is existing else one for one in directory.master_keys)
     )
 
 

@@ -1,9 +1,9 @@
-"""Second factors: the codes of virtual MFA devices, and changes of a directory's devices.
+"""Virtual MFA devices: TOTP code verification and the directory operations on devices.
 
-A code is taken once: the device remembers the step of the last one, and no code of it or of an earlier one is taken
-after that.
+A code is accepted once: the device records the time step of the last accepted code, and codes of that or an earlier
+step are rejected.
 
-Source: RFC 6238 (TOTP) with what all authenticator apps assume: SHA-1, 30 s, six digits.
+Source: RFC 6238 (TOTP), with the parameters that all authenticator apps assume: SHA-1, 30 s, six digits.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import msgspec
 from cryptography.hazmat.primitives.hashes import SHA1
 from cryptography.hazmat.primitives.twofactor.hotp import HOTP
 
-from .directory import OTHER_NAME, changed, check_name, check_path, check_room, holder_of, replaced
+from .directory import OTHER_NAME, changed, check_limit, check_name, check_path, holder_of, replaced
 from .errors import MfaDeviceExists, MfaDeviceInUse, NoSuchMfaDevice, WrongCode
 from .model import Directory, MfaDevice
 
@@ -22,17 +22,17 @@ SECRET_BYTES = 20
 STEP_S = 30
 MAX_DEVICES = 10_000
 MAX_OF_USER = 8
-SKEW_STEPS = 1  # by which a code may be early or late
-SEARCHED_STEPS = 120  # how far off a device's clock may be when two codes in a row tell it
+SKEW_STEPS = 1  # how early or late a code may be
+SEARCHED_STEPS = 120  # the clock offset that two consecutive codes can correct
 
 
 def code_at(secret: bytes, step: int) -> str:
-    """The six digits of one step of 30 s since 1970."""
+    """Returns the six-digit code for a time step (30 s intervals since 1970)."""
     return HOTP(secret, 6, SHA1()).generate(step).decode()
 
 
 def step_of(device: MfaDevice, code: str, now_s: float) -> int:
-    """The step of a code that may be used now; WrongCode for any other."""
+    """Returns the time step of a currently valid code. Raises WrongCode otherwise."""
     middle = int(now_s // STEP_S) + device.ahead_steps
     for step in range(middle - SKEW_STEPS, middle + SKEW_STEPS + 1):
         if step > device.used_step and _is_code(device, code, step):
@@ -48,7 +48,7 @@ def _is_code(device: MfaDevice, code: str, step: int) -> bool:
 
 
 def device_of(directory: Directory, name: str, user: str = "") -> MfaDevice:
-    """The device of this name, and of this user where one is given; NoSuchMfaDevice else."""
+    """Returns the named device, which must belong to `user` if one is given. Raises NoSuchMfaDevice."""
     for device in directory.mfa_devices:
         if device.name == name and user in ("", device.user):
             return device
@@ -56,12 +56,12 @@ def device_of(directory: Directory, name: str, user: str = "") -> MfaDevice:
 
 
 def add_device(directory: Directory, device: MfaDevice) -> Directory:
-    """Nobody's yet: a user has it once ``enable`` has seen two codes of it."""
+    """Adds an unassigned device. ``enable`` assigns it to a user."""
     check_name(OTHER_NAME, "MFA device", device.name)
     check_path(device.path)
     if any(device.name.lower() == each.name.lower() for each in directory.mfa_devices):
         raise MfaDeviceExists(device.name)
-    check_room("MFA device", device.name, len(directory.mfa_devices), MAX_DEVICES)
+    check_limit("MFA device", device.name, len(directory.mfa_devices), MAX_DEVICES)
     return changed(directory, mfa_devices=(*directory.mfa_devices, device))
 
 
@@ -77,39 +77,39 @@ def remove_device(directory: Directory, name: str) -> Directory:
 def enable(
     directory: Directory, name: str, user: str, codes: tuple[str, str], *, now_s: float
 ) -> Directory:
-    """The device is the user's from now on."""
+    """Assigns the device to the user, given two consecutive codes."""
     holder_of(directory, user=user)
     device = device_of(directory, name)
     if device.user:
         raise MfaDeviceInUse(name, device.user)
-    check_room(
+    check_limit(
         "MFA device", user, sum(each.user == user for each in directory.mfa_devices), MAX_OF_USER
     )
     given = msgspec.structs.replace(device, user=user, enabled_s=now_s)
-    return _with_device(directory, _in_step(given, codes, now_s))
+    return _with_device(directory, _synchronized(given, codes, now_s))
 
 
 def resync(
     directory: Directory, name: str, user: str, codes: tuple[str, str], *, now_s: float
 ) -> Directory:
-    """Two codes in a row tell how far the device's clock is off."""
-    return _with_device(directory, _in_step(device_of(directory, name, user), codes, now_s))
+    """Measures the device's clock offset from two consecutive codes."""
+    return _with_device(directory, _synchronized(device_of(directory, name, user), codes, now_s))
 
 
 def disable(directory: Directory, name: str, user: str) -> Directory:
-    """The device is nobody's again, and its old codes stay used."""
+    """Unassigns the device. Its used codes remain invalid."""
     device = device_of(directory, name, user)
     return _with_device(directory, msgspec.structs.replace(device, user="", enabled_s=0.0))
 
 
 def use_code(directory: Directory, name: str, user: str, code: str, *, now_s: float) -> Directory:
-    """The code is used up; WrongCode when it cannot be used."""
+    """Marks a code as used. Raises WrongCode if it is not valid."""
     device = device_of(directory, name, user)
     used_step = step_of(device, code, now_s)
     return _with_device(directory, msgspec.structs.replace(device, used_step=used_step))
 
 
-def _in_step(device: MfaDevice, codes: tuple[str, str], now_s: float) -> MfaDevice:
+def _synchronized(device: MfaDevice, codes: tuple[str, str], now_s: float) -> MfaDevice:
     now = int(now_s // STEP_S)
     for ahead in sorted(range(-SEARCHED_STEPS, SEARCHED_STEPS + 1), key=abs):
         step = now + ahead

@@ -1,10 +1,10 @@
-"""Users, groups, access keys and policies as values, and the directory that holds them all.
+"""The IAM data model: users, groups, roles, access keys, policies, and the `Directory` that contains them.
 
-A directory is never changed: ``directory`` and ``accounts`` make new ones. Its indexes are built when
-they are first asked for, once for each version, and are no part of its value.
+A directory is immutable; ``directory`` and ``accounts`` return new ones. Its indexes are built on first use, once
+per version, and are not part of its value.
 
-An account is a directory of its own inside the one of the cluster, which is that of the first account.
-Buckets and objects belong to a name: "root", that of a user of the first account as an owner, or an account.
+The top-level directory is the default account's, and each other account has a nested one. Buckets and objects are
+owned by a name: "root", the owner name of a user in the default account, or an account name.
 """
 
 from __future__ import annotations
@@ -22,15 +22,13 @@ import msgspec
 from .evaluate import CompiledPolicy, load
 from .session import Session
 
-ACCOUNT_ID = (
-    "000000000000"  # the first account: that of the root and of everybody nobody said else of
-)
-_APART = "#"  # in the names of owners, behind the user's name, which cannot have it
+ACCOUNT_ID = "000000000000"  # the default account
+_OWNER_SEPARATOR = "#"  # separates user name and suffix in an owner name; not valid in user names
 AWS = "aws"  # stands for the account in the ARNs of built-in policies
 
 
 def iam_arn(account: str, kind: str, name: str, path: str = "/") -> str:
-    """``kind`` is user, group, role or policy; a path begins and ends with a slash."""
+    """Builds an IAM ARN. ``kind`` is user, group, role or policy, and ``path`` begins and ends with a slash."""
     return f"arn:aws:iam::{account}:{kind}{path}{name}"
 
 
@@ -43,10 +41,10 @@ class AccessKey(msgspec.Struct, frozen=True, kw_only=True):
     id: str
     secret: str
     status: KeyStatus = KeyStatus.ACTIVE
-    created_s: float  # seconds since 1970, as all times here
-    policy: str = ""  # a document that has to allow, too, whatever its user may
+    created_s: float  # Unix time, like all times in this module
+    policy: str = ""  # an optional document that restricts the user's permissions for this key
     expires_s: float = 0.0  # 0: never
-    title: str = ""  # for people, as the description
+    title: str = ""  # display name
     description: str = ""
 
     def __repr__(self) -> str:
@@ -58,7 +56,7 @@ Ids: TypeAlias = tuple[tuple[str, str], ...]  # principals as a policy names the
 
 
 class InlinePolicy(msgspec.Struct, frozen=True, kw_only=True):
-    """A policy that is part of its holder."""
+    """A policy embedded in a user, group or role."""
 
     name: str
     document: str
@@ -73,8 +71,8 @@ class User(msgspec.Struct, frozen=True, kw_only=True):
     path: str = "/"
     inline: tuple[InlinePolicy, ...] = ()
     tags: Tags = ()
-    boundary: str = ""  # the name of a policy that has to allow, too, whatever others do
-    made_as: str = ""  # under which name it owns what it makes, where that is not its name
+    boundary: str = ""  # the name of the permissions boundary policy
+    made_as: str = ""  # the owner name, if it differs from `name`
 
     @property
     def first_name(self) -> str:
@@ -96,16 +94,16 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class MfaDevice(msgspec.Struct, frozen=True, kw_only=True):
-    """An authenticator app: ``secret`` (20 bytes) is in it and here."""
+    """A virtual MFA device (an authenticator app), which shares the 20-byte ``secret``."""
 
     name: str
     path: str = "/"
     secret: bytes
     created_s: float
-    user: str = ""  # whose it is, once it was enabled
+    user: str = ""  # set once the device is enabled
     enabled_s: float = 0.0
-    ahead_steps: int = 0  # of its clock, in steps of 30 s
-    used_step: int = 0  # of the last code that was taken
+    ahead_steps: int = 0  # its clock offset, in steps of 30 s
+    used_step: int = 0  # time step of the last accepted code
     tags: Tags = ()
 
     def __repr__(self) -> str:
@@ -113,7 +111,7 @@ class MfaDevice(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Role(msgspec.Struct, frozen=True, kw_only=True):
-    """Permissions without keys: whom ``trust`` names may take them on for a while."""
+    """An IAM role, which the principals in its ``trust`` policy may assume temporarily."""
 
     name: str
     trust: str  # a trust policy, JSON as it was written
@@ -125,20 +123,21 @@ class Role(msgspec.Struct, frozen=True, kw_only=True):
     max_session_s: int = 3600
     tags: Tags = ()
     boundary: str = ""
-    principals: Ids | None = None  # whom ``trust`` means (``iam.ids``); None: not known yet
+    # Ids of the principals in ``trust`` (``iam.ids``); None if unresolved.
+    principals: Ids | None = None
 
 
 Holder: TypeAlias = User | Group | Role
 
 
 def unique_id(prefix: str, account: str, name: str, created_s: float) -> str:
-    """An id that a later holder of the same name does not have."""
+    """Returns an id that differs from that of any later entity with the same name."""
     seed = f"{prefix} {account} {name} {created_s!r}".encode()
     return prefix + base64.b32encode(hashlib.sha256(seed).digest()).decode("ascii")[:17]
 
 
 def principal_id(account: str, holder: Holder) -> str:
-    """The same for as long as it is there, whatever its name."""
+    """Returns the unique id of a user, group or role, which a rename does not change."""
     prefix = {User: "AIDA", Group: "AGPA", Role: "AROA"}[type(holder)]
     name = holder.name if isinstance(holder, Role) else holder.first_name
     return unique_id(prefix, account, name, holder.created_s)
@@ -151,7 +150,7 @@ class PolicyVersion(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Policy(msgspec.Struct, frozen=True, kw_only=True):
-    """``document`` is the version in force, ``number``; ``others`` are kept beside it."""
+    """A managed policy. ``document`` and ``number`` are its default version, and ``others`` the remaining ones."""
 
     name: str
     document: str  # JSON as it was written
@@ -160,14 +159,14 @@ class Policy(msgspec.Struct, frozen=True, kw_only=True):
     path: str = "/"
     description: str = ""
     number: int = 1
-    newest: int = 1  # numbers are never used again
+    newest: int = 1  # version numbers are never reused
     changed_s: float = 0.0
     others: tuple[PolicyVersion, ...] = ()
     tags: Tags = ()
 
 
 class Provider(msgspec.Struct, frozen=True, kw_only=True):
-    """An OpenID Connect issuer whose tokens are accepted, when they are meant for one of the clients."""
+    """An OpenID Connect identity provider, whose tokens are accepted if their audience is one of `clients`."""
 
     url: str  # with its scheme, without a slash at the end
     clients: tuple[str, ...] = ()
@@ -186,7 +185,7 @@ def _built_in(name: str, *actions: str) -> Policy:
     return Policy(name=name, document=document, built_in=True)
 
 
-# Not stored: every version of the software brings its own.
+# Not stored: each version of Holdfast defines its own.
 BUILT_IN_POLICIES: Mapping[str, Policy] = {
     policy.name: policy
     for policy in (
@@ -201,7 +200,7 @@ BUILT_IN_POLICIES: Mapping[str, Policy] = {
         ),
         _built_in("admin", "*"),
         _built_in("diagnostics", "admin:Get*", "admin:List*"),
-        # By the names that scripts for AWS attach.
+        # The names of the equivalent AWS managed policies.
         _built_in("AdministratorAccess", "*"),
         _built_in("AmazonS3FullAccess", "s3:*"),
         _built_in("AmazonS3ReadOnlyAccess", "s3:Get*", "s3:List*"),
@@ -212,8 +211,8 @@ BUILT_IN_POLICIES: Mapping[str, Policy] = {
 
 
 class PrincipalKind(StrEnum):
-    ROOT = "Account"  # of the cluster: above all policies
-    OWNER = "Owner"  # of an account: may all in it
+    ROOT = "Account"  # the cluster's root user, exempt from policies
+    OWNER = "Owner"  # an account's owner, with full access to that account
     USER = "User"
     ROLE = "AssumedRole"
     ANONYMOUS = "Anonymous"
@@ -221,31 +220,31 @@ class PrincipalKind(StrEnum):
 
 @lru_cache(maxsize=1024)
 def canonical_id(name: str) -> str:
-    """S3's canonical user id has 64 hex digits; ours is the digest of the owner's name."""
+    """Returns an owner's S3 canonical user id: the SHA-256 of the owner name, as 64 hex digits."""
     return hashlib.sha256(b"holdfast-owner:" + name.encode()).hexdigest()
 
 
-def owner_of_its_own(user: User) -> str:
-    """An owner's name that no other user of this name has, before or after."""
-    return unique_id(f"{user.name}{_APART}", ACCOUNT_ID, user.name, user.created_s)
+def unique_owner_name(user: User) -> str:
+    """Returns an owner name that no earlier or later user of the same name has."""
+    return unique_id(f"{user.name}{_OWNER_SEPARATOR}", ACCOUNT_ID, user.name, user.created_s)
 
 
 def owner_shown(owner: str) -> str:
-    """An owner's name for people. Two owners may show the same; their canonical ids differ."""
-    return owner.partition(_APART)[0]
+    """Returns an owner's display name. Two owners may share one, but their canonical ids differ."""
+    return owner.partition(_OWNER_SEPARATOR)[0]
 
 
 class Principal(msgspec.Struct, frozen=True, kw_only=True):
-    """Who asks, once the signature was verified. ``arn`` is empty for nobody in particular."""
+    """An authenticated caller. ``arn`` is empty for anonymous requests."""
 
     kind: PrincipalKind
     name: str = ""
     arn: str = ""
     account: str = ACCOUNT_ID
-    owner: str = ""  # under which name it owns what it makes
-    mfa_s: float = 0.0  # when it gave the code of an MFA device; 0: it did not
-    session: Session | None = None  # whose credentials are temporary
-    key_policy: str = ""  # of the access key that it used
+    owner: str = ""  # the owner name for buckets and objects that it creates
+    mfa_s: float = 0.0  # when it authenticated with MFA, or 0
+    session: Session | None = None  # set for temporary credentials
+    key_policy: str = ""  # the policy of the access key that it used
 
     @property
     def is_root(self) -> bool:
@@ -253,7 +252,7 @@ class Principal(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def speaks_for_owner(self) -> bool:
-        """Whether it is ``owner``; users and roles of an account own for that, and are less."""
+        """Whether it is ``owner`` itself, rather than a user or role that creates objects on an account's behalf."""
         if self.kind is PrincipalKind.USER:
             return self.account == ACCOUNT_ID
         return self.kind in (PrincipalKind.ROOT, PrincipalKind.OWNER)
@@ -266,7 +265,7 @@ ANONYMOUS = Principal(kind=PrincipalKind.ANONYMOUS)
 
 
 class Credential(msgspec.Struct, frozen=True, kw_only=True):
-    """What ``lookup`` finds for an access key id: whom it proves, and with what."""
+    """An access key's secret and the principal that it authenticates, as ``lookup`` returns them."""
 
     principal: Principal
     access_key_id: str
@@ -288,7 +287,7 @@ class MasterKey(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Account(msgspec.Struct, frozen=True, kw_only=True):
-    """An owner beside the first account, with keys that may all in it, and identities of its own."""
+    """An additional account, with its own identities and with access keys that have full access to it."""
 
     id: str  # 12 digits
     name: str
@@ -298,9 +297,9 @@ class Account(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
-    """All identities of an account, and in the first one the other accounts.
+    """All identities of one account. The default account's directory also contains the other accounts.
 
-    ``version`` rises by one with each change.
+    ``version`` increases by one with each change.
     """
 
     version: int = 0
@@ -312,11 +311,11 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     providers: tuple[Provider, ...] = ()
     account: str = ACCOUNT_ID
     owner: str = (
-        ""  # the account's name; empty in the first account, where users own for themselves
+        ""  # the account name; empty in the default account, whose users are owners themselves
     )
     accounts: tuple[Account, ...] = ()
     mfa_devices: tuple[MfaDevice, ...] = ()
-    alias: str = ""  # another name of the account, for people
+    alias: str = ""  # the account alias
 
     # ---- by name --------------------------------------------------------------------------------
     @cached_property
@@ -332,7 +331,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def owner_names(self) -> frozenset[str]:
-        """The names under which something may be owned, and those of users."""
+        """All owner names and user names."""
         firsts = (user.first_name for user in self.users)
         return frozenset((ROOT.name, *self.user_index, *firsts, *self.account_index))
 
@@ -346,7 +345,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def holders(self) -> tuple[Holder, ...]:
-        """Whoever may have policies."""
+        """All users, groups and roles."""
         return (*self.users, *self.groups, *self.roles)
 
     @cached_property
@@ -355,7 +354,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def policy_index(self) -> Mapping[str, Policy]:
-        """A stored policy hides a built-in one that a later version of the software brought."""
+        """Policies by name. A stored policy shadows a built-in one that a later version introduced."""
         return dict(BUILT_IN_POLICIES) | {policy.name: policy for policy in self.policies}
 
     @cached_property
@@ -384,7 +383,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         }
 
     def account_of(self, owner: str) -> str:
-        """The id of the account to which the things of an owner belong."""
+        """Returns the id of the account that an owner belongs to."""
         found = self.account_index.get(owner)
         return self.account if found is None else found.id
 
@@ -446,7 +445,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def own_facts(self) -> dict[str, Any]:
-        """What ``iam.decide`` remembers of principals."""
+        """The per-principal cache of ``iam.decide``."""
         return {}
 
     @cached_property
@@ -454,7 +453,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return {}
 
     def compiled_policies(self, holder: User | Role) -> tuple[CompiledPolicy, ...]:
-        """The policies that concern a user or a role, those of a user's groups among them."""
+        """Returns the policies of a user or role, including those of the user's groups."""
         key = f"{type(holder).__name__}/{holder.name}"
         found = self._compiled.get(key)
         if found is None:
@@ -466,3 +465,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             documents += [policy.document for each in holders for policy in each.inline]
             found = self._compiled[key] = tuple(load(document) for document in documents)
         return found
+
+
+# Former names, kept for code that imports them.
+owner_of_its_own = unique_owner_name

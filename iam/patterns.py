@@ -1,8 +1,7 @@
-"""Wildcards and policy variables: ``*``, ``?``, ``${aws:username}``, ``${key, 'default'}``, ``${*}``.
+"""Matches wildcards and policy variables: ``*``, ``?``, ``${aws:username}``, ``${key, 'default'}``, ``${*}``.
 
-Matching takes time proportional to pattern times value at the worst, whatever the pattern: the
-pieces between stars are searched from left to right, and nothing ever backtracks. A pattern comes
-from a person who may write policies, the value from anybody.
+Values come from untrusted callers, so matching never backtracks: the segments between stars are searched from left
+to right. The worst case is proportional to the pattern's length times the value's.
 """
 
 from __future__ import annotations
@@ -40,13 +39,14 @@ Token: TypeAlias = str | Wild | Variable
 
 
 def normal_key(key: str) -> str:
-    """A condition key as it is compared: case counts only in a tag's name, after the slash."""
+    """Normalizes a condition key for comparison. Only a tag name, after the slash, is case-sensitive."""
     head, slash, tail = key.partition("/")
     return head.lower() + slash + tail
 
 
 OBJECT_TAGS = (
-    "s3:existingobjecttag/"  # a context that has this key, without a tag's name, lacks the tags yet
+    # Present without a tag name if the object's tags have not been read yet.
+    "s3:existingobjecttag/"
 )
 
 
@@ -56,13 +56,13 @@ UNVERIFIED = "holdfast:unverified"
 
 
 class ObjectTagsNeeded(Exception):
-    """A condition asks for the tags of the object, which nobody has read yet: read them and ask again."""
+    """A condition needs the object's tags, which have not been read. The caller must read them and retry."""
 
 
 class Context:
-    """The condition keys of one request, normalised when the first condition asks for one.
+    """The condition keys of one request, normalized on first use.
 
-    Raises ObjectTagsNeeded where the request says (OBJECT_TAGS) that the object's tags can be had.
+    Looking up an object tag raises ObjectTagsNeeded if the context contains the OBJECT_TAGS marker.
     """
 
     __slots__ = ("_given", "_values")
@@ -72,7 +72,7 @@ class Context:
         self._values: dict[str, tuple[str, ...]] | None = None
 
     def get(self, key: str) -> tuple[str, ...]:
-        """The values of a normalised key; empty when the request does not have it."""
+        """Returns the values of a normalized key, or an empty tuple if the request does not have it."""
         values = self._values
         if values is None:
             values = self._values = {
@@ -91,7 +91,7 @@ class Context:
 
 
 def parse_tokens(text: str, *, wildcards: bool, variables: bool) -> tuple[Token, ...]:
-    """Split a pattern. Raises MalformedPolicy for a ``${`` that is no variable."""
+    """Splits a pattern into tokens. Raises MalformedPolicy for a ``${`` that does not start a valid variable."""
     tokens: list[Token] = []
     position = 0
     while variables and (start := text.find("${", position)) >= 0:
@@ -109,13 +109,13 @@ def _add_text(tokens: list[Token], text: str, wildcards: bool) -> None:
     if not wildcards:
         tokens.extend([text] if text else [])
         return
-    for piece in re.split(r"([*?])", text):
-        if piece == "*":
+    for segment in re.split(r"([*?])", text):
+        if segment == "*":
             tokens.append(Wild.ANY)
-        elif piece == "?":
+        elif segment == "?":
             tokens.append(Wild.ONE)
-        elif piece:
-            tokens.append(piece)
+        elif segment:
+            tokens.append(segment)
 
 
 def _variable(body: str, text: str) -> Token:
@@ -131,30 +131,30 @@ def _variable(body: str, text: str) -> Token:
 
 
 def glob(tokens: Sequence[str | Wild]) -> Matcher:
-    """A matcher for a whole value out of literals and wildcards."""
+    """Returns a function that matches an entire value against literals and wildcards."""
     if all(isinstance(token, str) for token in tokens):
         return "".join(str(token) for token in tokens).__eq__
-    pieces: list[list[str | Wild]] = [[]]
+    segments: list[list[str | Wild]] = [[]]
     for token in tokens:
         if token is Wild.ANY:
-            pieces.append([])
+            segments.append([])
         else:
-            pieces[-1].append(token)
-    if len(pieces) == 1:
-        return _one_piece(pieces[0])
-    if all(isinstance(token, str) for piece in pieces for token in piece):
-        texts = ["".join(str(token) for token in piece) for piece in pieces]
+            segments[-1].append(token)
+    if len(segments) == 1:
+        return _single_segment(segments[0])
+    if all(isinstance(token, str) for segment in segments for token in segment):
+        texts = ["".join(str(token) for token in segment) for segment in segments]
         return _between_stars(texts)
-    return _between_stars_with_marks(pieces)
+    return _between_stars_with_marks(segments)
 
 
-def _one_piece(piece: Sequence[str | Wild]) -> Matcher:
-    pattern = re.compile(_expression(piece), re.DOTALL)
+def _single_segment(segment: Sequence[str | Wild]) -> Matcher:
+    pattern = re.compile(_expression(segment), re.DOTALL)
     return lambda value: pattern.fullmatch(value) is not None
 
 
-def _expression(piece: Sequence[str | Wild]) -> str:
-    return "".join(re.escape(token) if isinstance(token, str) else "." for token in piece)
+def _expression(segment: Sequence[str | Wild]) -> str:
+    return "".join(re.escape(token) if isinstance(token, str) else "." for token in segment)
 
 
 def _between_stars(texts: Sequence[str]) -> Matcher:
@@ -178,12 +178,12 @@ def _between_stars(texts: Sequence[str]) -> Matcher:
     return matches
 
 
-def _between_stars_with_marks(pieces: Sequence[Sequence[str | Wild]]) -> Matcher:
-    # "?" has a fixed length, so each piece still has one; each search is for a fixed length.
-    first = re.compile(_expression(pieces[0]), re.DOTALL)
-    last = re.compile(_expression(pieces[-1]), re.DOTALL)
-    last_length = sum(len(t) if isinstance(t, str) else 1 for t in pieces[-1])
-    middle = [re.compile(_expression(piece), re.DOTALL) for piece in pieces[1:-1] if piece]
+def _between_stars_with_marks(segments: Sequence[Sequence[str | Wild]]) -> Matcher:
+    # "?" matches exactly one character, so each segment still has a fixed length.
+    first = re.compile(_expression(segments[0]), re.DOTALL)
+    last = re.compile(_expression(segments[-1]), re.DOTALL)
+    last_length = sum(len(t) if isinstance(t, str) else 1 for t in segments[-1])
+    middle = [re.compile(_expression(segment), re.DOTALL) for segment in segments[1:-1] if segment]
 
     def matches(value: str) -> bool:
         found = first.match(value)
@@ -205,7 +205,7 @@ _resolved_glob = lru_cache(maxsize=RESOLVED_KEPT)(glob)
 
 
 class Pattern:
-    """A pattern ready to match; one with variables is completed from each request's context."""
+    """A compiled pattern. Its variables, if any, are resolved from each request's context."""
 
     __slots__ = ("_static", "_tokens")
 
@@ -230,19 +230,19 @@ class Pattern:
         return [token.key for token in self._tokens if isinstance(token, Variable)]
 
     def matches(self, value: str, context: Context) -> bool | None:
-        """Whether the whole value matches; None when a variable of it has no single value."""
+        """Returns whether the entire value matches, or None if a variable does not have exactly one value."""
         matcher = self._static or self.resolve(context)
         return None if matcher is None else matcher(value)
 
     def might_match(self, value: str, context: Context) -> bool:
-        """Whether the pattern has an unverified variable, and matches for some values of its variables."""
+        """Returns whether the pattern has an unverified variable and would match for some values of its variables."""
         if set(self.variables).isdisjoint(context.get(UNVERIFIED)):
             return False
         tokens = (Wild.ANY if isinstance(token, Variable) else token for token in self._tokens)
         return _resolved_glob(tuple(tokens))(value)
 
     def resolve(self, context: Context) -> Matcher | None:
-        """The matcher for one request; None when a variable of it has no single, verified value."""
+        """Returns the matcher for one request, or None if a variable does not have exactly one verified value."""
         if self._static is not None:
             return self._static
         tokens: list[str | Wild] = []

@@ -1,6 +1,6 @@
-"""Changes of policies, and of who has them: managed ones, inline ones, and permissions boundaries.
+"""Directory operations on managed policies, attachments, inline policies and permissions boundaries.
 
-As in ``directory``, each returns a new directory, or raises an error that says what is wrong.
+As in ``directory``, each returns a new directory or raises an IamError.
 """
 
 from __future__ import annotations
@@ -10,15 +10,14 @@ import msgspec
 from .directory import (
     OTHER_NAME,
     changed,
+    check_limit,
     check_name,
     check_path,
-    check_room,
     holder_of,
     replaced,
     with_holder,
     without,
 )
-from .effects import parse_new
 from .errors import (
     NoSuchInlinePolicy,
     NoSuchPolicy,
@@ -28,15 +27,16 @@ from .errors import (
     PolicyIsBuiltIn,
 )
 from .model import Directory, Group, Holder, InlinePolicy, Policy, Role, User
+from .new_policies import parse_new
 
 MAX_POLICIES = 2_000
-MAX_VERSIONS = 5  # of one policy
+MAX_VERSIONS = 5  # per policy
 MAX_ATTACHED = 20
-MAX_INLINE = 20  # policies inside one holder
+MAX_INLINE = 20  # per user, group or role
 
 
 def put_policy(directory: Directory, name: str, document: str | bytes) -> Directory:
-    """Create or replace a policy. Raises MalformedPolicy for a document that is not one."""
+    """Creates or replaces a managed policy. Raises MalformedPolicy for an invalid document."""
     check_name(OTHER_NAME, "policy", name)
     text = parse_new(document).text
     if name in directory.policy_index:
@@ -49,13 +49,13 @@ def add_policy(directory: Directory, policy: Policy) -> Directory:
     check_name(OTHER_NAME, "policy", policy.name)
     if policy.name in directory.policy_index:
         raise PolicyExists(policy.name)
-    check_room("policy", policy.name, len(directory.policies), MAX_POLICIES)
+    check_limit("policy", policy.name, len(directory.policies), MAX_POLICIES)
     _check_policy(policy)
     return changed(directory, policies=(*directory.policies, policy))
 
 
 def with_policy(directory: Directory, policy: Policy) -> Directory:
-    """A stored policy of this name is replaced by another value, documents checked."""
+    """Replaces the stored policy of the same name, after validating its new documents."""
     _check_policy(policy, stored_policy(directory, policy.name))
     return changed(directory, policies=replaced(directory.policies, policy))
 
@@ -92,13 +92,13 @@ def _has(holder: Holder, policy: str) -> bool:
 def attach(
     directory: Directory, policy: str, *, user: str = "", group: str = "", role: str = ""
 ) -> Directory:
-    """Attach a policy to one user, group or role; what is attached already stays as it is."""
+    """Attaches a policy to one user, group or role. Does nothing if it is already attached."""
     if policy not in directory.policy_index:
         raise NoSuchPolicy(policy)
     holder = holder_of(directory, user=user, group=group, role=role)
     if policy in holder.policies:
         return directory
-    check_room("attached policy", holder.name, len(holder.policies), MAX_ATTACHED)
+    check_limit("attached policy", holder.name, len(holder.policies), MAX_ATTACHED)
     return with_holder(
         directory, msgspec.structs.replace(holder, policies=(*holder.policies, policy))
     )
@@ -118,10 +118,10 @@ def detach(
 
 
 def put_inline(directory: Directory, holder: Holder, name: str, document: str | bytes) -> Directory:
-    """Create or replace a policy inside a user, a group or a role of this directory."""
+    """Creates or replaces an inline policy of a user, group or role."""
     check_name(OTHER_NAME, "policy", name)
     others = tuple(policy for policy in holder.inline if policy.name != name)
-    check_room("inline policy", holder.name, len(others), MAX_INLINE)
+    check_limit("inline policy", holder.name, len(others), MAX_INLINE)
     policy = InlinePolicy(name=name, document=parse_new(document).text)
     return with_holder(directory, msgspec.structs.replace(holder, inline=(*others, policy)))
 
@@ -134,14 +134,14 @@ def remove_inline(directory: Directory, holder: Holder, name: str) -> Directory:
 
 
 def set_boundary(directory: Directory, holder: User | Role, policy: str) -> Directory:
-    """What the user or the role may do, this policy has to allow as well; "": no policy has to."""
+    """Sets the permissions boundary of a user or role, or removes it if `policy` is ""."""
     if policy and policy not in directory.policy_index:
         raise NoSuchPolicy(policy)
     return with_holder(directory, msgspec.structs.replace(holder, boundary=policy))
 
 
 def stored_policy(directory: Directory, name: str) -> Policy:
-    """A policy that may be changed; PolicyIsBuiltIn or NoSuchPolicy else."""
+    """Returns a policy that may be changed. Raises PolicyIsBuiltIn or NoSuchPolicy."""
     policy = directory.policy_index.get(name)
     if policy is None:
         raise NoSuchPolicy(name)

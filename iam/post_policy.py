@@ -1,8 +1,8 @@
-"""Uploads by an HTML form (POST Object): the signed policy and its conditions.
+"""Verifies the signed policy of an HTML form upload (POST Object) and checks its conditions.
 
-The form carries a policy document in base64, signed as it stands; the policy says until when it
-holds and what the other fields may be. Every field but a few must be covered by a condition. Forms
-of signature version 2 (AWSAccessKeyId, HMAC-SHA1) are taken as well: they prove the same policy.
+The form carries a signed, base64-encoded policy, which has an expiry and constrains the other fields. With a few
+exceptions, every field must be covered by a condition. Signature Version 2 forms (AWSAccessKeyId, HMAC-SHA1) are
+also accepted, because they sign the same policy.
 
 Source: "Browser-Based Uploads Using POST (AWS Signature Version 4)" in the S3 API reference.
 """
@@ -31,7 +31,7 @@ _NOT_COVERED = frozenset(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PostPolicy:
-    """A policy that holds for the form. The file's size is checked once it is known."""
+    """A verified form policy. The file's size is checked once it is known."""
 
     expires_s: float  # seconds since 1970
     min_bytes: int = 0
@@ -66,7 +66,7 @@ def _refused(message: str) -> AuthError:
 
 
 def parse_post_form(fields: Mapping[str, str]) -> Authentication:
-    """The claim of a form (field names in lower case), to look its access key up."""
+    """Returns a form's unverified authentication fields. Field names must be in lower case."""
     if "policy" not in fields:
         if "x-amz-signature" in fields or "signature" in fields:
             raise _bad_argument("The form has a signature and no policy")
@@ -105,17 +105,17 @@ def parse_post_form(fields: Mapping[str, str]) -> Authentication:
 def verify_post_policy(
     fields: Mapping[str, str], secret: str, now_s: float, *, region: str, service: str = "s3"
 ) -> PostPolicy:
-    """Prove a form and check its fields against its policy, or raise AuthError.
+    """Verifies a form's signature and checks its fields against its policy. Raises AuthError.
 
-    ``fields`` has lower-case names, every field that stands before the file, the key with
-    ``${filename}`` replaced, and ``bucket`` as the request addressed it.
+    ``fields`` has lower-case names and holds every field before the file, the key with ``${filename}`` substituted,
+    and ``bucket`` as the request addressed it.
     """
     auth = parse_post_form(fields)
     if auth.kind is not AuthKind.POST_POLICY:
         raise AuthError("AccessDenied", "Access Denied")
     encoded = fields["policy"]
     if not auth.date:
-        expected = _sign_as_before(secret, encoded)
+        expected = _sign_v2(secret, encoded)
     elif auth.region == region and auth.service == service:
         expected = sign_string(signing_key(secret, auth.date, region, service), encoded)
     else:
@@ -137,8 +137,8 @@ def verify_post_policy(
     return _check_conditions(document.get("conditions"), fields, expires_s)
 
 
-def _sign_as_before(secret: str, encoded: str) -> str:
-    """The signature of version 2, which many pages still carry: for forms alone."""
+def _sign_v2(secret: str, encoded: str) -> str:
+    """Returns a form's Signature Version 2 signature, which many web pages still use."""
     digest = hmac.digest(secret.encode(), encoded.encode(), "sha1")
     return base64.b64encode(digest).decode()
 
@@ -159,7 +159,7 @@ def _expiration(value: object) -> float:
     if not isinstance(value, str):
         raise _bad_document("'expiration' is missing or not a string.")
     try:
-        if value[10:11] != "T":  # ISO 8601 has no blank there, Python allows it
+        if value[10:11] != "T":  # Python accepts a space here, but ISO 8601 does not
             raise ValueError
         when = datetime.fromisoformat(value)
         return (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp()
@@ -185,7 +185,7 @@ def _check_conditions(
         if not isinstance(second, str):
             raise _bad_document(f"Invalid value in condition {json.dumps(condition)[:256]}")
         value = fields.get(name, "")
-        # A list of types is one where each begins so.
+        # In a list of content types, each must match the prefix.
         items = value.split(",") if name == "content-type" else [value]
         held = (
             value == second
@@ -202,7 +202,7 @@ def _check_conditions(
 
 
 def _split_condition(condition: object) -> tuple[str, object, object]:
-    """Operator and its two arguments; {"name": "value"} is short for eq."""
+    """Returns a condition's operator and two arguments. {"name": "value"} is short for eq."""
     if isinstance(condition, dict) and len(condition) == 1:
         ((name, value),) = condition.items()
         return "eq", f"${name}", value

@@ -1,4 +1,4 @@
-"""Whom the Principal and NotPrincipal elements of a policy speak of."""
+"""Matches a caller against the Principal and NotPrincipal elements of a policy."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from .document import Principals
 
 
 class Request(Protocol):
-    """Of iam.evaluate."""
+    """The part of `iam.evaluate.Request` that is read here."""
 
     @property
     def principal(self) -> str: ...
@@ -28,11 +28,11 @@ class Request(Protocol):
 
 
 class CompiledPrincipals:
-    """Ready to match.
+    """A compiled Principal or NotPrincipal element.
 
-    A session belongs to a role and a role to an account, as a user does. Who names one of them speaks of all below it.
-    A NotPrincipal has to list what is above those that it exempts, too: there, an account or a role exempts nobody
-    else where somebody below it is listed.
+    Naming an account covers its users and roles, and naming a role covers its sessions. A NotPrincipal must also
+    list the account and role above the principals that it exempts, so there an account or role does not exempt its
+    other members if one of them is listed.
 
     Source: "AWS JSON policy elements: NotPrincipal" in the IAM user guide.
     """
@@ -49,7 +49,7 @@ class CompiledPrincipals:
         if principals.negated:
             below = [text for text in named if not whole_account(text)]
             accounts -= {account_of(text) for text in below}
-            for role in [text for text in below if _is_above_another(text, below)]:
+            for role in [text for text in below if _has_listed_session(text, below)]:
                 names.discard(("AWS", role))
                 ids.pop(role, None)
         self._ids = frozenset(ids.values()) - {""}
@@ -57,9 +57,9 @@ class CompiledPrincipals:
         self._accounts = frozenset(accounts)
 
     def __contains__(self, request: Request) -> bool:
-        return self._speaks_of(request) is not self._negated
+        return self._matches(request) is not self._negated
 
-    def _speaks_of(self, request: Request) -> bool:
+    def _matches(self, request: Request) -> bool:
         if self._everyone:
             return True
         if not request.principal:
@@ -82,14 +82,14 @@ def account_of(arn: str) -> str:
 
 
 def whole_account(text: str) -> str:
-    """The id of the account that an entry names as a whole; "" where it names somebody in one."""
+    """Returns the account id if the entry names an entire account, otherwise ""."""
     if text.isdigit():
         return text
     return account_of(text) if text.startswith("arn:") and text.endswith(":root") else ""
 
 
-def _is_above_another(role: str, named: Iterable[str]) -> bool:
-    """Whether a session of the role is named, too."""
+def _has_listed_session(role: str, named: Iterable[str]) -> bool:
+    """Returns whether a session of the role is also listed."""
     _, is_role, path = role.partition(":role/")
     session = f":{account_of(role)}:assumed-role/{path.rpartition('/')[2]}/"
     return bool(is_role) and any(session in text for text in named)

@@ -1,6 +1,6 @@
-"""Whether a bucket policy is public, as Block Public Access asks.
+"""Determines whether a bucket policy is public, as defined for S3 Block Public Access.
 
-A policy is public when it allows anything to everyone, unless a condition ties that to fixed callers.
+A policy is public if it allows anything to everyone without a condition that restricts it to fixed callers.
 
 Source: "The meaning of 'public'" in the S3 user guide.
 """
@@ -27,7 +27,7 @@ _FIXED_KEYS = frozenset(
     }
 )
 _FIXING = re.compile(r"(ForAnyValue:)?(String|Arn)(Equals|Like|EqualsIgnoreCase)")
-_NARROWEST_PREFIX = {4: 8, 6: 32}  # a wider range of addresses is as good as everyone
+_NARROWEST_PREFIX = {4: 8, 6: 32}  # a wider address range counts as public
 
 
 def is_public(document: Document) -> bool:

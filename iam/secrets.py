@@ -1,11 +1,11 @@
-"""Keys of the cluster and sealed bytes; access keys out of given random bytes.
+"""Key derivation, key wrapping, authenticated encryption ("sealing") and access key generation.
 
-The cluster secret may be a passphrase, so the key-encryption key (KEK) is stretched out of it with
-scrypt, salted by the cluster's id. It wraps one random data key, which seals everything else: the
-secret can change without touching what is sealed. Random bytes and nonces come from the caller.
+The cluster secret may be a passphrase, so the key-encryption key (KEK) is derived from it with scrypt, salted with
+the cluster id. The KEK wraps one random data key, which encrypts everything else, so the secret can change without
+re-encrypting data. The caller supplies random bytes and nonces.
 
-Both forms on disk: a version byte, the nonce (12 bytes), then the AES-256-GCM ciphertext with its
-tag (16 bytes). The version byte and the purpose are authenticated together with the caller's data.
+Wrapped keys and sealed data are stored alike: a version byte, the nonce (12 bytes), then the AES-256-GCM ciphertext
+with its tag (16 bytes). The version byte and the purpose are authenticated with the caller's associated data.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _BASE62 = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 
 
 def derive_kek(cluster_secret: str, cluster_id: bytes) -> bytes:
-    """The key-encryption key (32 bytes) of a cluster. Takes a moment on purpose."""
+    """Derives a cluster's 32-byte key-encryption key. This is deliberately slow."""
     if not cluster_secret:
         raise ValueError("the cluster secret is empty")
     if len(cluster_id) < MIN_CLUSTER_ID_BYTES:
@@ -53,7 +53,7 @@ def wrap_key(kek: bytes, data_key: bytes, nonce: bytes, *, cluster_id: bytes = b
 
 
 def unwrap_key(kek: bytes, wrapped: bytes, *, cluster_id: bytes = b"") -> bytes:
-    """The data key. Raises WrongSecret when the KEK is not the one it was wrapped with."""
+    """Returns the data key. Raises WrongSecret if it was wrapped with a different KEK."""
     if len(wrapped) != len(_HEAD) + NONCE_BYTES + KEY_BYTES + TAG_BYTES:
         raise SealBroken("the wrapped key has a wrong length")
     try:
@@ -63,7 +63,7 @@ def unwrap_key(kek: bytes, wrapped: bytes, *, cluster_id: bytes = b"") -> bytes:
 
 
 def seal(data_key: bytes, plaintext: bytes, nonce: bytes, aad: bytes) -> bytes:
-    """Encrypt; ``aad`` says what and where it is, so that it cannot be moved to another place."""
+    """Encrypts data. ``aad`` identifies its type and location, so that it cannot be reused elsewhere."""
     return _encrypt(data_key, plaintext, nonce, _SEAL, aad)
 
 
@@ -72,7 +72,7 @@ def open_sealed(data_key: bytes, sealed: bytes, aad: bytes) -> bytes:
     try:
         return _decrypt(data_key, sealed, _SEAL, aad)
     except InvalidTag:
-        raise SealBroken("the sealed data was altered, or belongs elsewhere") from None
+        raise SealBroken("the encrypted data was modified or belongs to another location") from None
 
 
 def _encrypt(key: bytes, plaintext: bytes, nonce: bytes, purpose: bytes, aad: bytes) -> bytes:
@@ -87,9 +87,9 @@ def _decrypt(key: bytes, sealed: bytes, purpose: bytes, aad: bytes) -> bytes:
     if len(key) != KEY_BYTES:
         raise ValueError(f"a key has {KEY_BYTES} bytes")
     if sealed[:1] != _HEAD:
-        raise SealBroken(f"the sealed data is not of version {_VERSION}")
+        raise SealBroken(f"the encrypted data does not have format version {_VERSION}")
     if len(sealed) < len(_HEAD) + NONCE_BYTES + TAG_BYTES:
-        raise SealBroken("the sealed data was cut")
+        raise SealBroken("the encrypted data is truncated")
     nonce = sealed[1 : 1 + NONCE_BYTES]
     return AESGCM(key).decrypt(nonce, sealed[1 + NONCE_BYTES :], _bound(purpose, aad))
 
@@ -105,16 +105,16 @@ SECRET_KEY_RANDOM_BYTES = 32
 
 
 def access_key_id(random: bytes) -> str:
-    """An access key id: "HF" and 18 characters out of A-Z and 2-7, from 12 random bytes."""
+    """Returns an access key id, "HF" and 18 characters from A-Z and 2-7, made from 12 random bytes."""
     if len(random) != ACCESS_KEY_ID_RANDOM_BYTES:
         raise ValueError(f"an access key id needs {ACCESS_KEY_ID_RANDOM_BYTES} random bytes")
     return "HF" + base64.b32encode(random).decode("ascii")[: ACCESS_KEY_ID_CHARS - 2]
 
 
 def secret_key(random: bytes) -> str:
-    """A secret key of 40 letters and digits (238 bits), from 32 random bytes.
+    """Returns a secret key of 40 letters and digits (238 bits), made from 32 random bytes.
 
-    Without the "+" and "/" of base64, which shells, URLs and configuration files mistreat.
+    It avoids base64's "+" and "/", which cause problems in shells, URLs and configuration files.
     """
     if len(random) != SECRET_KEY_RANDOM_BYTES:
         raise ValueError(f"a secret key needs {SECRET_KEY_RANDOM_BYTES} random bytes")

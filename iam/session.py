@@ -1,7 +1,7 @@
-"""Temporary credentials that no server keeps: the session token is the session, sealed.
+"""Stateless temporary credentials: the session token is the encrypted session itself.
 
-Every node derives the same keys, so a token works on all of them, over restarts and without any quorum. Whom
-it stands for is looked up with each request: a session ends with the user or the role behind it.
+Every node derives the same keys, so a token works on all of them, across restarts and without a quorum. Each
+request looks up the token's principal, so a session ends when its user or role is deleted.
 """
 
 from __future__ import annotations
@@ -17,30 +17,30 @@ from .errors import SealBroken
 from .secrets import open_sealed, seal
 
 MAX_TOKEN_BYTES = 12 * 1024  # in a header of a request, or twice as long in a presigned URL
-_PLACE = b"holdfast session token 1"
+_AAD = b"holdfast session token 1"
 
 
 class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a token says. Times are seconds since 1970."""
+    """The contents of a session token. Times are Unix time."""
 
     access_key_id: str
     secret: str
     issued_s: float
     expires_s: float
-    # Of a key's own holder (GetSessionToken): it ends with the key.
+    # For GetSessionToken: the session ends with this access key.
     parent: str = ""
     proof: bytes = b""
-    # Of a role.
+    # For an assumed role.
     account: str = ""
     role: str = ""
-    role_created_s: float = 0.0  # a role of the same name that came later is another one
+    role_created_s: float = 0.0  # distinguishes the role from a later one of the same name
     name: str = ""
-    mfa_s: float = 0.0  # when the code of an MFA device was given for it
-    # What narrows it: a document, and names of policies of the role's account.
+    mfa_s: float = 0.0  # when the caller authenticated with MFA
+    # Session policies: an inline document, and names of managed policies in the role's account.
     policy: str = ""
     policies: tuple[str, ...] = ()
     claims: Mapping[str, str | tuple[str, ...]] = {}  # condition keys of a web identity, and tags
-    transitive: tuple[str, ...] = ()  # names of tags that go on to the roles that it takes on
+    transitive: tuple[str, ...] = ()  # names of tags that persist through role chaining
 
     @property
     def narrowed(self) -> bool:
@@ -51,18 +51,18 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def proof_of(parent_secret: str, access_key_id: str) -> bytes:
-    """Ties a session to the secret of the key that asked for it."""
+    """Returns a MAC that binds a session to the secret of the access key that requested it."""
     return hmac.digest(parent_secret.encode(), b"session " + access_key_id.encode(), "sha256")[:16]
 
 
 def seal_session(session: Session, key: bytes, nonce: bytes) -> str:
-    """The token, URL-safe text. ``nonce`` is 12 fresh random bytes."""
-    sealed = seal(key, msgspec.msgpack.encode(session), nonce, _PLACE)
+    """Encrypts a session into a URL-safe token. ``nonce`` is 12 fresh random bytes."""
+    sealed = seal(key, msgspec.msgpack.encode(session), nonce, _AAD)
     return base64.urlsafe_b64encode(sealed).decode("ascii")
 
 
 def open_session(token: str, keys: Sequence[bytes]) -> Session | None:
-    """The session of a token that one of the keys sealed, or None."""
+    """Decrypts a token with any of the keys. Returns None if it is invalid."""
     if len(token) > MAX_TOKEN_BYTES:
         return None
     try:
@@ -71,7 +71,7 @@ def open_session(token: str, keys: Sequence[bytes]) -> Session | None:
         return None
     for key in keys:
         try:
-            return msgspec.msgpack.decode(open_sealed(key, sealed, _PLACE), type=Session)
+            return msgspec.msgpack.decode(open_sealed(key, sealed, _AAD), type=Session)
         except (SealBroken, msgspec.DecodeError):
             continue
     return None

@@ -1,4 +1,4 @@
-"""The signing side of Signature Version 4, for our own clients and the tests of the other side."""
+"""Signs requests and presigns URLs with Signature Version 4, for Holdfast's own clients and for tests."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from .canonical import (
 
 
 def encode_pairs(query: Sequence[tuple[str, str]]) -> str:
-    """A query string from decoded pairs, in canonical form and order."""
+    """Returns the canonical query string for decoded name-value pairs."""
     encoded = sorted((encode_query(n.encode()), encode_query(v.encode())) for n, v in query)
     return "&".join(f"{name}={value}" for name, value in encoded)
 
@@ -39,11 +39,11 @@ def sign_headers(
     service: str = "s3",
     session_token: str = "",
 ) -> dict[str, str]:
-    """The headers to add to a request (lower-case names) so that it is authenticated.
+    """Returns the headers (lower-case names) that authenticate a request.
 
-    ``url_path`` is the percent-encoded path as it will be sent; ``query`` are decoded pairs (send
-    them with ``encode_pairs``); ``headers`` must hold the host. ``payload_sha256`` is the hex
-    digest of the body or one of the payload constants.
+    ``url_path`` is the percent-encoded path as it will be sent. ``query`` holds decoded pairs, to be sent with
+    ``encode_pairs``. ``headers`` must include the host. ``payload_sha256`` is the body's hex digest or one of the
+    payload constants.
     """
     when = amz_date(now_s)
     added = {"x-amz-date": when, "x-amz-content-sha256": payload_sha256}
@@ -77,9 +77,9 @@ def presign(
     service: str = "s3",
     session_token: str = "",
 ) -> str:
-    """The path and query of a presigned URL; the caller puts scheme and ``host`` before it.
+    """Returns the path and query of a presigned URL. The caller prepends the scheme and ``host``.
 
-    ``headers`` (besides the host) are those the user of the URL has to send exactly so.
+    ``headers`` are the headers, other than the host, that the URL's user must send unchanged.
     """
     if not 1 <= expires_s <= MAX_EXPIRES_S:
         raise ValueError(f"expires_s must be 1..{MAX_EXPIRES_S}, not {expires_s}")

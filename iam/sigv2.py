@@ -1,7 +1,7 @@
-"""Presigned URLs of AWS Signature Version 2: boto3 makes them for us-east-1 unless it is told otherwise.
+"""Verifies presigned URLs with AWS Signature Version 2, which boto3 creates by default for us-east-1.
 
-Of a query only the sub-resources are under this signature, so a URL that has anything else which could change what
-is done is refused; paging through a list is free. Signatures of this version in a header are refused (iam.claim).
+This signature covers only the subresources in a query, so any other parameter that could change the operation is
+rejected; pagination parameters are allowed. Version 2 signatures in a header are rejected (``iam.claim_parser``).
 
 Source: "Signing and authenticating REST requests (AWS signature version 2)" in the Amazon S3 API reference.
 """
@@ -37,7 +37,7 @@ _FREE = frozenset(
 
 
 def verify(auth: Authentication, parts: RequestParts, secret_key: str, now_s: float) -> None:
-    """Prove the claim of a presigned URL, or raise AuthError."""
+    """Verifies a presigned URL. Raises AuthError."""
     if parts.host_bucket is None:
         raise AuthError("InvalidRequest", V2_MESSAGE)
     if now_s > auth.expires_at_s:
@@ -88,7 +88,7 @@ def _string_to_sign(auth: Authentication, parts: RequestParts, raw_path: bytes) 
     for raw_name, raw in parts.headers:
         name, value = raw_name.decode("latin-1"), raw.decode("utf-8", "replace").strip()
         if name.startswith("x-amz-") or name in ("content-type", "content-md5"):
-            given[name] = value  # as for the request itself, the header counts
+            given[name] = value  # the header takes precedence, as it does for the request itself
     amz = "".join(f"{name}:{given[name]}\n" for name in sorted(given) if name.startswith("x-amz-"))
     path = f"/{parts.host_bucket}" if parts.host_bucket else ""
     path += raw_path.decode("latin-1") + ("?" + "&".join(sorted(resource)) if resource else "")

@@ -1,10 +1,8 @@
-"""AWS Signature Version 4: what a request claims, whether the claim holds, and how to make one.
+"""Verifies AWS Signature Version 4, and re-exports the parsing and signing functions.
 
-Theory of operation. ``parse`` reads the claim (who, when, which scope, which payload form) without
-any secret; the caller looks the access key up; ``verify`` rebuilds the canonical request from the
-bytes on the wire and compares signatures. Between the two stands no state, so either may be
-repeated. The canonical form is in ``canonical``, the claim in ``claim`` and ``claim_parser``, the other side in
-``signer``; this module is the door to all of them.
+``parse`` reads the access key, time, scope and payload type without any secret. The caller then looks up the key,
+and ``verify`` rebuilds the canonical request from the raw bytes and compares signatures. Both steps are stateless.
+The canonical form is in ``canonical``, parsing in ``claim`` and ``claim_parser``, and signing in ``signer``.
 
 Source: "Authenticating Requests (AWS Signature Version 4)" in the Amazon S3 API reference.
 """
@@ -64,7 +62,7 @@ _UNSIGNED_MESSAGE = "There were headers present in the request which were not si
 
 
 class Verified(msgspec.Struct, frozen=True):
-    """A proved request. Both values seed the signature chain of an aws-chunked body."""
+    """The result of a successful verification. Both values seed the signature chain of an aws-chunked body."""
 
     signing_key: bytes
     seed_signature: str
@@ -84,15 +82,15 @@ def verify(
     skew_s: float = SKEW_S,
     payload_sha256: str = "",
 ) -> Verified:
-    """Prove the claim of ``parse`` with the secret of its access key, or raise AuthError.
+    """Verifies the result of ``parse`` with its access key's secret. Raises AuthError.
 
-    ``now_s`` is seconds since 1970. ``payload_sha256`` (hex, of the body received) is for
-    PayloadKind.UNSTATED only. The body itself is checked elsewhere: by the caller against
-    ``auth.payload_sha256``, or by a ChunkedDecoder seeded with the result.
+    ``now_s`` is Unix time. ``payload_sha256`` (hex, of the received body) is for PayloadKind.UNSTATED only. The
+    body itself is checked by the caller against ``auth.payload_sha256``, or by a ChunkedDecoder seeded with the
+    result.
     """
     if auth.by_version_2:
         sigv2.verify(auth, parts, secret_key, now_s)
-        return Verified(b"", "")  # no chunks are signed with it
+        return Verified(b"", "")  # version 2 does not sign chunks
     presigned = auth.kind is AuthKind.PRESIGNED
     if not presigned and auth.kind is not AuthKind.HEADER:
         raise AuthError("AccessDenied", "Access Denied")
@@ -210,7 +208,7 @@ def _joined_headers(headers: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes
 
 
 def _check_signed_headers(auth: Authentication, headers: dict[bytes, bytes]) -> None:
-    """Refuse when an x-amz-* header or the host is there but not under the signature.
+    """Rejects a request whose host or x-amz-* headers are not all signed.
 
     x-amz-content-sha256 need not be listed, because its value is signed as the payload's hash.
     """
@@ -223,6 +221,6 @@ def _check_signed_headers(auth: Authentication, headers: dict[bytes, bytes]) -> 
         text = name.decode("latin-1")
         if text not in signed and text != _CONTENT_SHA256:
             raise AuthError("AccessDenied", _UNSIGNED_MESSAGE, {"HeadersNotSigned": text})
-    # A proxy that answers 100-continue itself takes the header away after it was signed.
+    # A proxy that handles 100-continue itself removes the header after it was signed.
     if "expect" in signed and b"expect" not in headers:
         headers[b"expect"] = b"100-continue"

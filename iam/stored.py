@@ -1,10 +1,9 @@
-"""The stored form of the directory: msgpack with a format number, secrets in the clear (seal it).
+"""Serializes the IAM directory as versioned msgpack. Secrets are in plain text, so the caller must encrypt it.
 
-Format 2 has roles, accounts, inline policies, master keys and what else came with them. A directory that uses
-nothing of it is still written as format 1, so that nodes of the version before go on while a cluster is being
-upgraded. They refuse format 2 by its number: a deny that they ignored would be an allow, and a key they dropped gone.
-
-Format 3 has access keys that expire or that may less than their users. Format 4 has policies in MinIO's dialect.
+A directory is written in the oldest format that can represent it, so older nodes keep working during an upgrade.
+They reject newer formats, because ignoring a field could turn a deny into an allow or lose a key. Format 2 adds
+roles, accounts, inline policies, master keys and more; format 3 access keys with an expiry or their own policy; and
+format 4 policies in MinIO's dialect.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from .model import Directory, Group
 
 FORMAT = 4
 _READ = (1, 2, 3, FORMAT)
-_SINCE_2 = {  # what format 1 would lose
+_SINCE_2 = {  # fields that format 1 lacks
     "User": ("path", "inline", "tags", "boundary", "made_as"),
     "Group": ("path", "inline", "made_as"),
     "Policy": ("path", "description", "newest", "others", "tags"),
@@ -45,7 +44,7 @@ def encode(directory: Directory) -> bytes:
 
 
 def format_of(directory: Directory) -> int:
-    """The oldest format that can say all of it."""
+    """Returns the oldest format that can represent the directory."""
     if any(_has_dialect(each) for each in directory.identities.values()):
         return 4
     if any(_has_new_keys(each) for each in directory.identities.values()):
@@ -82,7 +81,7 @@ def _has_new_keys(directory: Directory) -> bool:
 
 
 def decode(raw: bytes) -> Directory:
-    """Read and check the stored form, or raise CorruptDirectory."""
+    """Decodes and validates a stored directory. Raises CorruptDirectory."""
     try:
         stored = msgspec.msgpack.decode(raw, type=_Stored)
         if stored.format not in _READ:
@@ -104,7 +103,7 @@ def decode(raw: bytes) -> Directory:
 
 
 def _check(directory: Directory) -> None:
-    """A directory out of storage has the invariants that the operations keep."""
+    """Checks the invariants that directory operations maintain."""
     _check_unique("user", (user.name for user in directory.users))
     _check_unique("group", (group.name for group in directory.groups))
     _check_unique("role", (role.name for role in directory.roles))
@@ -112,7 +111,7 @@ def _check(directory: Directory) -> None:
     _check_unique("policy", (policy.name for policy in directory.policies))
     for policy in directory.policies:
         if policy.built_in:
-            raise CorruptDirectory(f"the policy {policy.name!r} says that it is built in")
+            raise CorruptDirectory(f"the stored policy {policy.name!r} is marked as built in")
         _check_document(policy.name, policy.document)
     for holder in directory.holders:
         boundary = "" if isinstance(holder, Group) else holder.boundary
@@ -131,7 +130,7 @@ def _check(directory: Directory) -> None:
     for device in directory.mfa_devices:
         if device.user and device.user not in directory.user_index:
             raise CorruptDirectory(
-                f"{device.name!r} is of the user {device.user!r}, who is missing"
+                f"{device.name!r} belongs to the user {device.user!r}, who is missing"
             )
     for group in directory.groups:
         for member in group.members:
@@ -150,5 +149,5 @@ def _check_unique(kind: str, names: Iterable[str]) -> None:
     seen: set[str] = set()
     for name in names:
         if name in seen:
-            raise CorruptDirectory(f"the {kind} {name!r} is there twice")
+            raise CorruptDirectory(f"duplicate {kind} {name!r}")
         seen.add(name)

@@ -1,8 +1,8 @@
-"""One attempt to get a lock: a direct round on the wire and, if that found the lock taken, a queued one.
+"""One attempt to acquire a lock: a direct round and, if the lock is taken, a queued round.
 
-What an abandoned round was granted, or may still be granted, is released in the background: after a timeout, a
-lost round, a cancel, a regular release, all in the same way. Callbacks, not sets of tasks, carry the answers, so
-their order is the order of arrival.
+Grants of an abandoned round, including those that arrive later, are released in the background, whether the round
+timed out, lost, was cancelled or was released normally. Responses are delivered by callbacks to preserve their
+arrival order.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class Clock(Protocol):
 
 
 class LockService(Protocol):
-    """Of locks.driver."""
+    """The part of `locks.driver.LockService` that an attempt uses."""
 
     @property
     def clock(self) -> Clock: ...
@@ -43,11 +43,11 @@ class LockService(Protocol):
     def release_at(self, servers: Iterable[str], message: Release) -> None: ...
 
 
-class Pursuit:
-    """One round on the wire, of `attempt_s` at the most.
+class RoundRunner:
+    """Sends the requests of one `Round` and waits up to `attempt_s` for its outcome.
 
-    Who waits in the queue at the gate asks it again when half of that is over, and the round begins anew with its
-    place kept, until `deadline_s`.
+    While queued at the gate server, it repeats the request halfway through each period. That restarts the period
+    and keeps its queue position, until `deadline_s`.
     """
 
     def __init__(
@@ -63,18 +63,18 @@ class Pursuit:
         self.resources = resources
         self.owner = service.new_owner()
         self.round = Round(servers, mode, queued=queued)
-        self.begun_s = service.clock.monotonic()  # nothing was granted before
-        self.everywhere = False  # refreshed: any server may have taken the lock in
+        self.begun_s = service.clock.monotonic()  # no grant can be older than this
+        self.everywhere = False  # set by a refresh, from which any server may have adopted the lock
         self._service = service
         self._queued = queued
         self._deadline_s = deadline_s
         self._until_s = self._round_ends()
         self._times_asked = 0
-        self._decided: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._hurry: asyncio.TimerHandle | None = None
+        self._finished: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._early_timeout: asyncio.TimerHandle | None = None
 
     async def run(self) -> bool:
-        """Until the round is decided or its time is up. True if it is won; else it is abandoned."""
+        """Returns True if the round is won. Abandons it if it is lost or times out."""
         try:
             self._ask()
             while self._keeps_waiting():
@@ -88,8 +88,8 @@ class Pursuit:
             self.abandon()
             raise
         finally:
-            if self._hurry is not None:
-                self._hurry.cancel()
+            if self._early_timeout is not None:
+                self._early_timeout.cancel()
         if self.round.state is not RoundState.WON:
             self.abandon()
             return False
@@ -103,17 +103,17 @@ class Pursuit:
         return self.round.gate is not None and self._until_s < self._deadline_s
 
     async def _wait(self, share: float) -> None:
-        """For a decision, for this share of the time that is left."""
+        """Waits for the outcome, for at most this fraction of the remaining time."""
         left_s = self._until_s - self._service.clock.monotonic()
-        await asyncio.wait((self._decided,), timeout=max(0.0, left_s * share))
+        await asyncio.wait((self._finished,), timeout=max(0.0, left_s * share))
 
     def _give_up(self) -> None:
-        """Others have it, and who has not said so by now may be dark: better to wait in the queue."""
-        if not self._decided.done():
-            self._decided.set_result(None)
+        """Ends a contended direct round early: the remaining servers may be offline, so queuing is faster."""
+        if not self._finished.done():
+            self._finished.set_result(None)
 
     def abandon(self) -> None:
-        """The lock is not wanted any more."""
+        """Releases everything that the round was or may be granted."""
         servers = self.round.close()
         if self.everywhere:
             self.everywhere = False
@@ -138,7 +138,7 @@ class Pursuit:
         def answered(server: str, reply: Reply | None) -> None:
             if server == self.round.gate:
                 if isinstance(reply, Refused) and number < self._times_asked:
-                    return  # it was asked again since, and we wait in the queue still
+                    return  # a repeated request has superseded this one and is still queued
                 if isinstance(reply, Granted):
                     self.begun_s = asked_s
                     self._until_s = self._round_ends()
@@ -154,11 +154,11 @@ class Pursuit:
             self.round.on_reply(server, reply)
         self._ask()
         if self.round.state is not RoundState.PENDING:
-            if not self._decided.done():
-                self._decided.set_result(None)
-        elif self._hurry is None and not self._queued and self.round.contended:
+            if not self._finished.done():
+                self._finished.set_result(None)
+        elif self._early_timeout is None and not self._queued and self.round.contended:
             late_s = self._service.policy.late_s
-            self._hurry = asyncio.get_running_loop().call_later(late_s, self._give_up)
+            self._early_timeout = asyncio.get_running_loop().call_later(late_s, self._give_up)
         self._release(self.round.take_releases())
 
     def _release(self, servers: tuple[str, ...]) -> None:
@@ -167,7 +167,7 @@ class Pursuit:
 
 
 class Attempt:
-    """One attempt: a direct round and, if that found the lock taken, a queued one."""
+    """One attempt: a direct round and, if the lock is taken, a queued round."""
 
     def __init__(
         self,
@@ -183,8 +183,8 @@ class Attempt:
         self._mode = mode
         self._deadline_s = deadline_s
 
-    async def run(self, wait: bool, taken: bool = False) -> Pursuit | None:
-        """`wait`, `taken`: see LockService.acquire."""
+    async def run(self, wait: bool, taken: bool = False) -> RoundRunner | None:
+        """Returns the round that won the lock, or None. See `LockService.acquire` for `wait` and `taken`."""
         service = self._service
         if service.full():
             self.cause = LossCause.OVERLOADED
@@ -195,13 +195,19 @@ class Attempt:
         for queued in rounds:
             if service.clock.monotonic() >= self._deadline_s:
                 break
-            pursuit = Pursuit(service, self._resources, self._mode, self._deadline_s, queued=queued)
-            if await pursuit.run():
-                return pursuit
-            cause = pursuit.round.cause
-            self.holder = pursuit.round.holder or self.holder
+            runner = RoundRunner(
+                service, self._resources, self._mode, self._deadline_s, queued=queued
+            )
+            if await runner.run():
+                return runner
+            cause = runner.round.cause
+            self.holder = runner.round.holder or self.holder
             if not (queued and cause is LossCause.UNREACHABLE):
-                self.cause = cause  # a gate that kept silent does not make the lock untaken
+                self.cause = cause  # an unresponsive gate does not mean that the lock is free
             if cause is not LossCause.TAKEN:
                 break
         return None
+
+
+# Former names, kept for code that imports them.
+Pursuit = RoundRunner

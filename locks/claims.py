@@ -1,9 +1,8 @@
-"""Who holds what at one lock server, and who waits in the queue for it: the data of a `LockTable`, without its rules.
+"""The data structures of a `LockTable`: the holders and waiters of each resource.
 
-A grant or a waiter may cover several resources; it is kept once, and named in the entry of each. The indexes
-make a step independent of how many locks there are: the grants of one node are kept in order of their end (the
-lease is the same for all), so that expiry looks at the first of each node only, and the deadlines of waiters
-are in a heap.
+A grant or waiter may cover several resources; it is stored once and referenced from each one's entry. Operations do
+not depend on the number of locks: each node's grants are ordered by expiry (all leases are equally long), so expiry
+checks only the first per node, and waiters' deadlines are in a heap.
 """
 
 from __future__ import annotations
@@ -11,13 +10,13 @@ from __future__ import annotations
 import heapq
 from collections import OrderedDict
 
-from locks.circles import WaitGraph
+from locks.deadlock import WaitGraph
 from locks.entries import AttemptKey, Entry, Grant, Waiter
 from locks.messages import LockMode, Owner
 
 
-class Claims:
-    """`size`: resources held (counted for each holder) plus resources waited for."""
+class LockIndex:
+    """Indexes one server's grants and waiters. `size` counts resources held (per holder) and waited for."""
 
     __slots__ = ("_deadlines", "_grants", "_next_ticket", "entries", "graph", "size", "waiters")
 
@@ -25,15 +24,15 @@ class Claims:
         self.entries: dict[str, Entry] = {}
         self.waiters: dict[AttemptKey, Waiter] = {}
         self.size = 0
-        self._grants: dict[str, OrderedDict[AttemptKey, Grant]] = {}  # by node, in order of end
+        self._grants: dict[str, OrderedDict[AttemptKey, Grant]] = {}  # by node, in order of expiry
         self.graph = WaitGraph(self.entries)
-        self._deadlines: list[tuple[float, int, Waiter]] = []  # heap; who left early stays in it
+        self._deadlines: list[tuple[float, int, Waiter]] = []  # heap; may contain stale entries
         self._next_ticket = 1
 
     # ---- holders ---------------------------------------------------------------------------------
 
     def find(self, key: AttemptKey) -> Grant | None:
-        """The grant of this very request."""
+        """Returns the grant for exactly this request, if any."""
         grants = self._grants.get(key[0].node)
         return grants.get(key) if grants is not None else None
 
@@ -45,12 +44,12 @@ class Claims:
         return entry.held_by(owner) if entry is not None else None
 
     def whole(self, grant: Grant) -> bool:
-        """Whether nothing of it was taken by force."""
+        """Returns whether the grant still holds all its resources, none having been force-released."""
         entries = self.entries
         return all(r in entries and grant in entries[r].holders for r in grant.key[1])
 
     def blocker(self, owner: Owner, mode: LockMode, resources: tuple[str, ...]) -> Grant | None:
-        """The first holder that excludes this request."""
+        """Returns the first holder that conflicts with this request."""
         for resource in resources:
             entry = self.entries.get(resource)
             if entry is not None and (blockers := entry.blockers(owner, mode)):
@@ -73,12 +72,12 @@ class Claims:
         self.size += len(resources)
 
     def extend(self, grant: Grant, expires_s: float) -> None:
-        """`expires_s` is later than that of all other grants, or the same."""
+        """Extends a lease. `expires_s` must not be earlier than that of any other grant."""
         grant.expires_s = expires_s
         self._grants[grant.owner.node].move_to_end(grant.key)
 
     def drop(self, grant: Grant) -> bool:
-        """End a grant. True if somebody waits in the queue for what it held; the caller promotes them."""
+        """Ends a grant. Returns True if its resources have waiters, which the caller must then promote."""
         self._end(grant)
         waited_for = False
         entries = self.entries
@@ -94,7 +93,7 @@ class Claims:
         return waited_for
 
     def take(self, grant: Grant, resource: str) -> None:
-        """Take one resource from a grant; the caller promotes who waits for it."""
+        """Removes one resource from a grant. The caller must promote that resource's waiters."""
         entries = self.entries
         del entries[resource].holders[grant]
         self.size -= 1
@@ -107,14 +106,14 @@ class Claims:
             self.graph.unmark(grant)
 
     def wanted(self, grant: Grant) -> bool:
-        """Whether somebody waits in the queue for something of this grant."""
+        """Returns whether any of the grant's resources has waiters."""
         for resource in grant.key[1]:
             entry = self.entries.get(resource)
             if entry is not None and entry.line and grant in entry.holders:
                 return True
         return False
 
-    # ---- the line --------------------------------------------------------------------------------
+    # ---- waiters ---------------------------------------------------------------------------------
 
     def longest_line(self, resources: tuple[str, ...]) -> int:
         entries = self.entries
@@ -122,7 +121,7 @@ class Claims:
         return max((len(line) for line in lines if line), default=0)
 
     def closes_circle(self, owner: Owner, mode: LockMode, resources: tuple[str, ...]) -> bool:
-        """See `locks.circles`."""
+        """Returns whether queuing this request would deadlock."""
         return self.graph.closes_circle(owner, mode, resources)
 
     def enqueue(self, key: AttemptKey, mode: LockMode, deadline_s: float) -> Waiter:
@@ -145,27 +144,27 @@ class Claims:
         return waiter
 
     def dequeue(self, waiter: Waiter) -> None:
-        """Take a waiter out of all its lines; the caller promotes who stood behind it."""
+        """Removes a waiter from all its queues. The caller must promote those behind it."""
         del self.waiters[waiter.key]
         self.graph.remove(waiter)
         for resource in waiter.resources:
             line = self.entries[resource].line
-            assert line is not None, "a waiter stands in the lines of all its resources"
+            assert line is not None, "a waiter is in the queues of all its resources"
             del line[waiter]
         self.size -= len(waiter.resources)
 
     def admit(self, waiter: Waiter, now_s: float, expires_s: float) -> None:
-        """From the line to the holders."""
+        """Turns a waiter into a holder."""
         self.dequeue(waiter)
         self.grant(waiter.key, waiter.mode, now_s, expires_s)
         for resource in waiter.resources:
             self.graph.mark(self.entries[resource])
 
     def grantable(self, waiter: Waiter) -> bool:
-        """Whether it is at the head of all its lines, and no holder excludes it."""
+        """Returns whether the waiter is first in all its queues and conflicts with no holder."""
         for resource in waiter.resources:
             entry = self.entries[resource]
-            assert entry.line, "a waiter stands in the lines of all its resources"
+            assert entry.line, "a waiter is in the queues of all its resources"
             if next(iter(entry.line)) is not waiter or entry.blockers(waiter.owner, waiter.mode):
                 return False
         return True
@@ -173,7 +172,7 @@ class Claims:
     # ---- time ------------------------------------------------------------------------------------
 
     def overdue(self, now_s: float) -> Waiter | None:
-        """A waiter whose deadline has passed, or None; to be taken out by the caller."""
+        """Returns a waiter whose deadline has passed, or None. The caller must dequeue it."""
         while self._deadlines and self._deadlines[0][0] <= now_s:
             waiter = heapq.heappop(self._deadlines)[2]
             if self.waiters.get(waiter.key) is not waiter:
@@ -184,7 +183,7 @@ class Claims:
         return None
 
     def expired(self, now_s: float) -> Grant | None:
-        """A grant whose lease is over, or None; to be dropped by the caller."""
+        """Returns a grant whose lease has expired, or None. The caller must drop it."""
         for node, grants in list(self._grants.items()):
             if not grants:
                 del self._grants[node]
@@ -195,8 +194,12 @@ class Claims:
         return None
 
     def next_end_s(self) -> float | None:
-        """When the first lease or deadline ends."""
+        """Returns the time of the next lease expiry or waiter deadline."""
         times = [next(iter(held.values())).expires_s for held in self._grants.values() if held]
         if self._deadlines:
             times.append(self._deadlines[0][0])
         return min(times, default=None)
+
+
+# Former names, kept for code that imports them.
+Claims = LockIndex

@@ -1,7 +1,7 @@
-"""The lock service of a node on an event loop: what it asks other nodes for, and how it keeps what it holds.
+"""The asyncio lock client: acquires, refreshes and releases locks on a quorum of lock servers.
 
-It holds no rules of its own: `round` and `lease` decide; this and `attempt` send what they ask for and tell them
-what comes back. An acquire makes up to four attempts. The other side is `server_driver`.
+The protocol rules are in `round` and `lease`; this module and `attempt` do the I/O for them. An acquire makes up to
+four attempts. The server side is `server_driver`.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from types import TracebackType
 from typing import Any, TypeVar
 
-from locks.attempt import Attempt, Pursuit
+from locks.attempt import Attempt, RoundRunner
 from locks.errors import LockBusy, LockFailure, LockLost, LockTimeout
 from locks.lease import LeaseKeeper
 from locks.messages import (
@@ -36,13 +36,13 @@ _BATCH_S = 0.1  # refreshes that are due within this time are sent together
 
 
 class HeldLock:
-    """A lock that was won. Leaving its `async with` block, or `release`, gives it back in the background.
+    """An acquired lock. Leaving its `async with` block or calling `release` releases it in the background.
 
-    `lost` is set when the lease is over or broken while the lock is held. `valid` is exact at any moment.
+    `lost` is set if the lease expires or is broken while the lock is held. `valid` is always exact.
     """
 
     def __init__(
-        self, service: LockService, pursuit: Pursuit, keeper: LeaseKeeper, lock_class: str
+        self, service: LockService, pursuit: RoundRunner, keeper: LeaseKeeper, lock_class: str
     ) -> None:
         self.resources = pursuit.resources
         self.mode = pursuit.round.mode
@@ -51,12 +51,12 @@ class HeldLock:
         self.attempts = 1
         self.lost = asyncio.Event()
         self._service = service
-        self._pursuit = pursuit
+        self._runner = pursuit
         self._keeper = keeper
         self._released = False
 
     def valid(self) -> bool:
-        """Whether the holder may act on the lock now."""
+        """Returns whether the holder may still act under the lock."""
         return not self._released and self._keeper.valid(self._service.clock.monotonic())
 
     def check(self) -> None:
@@ -65,11 +65,11 @@ class HeldLock:
             raise LockLost(resource_class=self.lock_class, attempts=self.attempts)
 
     def release(self) -> None:
-        """Give the lock back; the calls go on in the background. A second release does nothing."""
+        """Releases the lock in the background. Further calls do nothing."""
         if not self._released:
             self._released = True
             self._service._forget(self)
-            self._pursuit.abandon()
+            self._runner.abandon()
 
     async def __aenter__(self) -> HeldLock:
         return self
@@ -84,9 +84,9 @@ class HeldLock:
 
 
 class LockService:
-    """The requester's side on one node. `servers`: all lock servers, in the same order on all nodes.
+    """A node's lock client. `servers` lists all lock servers, in the same order on every node.
 
-    `owner_factory` gives an owner with an attempt number never used before, on each call.
+    Each call of `owner_factory` must return an owner with a new attempt number.
     """
 
     def __init__(
@@ -100,7 +100,7 @@ class LockService:
         policy: LockPolicy | None = None,
         doubtful: Callable[[str], bool] = lambda server: False,
     ) -> None:
-        """`doubtful`: whether a server keeps silent now, as somebody else knows; see `suspect`."""
+        """`doubtful` reports whether a failure detector considers a server unresponsive; see `suspect`."""
         self.clock = clock
         self.policy = policy if policy is not None else LockPolicy()
         self.servers = servers
@@ -109,7 +109,7 @@ class LockService:
         self._rng = rng
         self._observer = observer
         self._doubtful = doubtful
-        self._unwell: set[str] = set()
+        self._suspects: set[str] = set()
         self._held: dict[HeldLock, None] = {}
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._refresher: asyncio.Task[None] | None = None
@@ -128,11 +128,11 @@ class LockService:
         wait: bool = True,
         taken: bool = False,
     ) -> HeldLock:
-        """Take all of `resources`, or raise LockBusy, LockTimeout, or LockLost (this process was replaced).
+        """Acquires all of `resources`, or raises LockBusy, LockTimeout or LockLost (this process was superseded).
 
-        `deadline_s` is absolute, in the clock's monotonic seconds. `wait` false: never wait in the queue.
-        `taken`: others were just found to hold it, so wait in the queue at once.
-        `lock_class`: what errors and the observer name; by default the class of the first resource.
+        `deadline_s` is an absolute monotonic time. With `wait` false the request is never queued.
+        `taken` means that the lock was just found held, so the request queues immediately.
+        `lock_class` labels errors and metrics, and defaults to the first resource's class.
         """
         wanted = resource_set(resources)
         assert wanted, "nothing to lock"
@@ -142,14 +142,14 @@ class LockService:
         delays_s = self.policy.retry_delays_s
         for number in range(1, len(delays_s) + 2):
             attempt = Attempt(self, wanted, mode, deadline_s)
-            pursuit = await attempt.run(wait, taken and number == 1)
-            held = self._hold(pursuit, named) if pursuit is not None else None
+            runner = await attempt.run(wait, taken and number == 1)
+            held = self._hold(runner, named) if runner is not None else None
             if held is not None:
                 held.attempts = number
                 self._observer.on_acquired(named, self.clock.monotonic() - begun_s)
                 return held
             last = number > len(delays_s) or attempt.cause in _NOT_RETRIED
-            delay_s = 0.0 if last else self._vary(delays_s[number - 1])
+            delay_s = 0.0 if last else self._jitter(delays_s[number - 1])
             if last or self.clock.monotonic() + delay_s >= deadline_s:
                 self._observer.on_timeout(named)
                 raise _failure(attempt, named, number)
@@ -158,11 +158,11 @@ class LockService:
         raise AssertionError("the last attempt returns or raises")
 
     def suspect(self, server: str, is_suspected: bool) -> None:
-        """A suspected server is asked like all others, but is the last to be a gate."""
-        (self._unwell.add if is_suspected else self._unwell.discard)(server)
+        """Marks a server as suspect. It still receives requests but is the last choice for the gate."""
+        (self._suspects.add if is_suspected else self._suspects.discard)(server)
 
     async def aclose(self, timeout_s: float = 1.0) -> None:
-        """Give back what is held; wait for the calls in flight no longer than `timeout_s`."""
+        """Releases all held locks and waits up to `timeout_s` for the calls in flight."""
         for held in self.held:
             held.release()
         if self._refresher is not None:
@@ -172,13 +172,13 @@ class LockService:
         for task in list(self._tasks):
             task.cancel()
 
-    # ---- for the parts below ---------------------------------------------------------------------
+    # ---- used by `attempt` -----------------------------------------------------------------------
 
     def full(self) -> bool:
         return len(self._held) >= self.policy.max_held or len(self._tasks) >= self.policy.max_calls
 
     def in_order_of_health(self) -> tuple[str, ...]:
-        return tuple(sorted(self.servers, key=lambda s: s in self._unwell or self._doubtful(s)))
+        return tuple(sorted(self.servers, key=lambda s: s in self._suspects or self._doubtful(s)))
 
     def call(
         self,
@@ -187,7 +187,7 @@ class LockService:
         timeout_s: float,
         then: Callable[[str, Reply | None], None],
     ) -> None:
-        """Call in the background; `then` gets the server and its answer, or None if none came."""
+        """Calls a server in the background, then passes the server and its response (or None) to `then`."""
 
         def answered(task: asyncio.Task[Reply]) -> None:
             failed = task.cancelled() or task.exception() is not None
@@ -198,7 +198,7 @@ class LockService:
         self._spawn(call).add_done_callback(answered)
 
     def release_at(self, servers: Iterable[str], message: Release) -> None:
-        """Release in the background, with retries: a lost release blocks others for a lease."""
+        """Releases in the background, with retries, because a lost release blocks others for a full lease."""
         for server in servers:
             self._release_at(server, message, 0)
 
@@ -212,7 +212,7 @@ class LockService:
         self.call(server, message, self.policy.release_timeout_s, then)
 
     async def _release_later(self, server: str, message: Release, failures: int) -> None:
-        await self.clock.sleep(self._vary(self.policy.release_retry_delays_s[failures - 1]))
+        await self.clock.sleep(self._jitter(self.policy.release_retry_delays_s[failures - 1]))
         self._release_at(server, message, failures)
 
     def _spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
@@ -224,26 +224,26 @@ class LockService:
     def _ended(self, task: asyncio.Task[Any]) -> None:
         self._tasks.pop(task, None)
 
-    def _vary(self, seconds: float) -> float:
+    def _jitter(self, seconds: float) -> float:
         spread = self.policy.jitter
         return seconds * self._rng.uniform(1.0 - spread, 1.0 + spread)
 
-    # ---- what is held ----------------------------------------------------------------------------
+    # ---- held locks ------------------------------------------------------------------------------
 
-    def _hold(self, pursuit: Pursuit, lock_class: str) -> HeldLock | None:
-        """The lock of a round that was won, unless so much time went by that its lease is over."""
-        lease_s = min(self.policy.lease_s, pursuit.round.lease_s)
+    def _hold(self, runner: RoundRunner, lock_class: str) -> HeldLock | None:
+        """Returns the lock for a round that was won, or None if its lease has already expired."""
+        lease_s = min(self.policy.lease_s, runner.round.lease_s)
         keeper = LeaseKeeper(
             servers=len(self.servers),
-            quorum=pursuit.round.quorum,
-            start_s=pursuit.begun_s,
+            quorum=runner.round.quorum,
+            start_s=runner.begun_s,
             lease_s=lease_s,
             refresh_s=min(self.policy.refresh_s, lease_s / 3),
         )
         if not keeper.valid(self.clock.monotonic()):
-            pursuit.abandon()
+            runner.abandon()
             return None
-        held = HeldLock(self, pursuit, keeper, lock_class)
+        held = HeldLock(self, runner, keeper, lock_class)
         self._held[held] = None
         if self._refresher is None:
             self._refresher = asyncio.get_running_loop().create_task(self._refresh_held())
@@ -253,7 +253,7 @@ class LockService:
         self._held.pop(held, None)
 
     async def _refresh_held(self) -> None:
-        """The one task that keeps all locks of this node; it ends when nothing is held."""
+        """Refreshes all of this node's locks from one task, which ends when none is held."""
         try:
             while self._held:
                 now_s = self.clock.monotonic()
@@ -282,7 +282,7 @@ class LockService:
                 if not keeper.valid(now_s):
                     self._lose(held)
 
-        held._pursuit.everywhere = True
+        held._runner.everywhere = True
         for server in self.servers:
             self.call(server, message, self.policy.refresh_s, then)
 

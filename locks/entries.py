@@ -1,4 +1,4 @@
-"""What a lock table is made of: grants, waiters, and one entry for each resource that has any."""
+"""The records in a lock table: grants, waiters, and an entry for each resource that has either."""
 
 from __future__ import annotations
 
@@ -6,17 +6,17 @@ from typing import NamedTuple, TypeAlias
 
 from locks.messages import Granted, LockMode, Owner, Refused
 
-AttemptKey: TypeAlias = tuple[Owner, tuple[str, ...]]  # who, and for which resources
+AttemptKey: TypeAlias = tuple[Owner, tuple[str, ...]]  # owner and resources
 
 
 class Queued(NamedTuple):
-    """The caller waits in the queue; a `Late` with the same ticket will follow."""
+    """The request was queued. A `WaitResult` with the same ticket follows."""
 
     ticket: int
 
 
-class Late(NamedTuple):
-    """What became of a caller that waited in the queue."""
+class WaitResult(NamedTuple):
+    """The outcome of a queued request."""
 
     ticket: int
     owner: Owner
@@ -25,7 +25,7 @@ class Late(NamedTuple):
 
 
 class Grant:
-    """All that one request was granted. `waited_for`: somebody in the queue waits for this owner."""
+    """The resources granted to one request. `waited_for` is true if a queued request waits for this grant."""
 
     __slots__ = ("expires_s", "granted_s", "key", "mode", "owner", "waited_for")
 
@@ -50,7 +50,7 @@ class Waiter:
 
 
 class Entry:
-    """One resource. Dicts serve as ordered sets; `line` is made when somebody has to wait."""
+    """The holders and wait queue (`line`, created on demand) of one resource. Dicts serve as ordered sets."""
 
     __slots__ = ("holders", "line")
 
@@ -59,7 +59,7 @@ class Entry:
         self.line: dict[Waiter, None] | None = None
 
     def blockers(self, owner: Owner, mode: LockMode) -> list[Grant]:
-        """The holders that exclude this request. An owner does not exclude itself."""
+        """Returns the holders that conflict with this request. An owner never conflicts with itself."""
         return [
             grant
             for grant in self.holders
@@ -68,3 +68,7 @@ class Entry:
 
     def held_by(self, owner: Owner) -> Grant | None:
         return next((grant for grant in self.holders if grant.owner == owner), None)
+
+
+# Former names, kept for code that imports them.
+Late = WaitResult

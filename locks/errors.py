@@ -1,7 +1,6 @@
-"""Every way in which a lock operation can fail.
+"""Exceptions raised by lock operations.
 
-All carry data; none carries a resource's name, because names of keys belong neither in logs nor in
-metrics.
+None contains a resource name, because object keys must not appear in logs or metrics.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ from typing import Protocol
 
 
 class Owner(Protocol):
-    """Of locks.messages."""
+    """The fields of `locks.messages.Owner`."""
 
     @property
     def node(self) -> str: ...
@@ -21,15 +20,15 @@ class Owner(Protocol):
 
 
 class LockError(Exception):
-    """Root of this package's errors."""
+    """Base class of this package's errors."""
 
 
 class LockMessageError(LockError):
-    """Bytes from a peer that are no lock message."""
+    """A peer sent bytes that are not a valid lock message."""
 
 
 class LockFailure(LockError):
-    """A lock that was not to be had, or was had and lost."""
+    """A lock could not be acquired, or was lost."""
 
     def __init__(self, text: str, *, resource_class: str, attempts: int) -> None:
         super().__init__(f"{text} (class {resource_class}, attempts {attempts})")
@@ -38,9 +37,9 @@ class LockFailure(LockError):
 
 
 class LockBusy(LockFailure):
-    """Others held the lock through all attempts, or a bound was met: the client should slow down.
+    """The lock was held by others during all attempts, or a limit was reached. The client should slow down.
 
-    `holder` is one of those who held it, where a server named one.
+    `holder` is one of the holders, if a server named one.
     """
 
     def __init__(self, *, resource_class: str, attempts: int, holder: Owner | None = None) -> None:
@@ -49,7 +48,7 @@ class LockBusy(LockFailure):
 
 
 class LockTimeout(LockFailure):
-    """No quorum of lock servers answered in time; nobody is known to hold the lock."""
+    """No quorum of lock servers responded in time, and no holder is known."""
 
     def __init__(self, *, resource_class: str, attempts: int) -> None:
         super().__init__(
@@ -58,7 +57,7 @@ class LockTimeout(LockFailure):
 
 
 class LockLost(LockFailure):
-    """The lease of a lock that was held is over or was broken: its holder must stop."""
+    """The lease of a held lock expired or was broken. The holder must stop."""
 
     def __init__(self, *, resource_class: str, attempts: int) -> None:
         super().__init__("lock is lost", resource_class=resource_class, attempts=attempts)

@@ -1,28 +1,26 @@
-"""Keeping a lock that was won: how long the holder may believe that it holds it.
+"""Tracks how long the holder of a lock may rely on its lease.
 
-Theory of operation. A server's lease begins when the server grants or refreshes, so it ends no earlier
-than one lease after the holder *began* to ask. The holder therefore counts from the start of the last
-round of questions that a quorum answered with yes, and stops a margin before the end: the margin covers
-clocks that run at different rates and the time it takes to stop. Within that span no other can hold a
-quorum, unless servers passed the holder on purpose (suspicion, a newer incarnation, force); that the
-holder learns at its next refresh, when so many servers say no that no quorum is left.
+A server's lease starts when it grants or refreshes, so it ends no earlier than one lease after the holder *sent*
+the request. The holder therefore counts from the start of the last round that a quorum confirmed, less a margin for
+clock rate differences and for the time it needs to stop. Within that period no other owner can hold a quorum,
+unless servers broke the lock deliberately (suspicion, a newer incarnation, a forced release). The holder learns
+that at its next refresh, when too many servers refuse.
 
-A lease that was over once stays over: between its end and a refresh that comes late, another may have
-held the lock and gone.
+An expired lease stays expired, because another owner may have held the lock before a late refresh arrived.
 
-    lease >= 3 x refresh, so that a round may fail and the next one still comes in time.
+The lease must be at least three refresh intervals, so that one failed round leaves time for the next.
 """
 
 from __future__ import annotations
 
 
 class LeaseKeeper:
-    """The holder's side of one lease.
+    """The holder's view of one lease. All times are the holder's monotonic seconds.
 
-    `servers`, `quorum`: how many servers there are, and how many a lock of this mode needs.
-    `start_s`: when the round that won the lock was begun. All times are the holder's monotonic seconds.
-    `clock_rate_error`: by which share a server's clock may be faster than the holder's.
-    `margin_s`: what the holder needs to stop.
+    `servers`, `quorum`: the number of servers, and how many a lock of this mode needs.
+    `start_s`: when the round that won the lock began.
+    `clock_rate_error`: the fraction by which a server's clock may run faster than the holder's.
+    `margin_s`: the time that the holder needs to stop.
     """
 
     __slots__ = (
@@ -61,17 +59,17 @@ class LeaseKeeper:
         self._lost = False
 
     def valid(self, now_s: float) -> bool:
-        """Whether the holder may still act. Once false it is false for ever."""
+        """Returns whether the holder may still act. Once false, it stays false."""
         if now_s >= self.valid_until_s:
             self._lost = True
         return not self._lost
 
     def next_refresh(self, now_s: float) -> float:
-        """When the next refresh is to begin; `now_s` if it is due."""
+        """Returns when the next refresh should begin, or `now_s` if it is due."""
         return max(now_s, self._last_refresh_s + self._refresh_s)
 
     def begin_refresh(self, now_s: float) -> int:
-        """A refresh is sent to all servers now. Returns its number, for the answers."""
+        """Records that a refresh is being sent to all servers. Returns its number for `on_answer`."""
         for number in [n for n, r in self._rounds.items() if r.start_s + self._span_s <= now_s]:
             del self._rounds[number]
         number = self._next_number
@@ -81,7 +79,7 @@ class LeaseKeeper:
         return number
 
     def on_answer(self, number: int, server: str, ok: bool, now_s: float) -> None:
-        """What a server said to refresh `number`. Errors and silence need not be told."""
+        """Records a server's response to refresh `number`. Errors and timeouts need not be reported."""
         refresh = self._rounds.get(number)
         if refresh is None or not self.valid(now_s):
             return

@@ -1,10 +1,10 @@
-"""What lock servers and requesters say to each other.
+"""The wire messages between lock clients and lock servers.
 
-A message is a MessagePack array whose first element is an integer tag. Tags and the order of fields
-are a wire format: append fields with defaults, never reorder them.
+A message is a MessagePack array whose first element is an integer tag. Tags and field order are part of the wire
+format: append fields with defaults, and never reorder them.
 
-A resource is `class:name`, for instance `object:bucket/key` or `iam:directory`. The class, the text
-before the first colon, is all of it that may appear in metrics.
+A resource is `class:name`, for example `object:bucket/key` or `iam:directory`. Only the class, the text before the
+first colon, may appear in metrics.
 """
 
 from __future__ import annotations
@@ -24,21 +24,21 @@ class LockMode(IntEnum):
 
 
 class RefusalReason(IntEnum):
-    """Why a server does not grant. All but HELD are answered at once, also to those who would wait."""
+    """Why a server refused a request. All reasons but HELD are returned immediately, even if the caller would wait."""
 
-    HELD = 1  # others hold it; for a waiter: still, when its time was up
-    RECOVERING = 2  # the server restarted and does not know yet what it granted before
-    FULL = 3  # a bound of the table or of the queue is met
+    HELD = 1  # held by others; for a waiter, still held at its deadline
+    RECOVERING = 2  # the server restarted and has not yet recovered its earlier grants
+    FULL = 3  # the table or the queue is at its limit
     STALE_INCARNATION = 4  # the caller's process was replaced by a newer one
     EXPIRED = 5  # the caller no longer waits
-    RELEASED = 6  # the release of this very attempt came before it
-    DEADLOCK = 7  # waiting would close a circle of waiters
+    RELEASED = 6  # this attempt's release arrived before the request
+    DEADLOCK = 7  # waiting would create a cycle of waiters
 
 
 class Owner(msgspec.Struct, array_like=True, frozen=True, order=True):
-    """One attempt to take one set of resources; never used for a second attempt.
+    """Identifies one attempt to acquire a set of resources. It is never reused for another attempt.
 
-    An owner may hold several sets of resources (nested locks); the servers then find circles of waiters.
+    An owner may hold several sets of resources (nested locks), in which case the servers detect deadlocks.
     """
 
     node: str
@@ -47,10 +47,10 @@ class Owner(msgspec.Struct, array_like=True, frozen=True, order=True):
 
 
 class Acquire(msgspec.Struct, array_like=True, frozen=True, tag=1):
-    """All of `resources` (see `resource_set`) or none.
+    """Requests all of `resources` (see `resource_set`) or none.
 
-    `deadline_s`: for how many more seconds the caller waits for an answer; nothing is granted after that.
-    `wait`: wait in the queue if taken, else be refused at once.
+    `deadline_s` is how many more seconds the caller waits; nothing is granted after that.
+    With `wait`, a request for a held lock is queued instead of refused.
     """
 
     resources: tuple[str, ...]
@@ -61,14 +61,14 @@ class Acquire(msgspec.Struct, array_like=True, frozen=True, tag=1):
 
 
 class Release(msgspec.Struct, array_like=True, frozen=True, tag=2):
-    """Give back, or stop waiting for, what was asked for with the same resources and owner."""
+    """Releases the lock, or cancels the queued request, with the same resources and owner."""
 
     resources: tuple[str, ...]
     owner: Owner
 
 
 class Refresh(msgspec.Struct, array_like=True, frozen=True, tag=3):
-    """The holder lives: begin a new lease. A recovering server takes the lock in from this message."""
+    """Renews a lease. A recovering server adopts the lock from this message."""
 
     resources: tuple[str, ...]
     owner: Owner
@@ -76,19 +76,19 @@ class Refresh(msgspec.Struct, array_like=True, frozen=True, tag=3):
 
 
 class ListLocks(msgspec.Struct, array_like=True, frozen=True, tag=4):
-    """At most `limit` entries, for people."""
+    """Requests up to `limit` held locks, for display."""
 
     limit: int = 1000
 
 
 class ForceRelease(msgspec.Struct, array_like=True, frozen=True, tag=5):
-    """Take the resource from whoever holds it; the holders learn it at their next refresh."""
+    """Takes a resource from all its holders, which find out at their next refresh."""
 
     resource: str
 
 
-class TellTable(msgspec.Struct, array_like=True, frozen=True, tag=6):
-    """A restarted server asks a peer for all that the peer has granted."""
+class GetTable(msgspec.Struct, array_like=True, frozen=True, tag=6):
+    """Requests all of a peer's grants. A restarted server sends this to recover."""
 
     node: str
     incarnation: int
@@ -99,7 +99,7 @@ class Granted(msgspec.Struct, array_like=True, frozen=True, tag=16):
 
 
 class Refused(msgspec.Struct, array_like=True, frozen=True, tag=17):
-    """`holder` is one of the holders and `age_s` how long it has held; None if others only wait in the queue."""
+    """A refusal. `holder` is one holder, or None if there are only waiters; `age_s` is how long it has held."""
 
     reason: RefusalReason
     holder: Owner | None = None
@@ -118,7 +118,7 @@ class Refreshed(msgspec.Struct, array_like=True, frozen=True, tag=19):
 
 
 class LockEntry(msgspec.Struct, array_like=True, frozen=True):
-    """One holder of one resource at one server. `waiters` counts those in the queue for the resource."""
+    """One holder of one resource at one server. `waiters` is the length of the resource's queue."""
 
     resource: str
     mode: LockMode
@@ -128,13 +128,13 @@ class LockEntry(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Locks(msgspec.Struct, array_like=True, frozen=True, tag=20):
-    """`complete`: these are all the locks the server granted; false if it recovers or cut the list short."""
+    """A server's granted locks. `complete` is false if the server is recovering or truncated the list."""
 
     entries: tuple[LockEntry, ...]
     complete: bool = True
 
 
-Request: TypeAlias = Acquire | Release | Refresh | ListLocks | ForceRelease | TellTable
+Request: TypeAlias = Acquire | Release | Refresh | ListLocks | ForceRelease | GetTable
 Reply: TypeAlias = Granted | Refused | Released | Refreshed | Locks
 Message: TypeAlias = Request | Reply
 
@@ -145,7 +145,7 @@ _decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(
     | Refresh
     | ListLocks
     | ForceRelease
-    | TellTable
+    | GetTable
     | Granted
     | Refused
     | Released
@@ -159,7 +159,7 @@ def encode(message: Message) -> bytes:
 
 
 def decode(data: bytes) -> Message:
-    """Raises LockMessageError for anything that is not exactly one message."""
+    """Decodes exactly one message. Raises LockMessageError otherwise."""
     try:
         return _decoder.decode(data)
     except msgspec.DecodeError as error:
@@ -167,9 +167,13 @@ def decode(data: bytes) -> Message:
 
 
 def resource_set(names: Iterable[str]) -> tuple[str, ...]:
-    """The one spelling of a set of resources: sorted, none twice."""
+    """Returns the canonical form of a set of resources: sorted and without duplicates."""
     return tuple(sorted(set(names)))
 
 
 def resource_class(resource: str) -> str:
     return resource.partition(":")[0]
+
+
+# Former names, kept for code that imports them.
+TellTable = GetTable

@@ -1,4 +1,4 @@
-"""The numbers of the requester's side, and the relations between them."""
+"""Timeouts, retry delays and limits of the lock client."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LockPolicy:
-    """`attempt_s` bounds a round; who waits in the queue asks again in time, and keeps its place for up to `total_s`,
-    which bounds all that is done for a lock.
+    """`attempt_s` limits one round. A queued request is repeated in time and keeps its position for up to
+    `total_s`, which limits the entire acquire.
 
-    `retry_delays_s`: what is waited before each retry of an attempt that found the lock taken or ran out of
-    time; each is varied by up to `jitter` of itself, so that those who met do not meet again.
-    `gate_share` and `answer_share`: the parts of a round after which a server refuses who still stands
-    in line, at the gate and behind it, so that its answer arrives in time.
-    `late_s`: once a server has refused a direct round, what the others get to answer; they do so at once.
+    `retry_delays_s`: the delay before each retry of an attempt that found the lock taken or timed out. Each varies
+    by up to the fraction `jitter`, so that clients that collided do not collide again.
+    `gate_share`, `answer_share`: the fraction of a round after which the gate and the other servers refuse a
+    request that is still queued, so that the refusal arrives in time.
+    `late_s`: how long a direct round waits for the other servers once one has refused.
     """
 
     lease_s: float = 9.0
@@ -29,11 +29,11 @@ class LockPolicy:
     release_timeout_s: float = 1.0
     release_retry_delays_s: tuple[float, ...] = (0.2, 0.8)
     max_held: int = 20_000
-    max_calls: int = 100_000  # calls in flight, those of releases and refreshes among them
+    max_calls: int = 100_000  # calls in flight, including releases and refreshes
 
     def __post_init__(self) -> None:
         assert self.lease_s >= 3 * self.refresh_s > 0
         assert 0 < self.late_s <= self.attempt_s <= self.total_s < self.lease_s
         assert 0 <= self.jitter < 1
-        # Who waits in the queue asks again when half of the round is over.
+        # A queued request is repeated halfway through the round.
         assert 0.5 < self.gate_share <= self.answer_share <= 1

@@ -1,4 +1,4 @@
-"""What the lock service needs of its surroundings: a wire, a clock, randomness, and somebody who counts."""
+"""Interfaces that the lock library depends on: transport, clock, random numbers and metrics."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from locks.messages import Reply, Request
 
 class LockTransport(Protocol):
     async def call(self, server: str, message: Request, timeout_s: float) -> Reply:
-        """One call to one lock server, this node's own among them. Any exception means: no answer."""
+        """Calls one lock server, which may be this node's own. Any exception counts as no response."""
         ...
 
 
@@ -28,7 +28,7 @@ class LockObserver(Protocol):
     def on_retry(self, resource_class: str) -> None: ...
 
     def on_timeout(self, resource_class: str) -> None:
-        """An acquire gave up, after its retries."""
+        """Reports that an acquire failed after all its retries."""
         ...
 
     def on_acquired(self, resource_class: str, seconds: float) -> None: ...
@@ -39,6 +39,6 @@ class LockObserver(Protocol):
 async def bounded_call(
     transport: LockTransport, server: str, message: Request, timeout_s: float
 ) -> Reply:
-    """One call, bounded. Made inside its task: a task that is cancelled before it starts leaves nothing behind."""
+    """Makes one call with a timeout. The call starts inside the task, so cancelling an unstarted task leaks nothing."""
     async with asyncio.timeout(timeout_s):
         return await transport.call(server, message, timeout_s)

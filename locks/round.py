@@ -1,27 +1,23 @@
-"""One requester's quorum round: whom to ask, when it is won, whom to release afterwards.
+"""The client's state machine for one quorum round: which servers to ask, when it is won, and what to release.
 
-Theory of operation. There are two kinds of round.
+A *direct* round asks all servers concurrently, without queuing. It is won when a quorum has granted and lost when a
+quorum becomes impossible. Two direct rounds that collide may both lose but never wait for each other: each releases
+its grants.
 
-A *direct* round asks all servers at once and none of them lets it wait. It is won as soon as a quorum
-has granted and lost as soon as a quorum cannot be had any more. Two direct rounds that meet may both
-lose, never wait for each other: each gives back what it got.
+A *queued* round is for a lock that was found taken. If clients queued at all servers concurrently, two could each
+get half and wait for the other half. They therefore first queue at one server, the *gate*, which is the first in an
+order that all clients share. After the gate has granted, the client queues at the others, where it meets only
+direct rounds and holders, both of which release eventually. A failed gate is replaced by the next server. Two
+clients that disagree about the gate can still block each other until their timeout.
 
-A *queued* round is for a lock that was found taken. If requesters waited in the queue at all servers at once,
-two of them could each get half of the servers and wait for the other's half. So they wait in the queue at
-one server first, the gate: the first in an order all requesters share. Only who has passed the gate asks
-the others, also willing to wait, and meets there at most direct rounds, which leave by themselves, and
-holders, which release. A gate that fails is replaced by the next server in order. Two requesters that
-disagree about which server is the gate can still meet halfway; their time limit then parts them.
-
-            ask                   quorum granted
+            request               quorum granted
     PENDING ----------> PENDING ----------------> WON
        |  refusals or errors leave no quorum,
-       |  or the time is up
+       |  or timeout
        +-----------------------------------> LOST
 
-After WON a late grant counts as held, too. After LOST or `close`, every server that granted, or may
-still grant (asked, not answered), is to be released: a grant that nobody wants would block others for a
-lease.
+After WON, a late grant also counts as held. After LOST or `close`, every server that granted or has not responded
+must be sent a release, because an unwanted grant would block others for a full lease.
 """
 
 from __future__ import annotations
@@ -37,7 +33,7 @@ def write_quorum(servers: int) -> int:
 
 
 def read_quorum(servers: int) -> int:
-    """Meets every write quorum in at least one server."""
+    """Returns the smallest number of servers that overlaps every write quorum."""
     return servers - servers // 2
 
 
@@ -52,11 +48,11 @@ class RoundState(StrEnum):
 
 
 class LossCause(StrEnum):
-    TAKEN = "taken"  # enough servers said that others have it
-    OVERLOADED = "overloaded"  # a bound of the lock servers is met
-    STALE = "stale"  # a newer process has taken this node's place
+    TAKEN = "taken"  # enough servers reported that others hold it
+    OVERLOADED = "overloaded"  # the lock servers are at a limit
+    STALE = "stale"  # a newer process of this node has superseded this one
     DEADLOCK = "deadlock"
-    UNREACHABLE = "unreachable"  # too few servers answered, or too few know their tables
+    UNREACHABLE = "unreachable"  # too few servers responded, or too many are recovering
 
 
 _CAUSES = {
@@ -69,7 +65,7 @@ _CAUSES = {
     RefusalReason.RELEASED: LossCause.UNREACHABLE,
 }
 # The cause that decides what the requester does next, strongest first.
-_STRENGTH = (
+_CAUSE_PRIORITY = (
     LossCause.STALE,
     LossCause.DEADLOCK,
     LossCause.OVERLOADED,
@@ -79,9 +75,9 @@ _STRENGTH = (
 
 
 class Round:
-    """One round for one owner. Feed it what happens; read `state`; ask whom `to_ask` names.
+    """One round for one owner. The caller reports events, reads `state` and sends to the servers from `to_ask`.
 
-    `servers`: all lock servers, in an order that all requesters share. `queued`: see the module's theory.
+    `servers` lists all lock servers in an order that all clients share. See the module docstring for `queued`.
     """
 
     __slots__ = (
@@ -117,7 +113,7 @@ class Round:
         self._to_release: list[str] = []
 
     def to_ask(self) -> tuple[str, ...]:
-        """The servers to send the request to now. Each is named once."""
+        """Returns the servers to send the request to now. Each is returned once."""
         asking = self._to_ask
         if asking:
             self._to_ask = ()
@@ -125,7 +121,7 @@ class Round:
         return asking
 
     def on_reply(self, server: str, reply: Reply) -> RoundState:
-        """A server's answer to Acquire. A second answer of one server changes nothing."""
+        """Records a server's response to Acquire. A duplicate response is ignored."""
         if server in self._refusals or server in self.granted:
             return self.state
         if type(reply) is Granted:
@@ -137,21 +133,22 @@ class Round:
         return self._on_failure(server, passable=reply.reason is RefusalReason.RECOVERING)
 
     def on_error(self, server: str) -> RoundState:
-        """The server could not be asked, or its answer did not come; it may have granted all the same."""
+        """Records that a request failed or got no response. The server may have granted it anyway."""
         if server in self._failed or server in self._refusals or server in self.granted:
             return self.state
         self._failed.add(server)
         return self._on_failure(server, passable=True)
 
     def on_timeout(self) -> RoundState:
-        """The time for this round is up."""
+        """Records that the round timed out."""
         if self.state is RoundState.PENDING:
             self._lose()
         return self.state
 
     def close(self) -> tuple[str, ...]:
-        """The lock is not wanted any more. Returns the servers to release, those of `take_releases` among
-        them; grants that arrive from now on go to `take_releases`."""
+        """Ends the round and returns the servers to release, including those pending in `take_releases`.
+        Grants that arrive later appear in `take_releases`.
+        """
         if self.state is RoundState.PENDING:
             self._lose()
         elif self.state is RoundState.WON and not self._closed:
@@ -160,34 +157,35 @@ class Round:
         return self.take_releases()
 
     def take_releases(self) -> tuple[str, ...]:
-        """Servers that granted, or may have granted, something that is not wanted. Each is named once, and
-        once more if its grant arrives afterwards (the release may have overtaken the request)."""
+        """Returns the servers that may hold an unwanted grant. Each is returned once, and again if its grant
+        arrives afterwards, because the release may have overtaken the request.
+        """
         releases = tuple(self._to_release)
         self._to_release.clear()
         return releases
 
     @property
     def gate(self) -> str | None:
-        """The server that this round waits in the queue at before it asks the others."""
+        """The server at which this round is queued before it asks the others."""
         at_gate = self._queued and self.state is RoundState.PENDING and not self.granted
         return self.servers[self._asked - 1] if at_gate and self._asked else None
 
     @property
     def contended(self) -> bool:
-        """Whether some server said that others have it."""
+        """Whether any server reported that others hold the lock."""
         return any(
             _CAUSES[refusal.reason] is LossCause.TAKEN for refusal in self._refusals.values()
         )
 
     @property
     def cause(self) -> LossCause:
-        """Why the round is lost; of several reasons the one that matters most to the requester."""
+        """Why the round was lost. Of several causes, the one that matters most to the client."""
         causes = {_CAUSES[refusal.reason] for refusal in self._refusals.values()}
-        return next((cause for cause in _STRENGTH if cause in causes), LossCause.UNREACHABLE)
+        return next((cause for cause in _CAUSE_PRIORITY if cause in causes), LossCause.UNREACHABLE)
 
     @property
     def holder(self) -> Owner | None:
-        """One of those who hold what was asked for, if a server named one."""
+        """One of the lock's holders, if a server named one."""
         return next((r.holder for r in self._refusals.values() if r.holder is not None), None)
 
     def _on_granted(self, server: str, lease_s: float) -> RoundState:
@@ -223,7 +221,9 @@ class Round:
         self._to_release.extend(self._holding())
 
     def _holding(self) -> list[str]:
-        """Asked and not refused: granted, or may still grant. Who recovers may learn of the lock from the others."""
+        """Returns the servers that granted or may still grant. A recovering server may adopt the lock from its
+        peers.
+        """
         refusals = self._refusals
         return [
             server

@@ -1,7 +1,7 @@
-"""One lock server's front: messages in, answers out through a callback, now or later.
+"""Dispatches lock requests to a `LockTable` and delivers the responses through callbacks.
 
-Pure like the table behind it: who runs it calls `tick` at `wake_at_s` at the latest, and after each step
-that leaves results behind (`wake_at_s` is then in the past).
+Like the table, it does no I/O. The caller must call `tick` by `wake_at_s`, which is in the past whenever an
+operation has left results pending.
 """
 
 from __future__ import annotations
@@ -21,22 +21,22 @@ from locks.messages import (
     Reply,
     Request,
 )
-from locks.table import Late, LockTable, Queued
+from locks.table import LockTable, Queued, WaitResult
 
 Answer = Callable[[Reply], None]
 
 
 class LockServer:
-    """Dispatches requests to `table` and keeps the callbacks of those who wait in the queue."""
+    """Dispatches requests to `table` and stores the callbacks of queued requests."""
 
     def __init__(self, table: LockTable) -> None:
         self.table = table
         self._answers: dict[int, Answer] = {}  # by ticket
 
     def handle(self, message: Request, answer: Answer, now_s: float) -> None:
-        """Calls `answer` exactly once: at once, or, for who waits in the queue, in a later step.
+        """Calls `answer` exactly once: immediately, or later if the request is queued.
 
-        Who waits in the queue and asks again is told that others hold it still, and answered by what comes later.
+        If a queued request is repeated, the earlier one is refused with HELD and the new one receives the outcome.
         """
         table = self.table
         if type(message) is Acquire:
@@ -76,12 +76,12 @@ class LockServer:
         self._deliver(self.table.suspected(node, is_suspected, now_s))
 
     def close(self) -> None:
-        """The server stops: everybody in the queue is refused."""
+        """Refuses all queued requests because the server is stopping."""
         answers, self._answers = self._answers, {}
         for answer in answers.values():
             answer(Refused(RefusalReason.RECOVERING))
 
-    def _deliver(self, late: list[Late]) -> None:
+    def _deliver(self, late: list[WaitResult]) -> None:
         for result in late:
             answer = self._answers.pop(result.ticket, None)
             if answer is not None:

@@ -1,19 +1,19 @@
-"""A lock server on an event loop. It holds no rules of its own: `locks.server` decides."""
+"""Runs a `LockServer` on an asyncio event loop, adding timers and recovery from peers."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
 
-from locks.messages import Locks, Reply, Request, TellTable
+from locks.messages import GetTable, Locks, Reply, Request
 from locks.ports import LockClock, LockTransport, bounded_call
 from locks.server import LockServer
 
-_TIMER_SLACK_S = 0.005  # a timer that rings early would ring again at once
+_TIMER_SLACK_S = 0.005  # a timer that fired early would fire again immediately
 
 
 class LockServerDriver:
-    """A lock server on the loop: answers now or by a future, and keeps time with one timer."""
+    """Runs a lock server with a single timer, and returns futures for queued requests."""
 
     def __init__(self, server: LockServer, clock: LockClock) -> None:
         self.server = server
@@ -22,7 +22,7 @@ class LockServerDriver:
         self._timer_s = 0.0
 
     def handle(self, message: Request) -> Reply | asyncio.Future[Reply]:
-        """The answer, or a future of it for who waits in the queue; the future ends by the caller's deadline."""
+        """Returns the response, or for a queued request a future that completes by the caller's deadline."""
         answers: list[Reply] = []
         future: asyncio.Future[Reply] | None = None
 
@@ -36,30 +36,30 @@ class LockServerDriver:
         if not answers:
             future = asyncio.get_running_loop().create_future()
         if self._timer is None or future is not None or self.server.table.has_results:
-            self._keep_time()
+            self._schedule_timer()
         return answers[0] if future is None else future
 
     def node_incarnation(self, node: str, incarnation: int) -> None:
         self.server.node_incarnation(node, incarnation, self._clock.monotonic())
-        self._keep_time()
+        self._schedule_timer()
 
     def suspected(self, node: str, is_suspected: bool) -> None:
         self.server.suspected(node, is_suspected, self._clock.monotonic())
-        self._keep_time()
+        self._schedule_timer()
 
     async def recover(
         self, transport: LockTransport, peers: Iterable[str], me: str, *, every_s: float = 1.0
     ) -> None:
-        """After a start: ask the peers for their tables until this server may grant, a lease at the most."""
+        """Requests the peers' tables after a start until this server may grant, for at most one lease."""
         table = self.server.table
-        message = TellTable(me, table.incarnation)
+        message = GetTable(me, table.incarnation)
         names = tuple(peers)
 
         async def ask(peer: str) -> None:
             asked_s = self._clock.monotonic()
             try:
                 reply = await bounded_call(transport, peer, message, every_s)
-            except Exception:  # whatever it is, there is no answer: it is asked again
+            except Exception:  # any failure counts as no response, and the peer is asked again
                 return
             if isinstance(reply, Locks):
                 now_s = self._clock.monotonic()
@@ -82,14 +82,14 @@ class LockServerDriver:
 
     def _tick(self) -> None:
         self.server.tick(self._clock.monotonic())
-        self._keep_time()
+        self._schedule_timer()
 
-    def _rung(self) -> None:
+    def _on_timer(self) -> None:
         self._timer = None
         self._tick()
 
-    def _keep_time(self) -> None:
-        """Set the timer to the table's next event, if that is sooner than what it is set to."""
+    def _schedule_timer(self) -> None:
+        """Moves the timer forward if the table's next event is earlier."""
         wake_s = self.server.table.wake_at_s()
         if wake_s is None or (self._timer is not None and self._timer_s <= wake_s):
             return
@@ -98,4 +98,4 @@ class LockServerDriver:
         now_s = self._clock.monotonic()
         self._timer_s = max(wake_s, now_s)
         loop = asyncio.get_running_loop()
-        self._timer = loop.call_later(self._timer_s - now_s + _TIMER_SLACK_S, self._rung)
+        self._timer = loop.call_later(self._timer_s - now_s + _TIMER_SLACK_S, self._on_timer)

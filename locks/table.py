@@ -1,31 +1,30 @@
-"""One lock server: a table of leases with lines of waiters, as a pure state machine.
+"""The state machine of one lock server: a table of leases and wait queues, without I/O.
 
-Theory of operation. A lock is held by a requester that has grants for it from a quorum of servers; a
-server only looks after its own grants. Per resource it keeps the holders (one writer or many readers)
-and a line of waiters, first come first served: nobody passes a line, so nobody starves. A request for
-several resources is granted whole or not at all, and waits in the lines of all of them; it gets them
-when it is at the head of every line, and since lines are in order of arrival this cannot block for ever.
+A client holds a lock when a quorum of servers has granted it; each server manages only its own grants. A resource
+has holders (one writer or many readers) and a FIFO queue that no request bypasses, so none starves. A request for
+several resources is granted completely or not at all. It waits in all their queues until it is first in each, which
+cannot block forever because all queues are in arrival order.
 
-    (none) --acquire--> GRANTED --release, lease over, newer incarnation, suspicion, force--> (none)
+    (none) --acquire--> GRANTED --release, expiry, newer incarnation, suspicion, force--> (none)
        |                   ^
        +--acquire, taken-> QUEUED --deadline, release, newer incarnation--> (none), refused late
 
-A grant ends by itself after a lease without a refresh. A waiter whose deadline has passed is refused,
-never granted: its caller has stopped listening. Who asks again before that keeps its place. A holder
-whose node came back with a newer incarnation is gone and loses its grants at once. A holder whose node
-this server suspects is passed by whoever wants the resource; each server decides that for itself, and
-since a requester needs a quorum of grants, a holder is only passed when a quorum suspects it.
+A grant expires after one lease without a refresh. A waiter whose deadline has passed is always refused, because its
+caller has stopped listening; repeating the request earlier keeps its position. A holder loses its grants
+immediately when its node returns with a newer incarnation. A holder on a suspect node loses a grant when another
+client wants the resource. Each server decides that alone, so the lock changes hands only when a quorum suspects the
+holder.
 
-A restarted server refuses all until it is sure about what it granted before (`locks.recovery`). In the
-meantime it takes in what peers tell, and the refreshes of living holders; these may contradict each
-other (a holder that is over at some servers), so an entry may then have several holders.
+A restarted server refuses all requests until it has recovered (`locks.recovery`). Meanwhile it adopts locks from
+its peers' tables and from refreshes. These may disagree if a lease has expired on some servers, so an entry may
+then have several holders.
 
-An Acquire that arrives after its own Release (they may travel on different channels) would stay for a
-lease with nobody to want it, so releases of unknown attempts are remembered for a while. A recovering server
-remembers all: another peer's table, or a refresh, that still has the lock may be on its way.
+An Acquire can arrive after its own Release, because they may use different channels, and would then block others
+for a lease. Releases of unknown attempts are therefore remembered for a while. A recovering server remembers every
+release, because a peer's table or a refresh that still contains the lock may be in flight.
 
-Here are the rules; who holds what and who waits is kept by `locks.claims`, so that a step does not depend on
-how many locks there are. Time is the server's monotonic clock, handed in with each step.
+`locks.claims` holds the data, indexed so that operations do not depend on the number of locks. The caller passes
+the server's monotonic time to each operation.
 """
 
 from __future__ import annotations
@@ -35,8 +34,8 @@ from collections import OrderedDict
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 
-from locks.claims import Claims
-from locks.entries import AttemptKey, Entry, Grant, Late, Queued, Waiter
+from locks.claims import LockIndex
+from locks.entries import AttemptKey, Entry, Grant, Queued, Waiter, WaitResult
 from locks.messages import (
     Acquire,
     ForceRelease,
@@ -53,18 +52,18 @@ from locks.messages import (
 )
 from locks.recovery import Recovery
 
-__all__ = ["Late", "LockTable", "Queued"]
+__all__ = ["Late", "LockTable", "Queued", "WaitResult"]
 
-_MAX_RESOURCES = 1024  # of one request; DeleteObjects names 1,000 keys
+_MAX_RESOURCES = 1024  # per request; DeleteObjects names up to 1,000 keys
 _MAX_REMEMBERED = 10_000  # releases that may have overtaken their request
 
 
 class LockTable:
-    """See the module's theory of operation. Times are seconds of one monotonic clock.
+    """The grants and wait queues of one lock server. Times are seconds of one monotonic clock.
 
-    `writes_only`: nobody takes READ locks here, which lets a restarted server open sooner.
-    `peers`: the other lock servers. `settle_s`: see `locks.recovery`. `max_entries` bounds resources held
-    plus resources waited for; `max_waiters` the line of one resource.
+    `writes_only`: no client takes READ locks, which lets a restarted server recover sooner.
+    `peers`: the other lock servers. `settle_s`: see `locks.recovery`. `max_entries` limits the resources held plus
+    those waited for, and `max_waiters` the queue of one resource.
     """
 
     def __init__(
@@ -81,7 +80,7 @@ class LockTable:
     ) -> None:
         self.incarnation = incarnation
         self.lease_s = lease_s
-        self.broken = 0  # grants taken from their holders, by the rules above or by force
+        self.broken = 0  # grants revoked by expiry, suspicion, a newer incarnation or force
         self._max_entries = max_entries
         self._max_waiters = max_waiters
         self._recovery: Recovery | None = Recovery(
@@ -92,19 +91,21 @@ class LockTable:
             writes_only=writes_only,
         )
         self._writes_only = writes_only
-        self.claims = Claims()
-        self._released_early: OrderedDict[AttemptKey, float] = OrderedDict()  # until when
+        self.claims = LockIndex()
+        self._released_early: OrderedDict[AttemptKey, float] = OrderedDict()  # expiry time of each
         self._incarnations: dict[str, int] = {}
         self._suspected: set[str] = set()
-        self._late: list[Late] = []
+        self._results: list[WaitResult] = []
         self._granted = Granted(lease_s)
 
-    # ---- what requesters ask ---------------------------------------------------------------------
+    # ---- client requests -------------------------------------------------------------------------
 
     def acquire(self, msg: Acquire, now_s: float) -> Granted | Refused | Queued:
-        """Grant, refuse or queue. What it means for others comes with the next step that returns results."""
+        """Grants, refuses or queues a request. Effects on other waiters come with the next returned results."""
         owner = msg.owner
-        if self._incarnations.get(owner.node) != owner.incarnation and not self._meet(owner, now_s):
+        if self._incarnations.get(owner.node) != owner.incarnation and not self._accept_incarnation(
+            owner, now_s
+        ):
             return _STALE
         if self._recovery is not None and not self._try_open(now_s):
             return _RECOVERING
@@ -122,8 +123,8 @@ class LockTable:
             return self._granted
         return self._acquire_contended(key, msg, now_s)
 
-    def release(self, msg: Release, now_s: float) -> list[Late]:
-        """Give back, or stop waiting. Returns what became of waiters."""
+    def release(self, msg: Release, now_s: float) -> list[WaitResult]:
+        """Releases a grant or cancels a queued request. Returns the outcomes of affected waiters."""
         key = (msg.owner, msg.resources)
         known = True
         if (grant := self.claims.find(key)) is not None:
@@ -138,12 +139,14 @@ class LockTable:
             self._released_early[key] = now_s + self.lease_s
             if len(self._released_early) > _MAX_REMEMBERED:
                 self._released_early.popitem(last=False)
-        return self._take_late() if self._late else []
+        return self._take_results() if self._results else []
 
     def refresh(self, msg: Refresh, now_s: float) -> Refreshed:
-        """Begin a new lease for what the owner holds here; says what it does not hold (any more)."""
+        """Renews the owner's leases, and reports the resources that it no longer holds here."""
         owner = msg.owner
-        if self._incarnations.get(owner.node) != owner.incarnation and not self._meet(owner, now_s):
+        if self._incarnations.get(owner.node) != owner.incarnation and not self._accept_incarnation(
+            owner, now_s
+        ):
             return Refreshed(False, msg.resources)
         lost: list[str] = []
         for resource in msg.resources:
@@ -153,38 +156,38 @@ class LockTable:
             elif grant.expires_s < now_s + self.lease_s:
                 self.claims.extend(grant, now_s + self.lease_s)
         if lost and self._recovery is not None and not self._try_open(now_s):
-            lost = self._take_in(owner, msg.mode, tuple(lost), now_s)
+            lost = self._adopt(owner, msg.mode, tuple(lost), now_s)
         return Refreshed(False, tuple(lost)) if lost else _REFRESHED
 
-    def force_release(self, msg: ForceRelease, now_s: float) -> list[Late]:
-        """Take one resource from its holders; what else they hold stays theirs."""
+    def force_release(self, msg: ForceRelease, now_s: float) -> list[WaitResult]:
+        """Takes one resource from its holders, which keep their other resources."""
         entry = self.claims.entries.get(msg.resource)
         if entry is not None:
             for grant in list(entry.holders):
                 self.claims.take(grant, msg.resource)
                 self.broken += 1
             self._promote((msg.resource,), now_s)
-        return self._take_late()
+        return self._take_results()
 
-    # ---- what time and membership tell -----------------------------------------------------------
+    # ---- time and membership events --------------------------------------------------------------
 
-    def tick(self, now_s: float) -> list[Late]:
-        """End what is over. Returns what became of waiters since results were last returned."""
+    def tick(self, now_s: float) -> list[WaitResult]:
+        """Expires leases and waiters. Returns the outcomes of waiters that have not been returned yet."""
         if self._recovery is not None:
             self._try_open(now_s)
         while (waiter := self.claims.overdue(now_s)) is not None:
             self._refuse_waiter(waiter, now_s)
             self._promote(waiter.resources, now_s)
         while (grant := self.claims.expired(now_s)) is not None:
-            self._break(grant, now_s)
+            self._revoke(grant, now_s)
         early = self._released_early
         while early and next(iter(early.values())) <= now_s:
             early.popitem(last=False)
-        return self._take_late()
+        return self._take_results()
 
     def wake_at_s(self) -> float | None:
-        """When `tick` has something to do (maybe in the past); None: not before another step."""
-        if self._late:
+        """Returns when `tick` next has work, possibly in the past, or None if nothing is scheduled."""
+        if self._results:
             return float("-inf")
         times = []
         if (end_s := self.claims.next_end_s()) is not None:
@@ -197,26 +200,26 @@ class LockTable:
 
     @property
     def has_results(self) -> bool:
-        """Whether the next `tick` has something to tell, whatever the time."""
-        return bool(self._late)
+        """Whether waiters' outcomes are pending for the next `tick`."""
+        return bool(self._results)
 
-    def node_incarnation(self, node: str, incarnation: int, now_s: float) -> list[Late]:
-        """A node is known to run as this incarnation: older ones hold nothing and wait for nothing."""
+    def node_incarnation(self, node: str, incarnation: int, now_s: float) -> list[WaitResult]:
+        """Records a node's incarnation, and drops the grants and waiters of its older ones."""
         if incarnation > self._incarnations.get(node, -1):
             self._incarnations[node] = incarnation
             self._forget_older(node, incarnation, now_s)
-        return self._take_late()
+        return self._take_results()
 
-    def suspected(self, node: str, is_suspected: bool, now_s: float) -> list[Late]:
-        """Whether this server suspects the node. Waiters pass a suspected holder at once."""
+    def suspected(self, node: str, is_suspected: bool, now_s: float) -> list[WaitResult]:
+        """Sets whether the node is suspect. Its grants that have waiters are revoked immediately."""
         if is_suspected:
             self._suspected.add(node)
             for grant in self.claims.grants_of(node):
                 if self.claims.wanted(grant):
-                    self._break(grant, now_s)
+                    self._revoke(grant, now_s)
         else:
             self._suspected.discard(node)
-        return self._take_late()
+        return self._take_results()
 
     # ---- restart ---------------------------------------------------------------------------------
 
@@ -229,55 +232,57 @@ class LockTable:
         asked_s: float | None = None,
         complete: bool = True,
     ) -> None:
-        """A peer told what it granted. `complete`: its list was whole and it does not recover itself.
+        """Adopts the grants in a peer's table. `complete` is false if it was truncated or the peer is recovering.
 
-        `asked_s`: when it was asked, by default `now_s`; the table may be as old as that.
+        `asked_s` is when the table was requested (default `now_s`); it may be that old.
         """
         if self._recovery is None or not self._recovery.counts(
             now_s if asked_s is None else asked_s
         ):
             return
-        told: dict[tuple[Owner, LockMode], list[str]] = {}
+        reported: dict[tuple[Owner, LockMode], list[str]] = {}
         for entry in entries:
-            told.setdefault((entry.owner, entry.mode), []).append(entry.resource)
-        for (owner, mode), resources in told.items():
-            if self._incarnations.get(owner.node) == owner.incarnation or self._meet(owner, now_s):
-                self._take_in(owner, mode, tuple(sorted(set(resources))), now_s)
+            reported.setdefault((entry.owner, entry.mode), []).append(entry.resource)
+        for (owner, mode), resources in reported.items():
+            if self._incarnations.get(owner.node) == owner.incarnation or self._accept_incarnation(
+                owner, now_s
+            ):
+                self._adopt(owner, mode, tuple(sorted(set(resources))), now_s)
         if complete:
             self._recovery.told(peer)
         self._try_open(now_s)
 
     def all_fresh(self) -> None:
-        """All lock servers have new incarnations: no lock from before has a quorum."""
+        """Ends recovery because all lock servers have new incarnations, so no earlier lock has a quorum."""
         self._recovery = None
 
     def open_now(self) -> None:
-        """Grant from now on, whatever is unknown (a person's decision)."""
+        """Ends recovery unconditionally, at an operator's request."""
         self._recovery = None
 
     @property
     def recovering(self) -> bool:
-        """Whether requests were still refused because of the restart, as of the last step."""
+        """Whether the server was still refusing requests after its restart, as of the last operation."""
         return self._recovery is not None
 
     def tell(self, now_s: float, *, max_entries: int = 50_000) -> Locks:
-        """The answer to a peer that restarted."""
-        whole = self.claims.size <= max_entries and self._recovery is None
-        return Locks(tuple(self.snapshot(now_s, limit=max_entries)), whole)
+        """Returns this server's grants for a peer that has restarted."""
+        complete = self.claims.size <= max_entries and self._recovery is None
+        return Locks(tuple(self.snapshot(now_s, limit=max_entries)), complete)
 
-    # ---- for people ------------------------------------------------------------------------------
+    # ---- inspection ------------------------------------------------------------------------------
 
     def snapshot(self, now_s: float, *, limit: int = 1000) -> list[LockEntry]:
-        """What is held, one entry for each holder of each resource, oldest resources first."""
-        every = (_shown(*item, now_s) for item in self.claims.entries.items())
+        """Returns one entry for each holder of each resource, oldest resources first."""
+        every = (_lock_entries(*item, now_s) for item in self.claims.entries.items())
         return list(islice(chain.from_iterable(every), limit))
 
     def by_name(self, now_s: float, begin: str, *, limit: int) -> list[LockEntry]:
-        """The same in order of the resources' names, from `begin` on; at most `limit` resources, none cut in two."""
+        """Like `snapshot`, but in name order from `begin`, with all holders of at most `limit` resources."""
         entries = self.claims.entries
         held = (name for name, entry in entries.items() if name >= begin and entry.holders)
         names = heapq.nsmallest(limit, held)
-        return [shown for name in names for shown in _shown(name, entries[name], now_s)]
+        return [shown for name in names for shown in _lock_entries(name, entries[name], now_s)]
 
     @property
     def size(self) -> int:
@@ -288,7 +293,7 @@ class LockTable:
     def waiters(self) -> int:
         return len(self.claims.waiters)
 
-    # ---- inside: requests ------------------------------------------------------------------------
+    # ---- internal: requests ----------------------------------------------------------------------
 
     def _acquire_contended(
         self, key: AttemptKey, msg: Acquire, now_s: float
@@ -298,10 +303,10 @@ class LockTable:
         if (mine := claims.find(key)) is not None:
             if mine.mode is msg.mode and mine.expires_s > now_s and claims.whole(mine):
                 if blocker := claims.blocker(owner, msg.mode, resources):
-                    # Both were taken in from peers, and only one of them can have had a quorum. Neither is
-                    # granted anew here, and neither is forgotten: it may be the one.
+                    # Both were adopted from peers, and only one can have had a quorum. It could be either, so
+                    # neither is renewed and neither is dropped.
                     return _held_by(blocker, now_s)
-                claims.extend(mine, now_s + self.lease_s)  # the same request once more
+                claims.extend(mine, now_s + self.lease_s)  # a repeated request
                 return self._granted
             self._drop(mine, now_s)
         if (waiter := claims.waiters.get(key)) is not None:
@@ -309,7 +314,7 @@ class LockTable:
             return Queued(waiter.ticket)
         if not resources or len(resources) > _MAX_RESOURCES:
             return _FULL
-        self._pass_dead_holders(owner, msg.mode, resources, now_s)
+        self._revoke_stale_holders(owner, msg.mode, resources, now_s)
         if claims.size + len(resources) > self._max_entries:
             return _FULL
         blocker = claims.blocker(owner, msg.mode, resources)
@@ -325,18 +330,18 @@ class LockTable:
             return _DEADLOCK
         return Queued(claims.enqueue(key, msg.mode, now_s + msg.deadline_s).ticket)
 
-    def _pass_dead_holders(
+    def _revoke_stale_holders(
         self, owner: Owner, mode: LockMode, resources: tuple[str, ...], now_s: float
     ) -> None:
-        """Drop the holders in the way whose lease is over or whose node is suspected."""
+        """Drops conflicting holders whose lease has expired or whose node is suspect."""
         for resource in resources:
             entry = self.claims.entries.get(resource)
             for grant in entry.blockers(owner, mode) if entry is not None else ():
                 if grant.expires_s <= now_s or grant.owner.node in self._suspected:
-                    self._break(grant, now_s)
+                    self._revoke(grant, now_s)
 
     def _release_one_by_one(self, owner: Owner, resources: tuple[str, ...], now_s: float) -> bool:
-        """For a grant that was taken in from peers in other portions than it was asked for."""
+        """Releases a lock that was adopted from peers as different resource sets than the original request."""
         found = False
         for resource in resources:
             grant = self.claims.held_by(owner, resource)
@@ -347,10 +352,10 @@ class LockTable:
             self._promote(resources, now_s)
         return found
 
-    def _take_in(
+    def _adopt(
         self, owner: Owner, mode: LockMode, resources: tuple[str, ...], now_s: float
     ) -> list[str]:
-        """While recovering: a lock that is said to be held. Returns what was not taken in."""
+        """Adopts a lock reported during recovery. Returns the resources that were not adopted."""
         if (owner, resources) in self._released_early:
             return list(resources)
         unknown = tuple(r for r in resources if self.claims.held_by(owner, r) is None)
@@ -363,18 +368,18 @@ class LockTable:
         self._grant(key, mode, now_s)
         return []
 
-    # ---- inside: from hand to hand ---------------------------------------------------------------
+    # ---- internal: granting and revoking ---------------------------------------------------------
 
     def _grant(self, key: AttemptKey, mode: LockMode, now_s: float) -> None:
         self.claims.grant(key, mode, now_s, now_s + self.lease_s)
 
     def _drop(self, grant: Grant, now_s: float) -> None:
-        """End a grant and let others have what it held."""
+        """Ends a grant and promotes the waiters for its resources."""
         if self.claims.drop(grant):
             self._promote(grant.key[1], now_s)
 
-    def _break(self, grant: Grant, now_s: float) -> None:
-        """Its holder has not given it back, and is gone, silent or late."""
+    def _revoke(self, grant: Grant, now_s: float) -> None:
+        """Revokes a grant whose holder has restarted, is suspect or has let the lease expire."""
         self.broken += 1
         self._drop(grant, now_s)
 
@@ -384,10 +389,10 @@ class LockTable:
                 self.claims.blocker(waiter.owner, waiter.mode, waiter.resources), now_s
             )
         self.claims.dequeue(waiter)
-        self._late.append(Late(waiter.ticket, waiter.owner, waiter.resources, reply))
+        self._results.append(WaitResult(waiter.ticket, waiter.owner, waiter.resources, reply))
 
     def _promote(self, resources: Iterable[str], now_s: float) -> None:
-        """Grant to the heads of lines as far as they go, and remove entries that nobody needs."""
+        """Grants to as many waiters at the heads of the queues as possible, and removes unused entries."""
         entries = self.claims.entries
         unsettled = list(resources)
         while unsettled:
@@ -397,8 +402,8 @@ class LockTable:
                 continue
             while entry.line:
                 head = next(iter(entry.line))
-                silent = head.owner.node in self._suspected and len(entry.line) > 1
-                if head.deadline_s <= now_s or silent:
+                suspect = head.owner.node in self._suspected and len(entry.line) > 1
+                if head.deadline_s <= now_s or suspect:
                     self._refuse_waiter(head, now_s)
                 elif self.claims.grantable(head):
                     self._admit(head, now_s)
@@ -412,12 +417,14 @@ class LockTable:
 
     def _admit(self, waiter: Waiter, now_s: float) -> None:
         self.claims.admit(waiter, now_s, now_s + self.lease_s)
-        self._late.append(Late(waiter.ticket, waiter.owner, waiter.resources, self._granted))
+        self._results.append(
+            WaitResult(waiter.ticket, waiter.owner, waiter.resources, self._granted)
+        )
 
-    # ---- inside: incarnations, opening, results --------------------------------------------------
+    # ---- internal: incarnations, recovery, results -----------------------------------------------
 
-    def _meet(self, owner: Owner, now_s: float) -> bool:
-        """An owner of an incarnation that is not the known one; false if a newer one has replaced it."""
+    def _accept_incarnation(self, owner: Owner, now_s: float) -> bool:
+        """Records an owner's unknown incarnation. Returns False if a newer one has superseded it."""
         if owner.incarnation < self._incarnations.get(owner.node, -1):
             return False
         self._incarnations[owner.node] = owner.incarnation
@@ -434,7 +441,7 @@ class LockTable:
             self._refuse_waiter(waiter, now_s, _STALE)
         for grant in self.claims.grants_of(node):
             if grant.owner.incarnation < incarnation:
-                self._break(grant, now_s)
+                self._revoke(grant, now_s)
         for waiter in gone:
             self._promote(waiter.resources, now_s)
 
@@ -443,15 +450,15 @@ class LockTable:
             self._recovery = None
         return self._recovery is None
 
-    def _take_late(self) -> list[Late]:
-        if not self._late:
+    def _take_results(self) -> list[WaitResult]:
+        if not self._results:
             return []
-        late = self._late
-        self._late = []
+        late = self._results
+        self._results = []
         return late
 
 
-def _shown(resource: str, entry: Entry, now_s: float) -> Iterator[LockEntry]:
+def _lock_entries(resource: str, entry: Entry, now_s: float) -> Iterator[LockEntry]:
     waiters = len(entry.line) if entry.line else 0
     for grant in entry.holders:
         yield LockEntry(resource, grant.mode, grant.owner, now_s - grant.granted_s, waiters)
@@ -459,11 +466,11 @@ def _shown(resource: str, entry: Entry, now_s: float) -> Iterator[LockEntry]:
 
 def _held_by(blocker: Grant | None, now_s: float) -> Refused:
     if blocker is None:
-        return _IN_LINE
+        return _QUEUED_AHEAD
     return Refused(RefusalReason.HELD, blocker.owner, now_s - blocker.granted_s)
 
 
-_IN_LINE = Refused(RefusalReason.HELD)
+_QUEUED_AHEAD = Refused(RefusalReason.HELD)
 _FULL = Refused(RefusalReason.FULL)
 _STALE = Refused(RefusalReason.STALE_INCARNATION)
 _RECOVERING = Refused(RefusalReason.RECOVERING)
@@ -471,3 +478,7 @@ _EXPIRED = Refused(RefusalReason.EXPIRED)
 _RELEASED = Refused(RefusalReason.RELEASED)
 _DEADLOCK = Refused(RefusalReason.DEADLOCK)
 _REFRESHED = Refreshed(True)
+
+
+# Former names, kept for code that imports them.
+Late = WaitResult

@@ -1,4 +1,4 @@
-"""How MinIO sees a request: the permissions that it requires, and the values of its condition keys."""
+"""Maps a request to the permissions that MinIO requires for it and to MinIO's condition key values."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from urllib.parse import parse_qs
 from ..patterns import OBJECT_TAGS, Context, ContextValue
 from .actions import CALLS, S3_ACTIONS
 
-# Facts that an API adds to the context of a request. They are not condition keys, so no policy can name them.
+# Request details that an API adds to the context. They are not condition keys, so no policy can name them.
 OPERATION = "holdfast:operation"  # the name of the S3 operation, or the path of an `mc admin` call
 MAIN_ACTION = "holdfast:main-action"  # the action that AWS requires for that S3 operation
 COPY_SOURCE = "holdfast:copy-source"  # the header as the client wrote it

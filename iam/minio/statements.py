@@ -38,7 +38,7 @@ def is_variable(name: str) -> bool:
 
 
 def limits_kms_keys(statement: Statement) -> bool:
-    """Returns whether the statement allows KMS actions on some keys only, which Holdfast cannot tell apart."""
+    """Returns whether the statement allows KMS actions on some keys only, which Holdfast cannot enforce."""
     keys = {each for each in statement.resources if each.startswith(_KMS_ARN)}
     return statement.effect is Effect.ALLOW and bool(keys) and f"{_KMS_ARN}*" not in keys
 
@@ -166,11 +166,11 @@ class _Text:
     """A resource or a condition value. A variable without a value stays as it is written."""
 
     def __init__(self, text: str) -> None:
-        self._parts = VARIABLE.split(text)  # text and names of variables in turn
+        self._parts = VARIABLE.split(text)  # alternating text and variable names
         self.keys = [normal_key(name) for name in self._parts[1::2] if is_variable(name)]
 
     def _pieces(self, values: Context) -> tuple[tuple[str, bool], ...]:
-        """Returns each piece of text, and whether it is the value of a variable."""
+        """Returns each segment of the text, and whether it is the value of a variable."""
         pieces = [(self._parts[0], False)]
         for name, after in zip(self._parts[1::2], self._parts[2::2], strict=True):
             found = values.get(normal_key(name)) if is_variable(name) else ()

@@ -8,7 +8,7 @@ from typing import Protocol
 
 from iam.corrections import correction
 from iam.errors import AuthError
-from iam.imports import Deed, Outdated, Plan, plan
+from iam.imports import ImportStep, Outdated, Plan, plan
 from iam.model import Directory
 from node.errors import CodedError
 from node.identity import minio_archive
@@ -32,64 +32,66 @@ class AuthorizedDirectory(Protocol):
 class ImportResult:
     """The steps performed (or planned, in a dry run), the items that cannot be imported, and the conflicts."""
 
-    deeds: tuple[Deed, ...]
+    steps: tuple[ImportStep, ...]
     lost: tuple[str, ...]
     conflicts: tuple[str, ...]
     differences: tuple[str, ...] = ()
 
 
 async def import_archive(
-    allowed: AuthorizedDirectory, archive: bytes, *, root: str, partial: bool, dry_run: bool
+    identities: AuthorizedDirectory, archive: bytes, *, root: str, partial: bool, dry_run: bool
 ) -> ImportResult:
     """Imports the archive atomically. Raises InvalidArchive, AuthError, or a CodedError that lists the problems.
 
     `root` is the source server's root user. `partial` skips items that cannot be imported instead of failing.
     """
-    export, strange = minio_archive.read(archive)
+    export, problems = minio_archive.read(archive)
 
     def planned(directory: Directory) -> Plan:
-        return plan(directory, export, root=root, root_key=allowed.root_key, now_s=allowed.now_s)
+        return plan(
+            directory, export, root=root, root_key=identities.root_key, now_s=identities.now_s
+        )
 
-    found = _permitted(allowed, planned(allowed.directory))
-    lost = (*strange, *found.lost)
+    found = _permitted(identities, planned(identities.directory))
+    lost = (*problems, *found.lost)
     conflicts = (*found.conflicts, *map(_outdated, found.outdated))
     if not dry_run:
         _refuse("these items conflict with existing identities", conflicts)
         if not partial:
             _refuse("these items cannot be imported and would be left out", lost)
-        await _apply(allowed, found, planned)
+        await _apply(identities, found, planned)
     differences = (*found.surplus, *found.differences)
-    return ImportResult(deeds=found.deeds, lost=lost, conflicts=conflicts, differences=differences)
+    return ImportResult(steps=found.deeds, lost=lost, conflicts=conflicts, differences=differences)
 
 
 async def correct(
-    allowed: AuthorizedDirectory, archive: bytes, *, root: str, dry_run: bool
+    identities: AuthorizedDirectory, archive: bytes, *, root: str, dry_run: bool
 ) -> ImportResult:
     """Replaces the policies of the archive that are stored as an earlier version translated them, in one change."""
     export, _ = minio_archive.read(archive)
 
     def planned(directory: Directory) -> Plan:
-        return correction(directory, export, root=root, now_s=allowed.now_s)
+        return correction(directory, export, root=root, now_s=identities.now_s)
 
-    found = _permitted(allowed, planned(allowed.directory))
+    found = _permitted(identities, planned(identities.directory))
     if not dry_run:
-        await _apply(allowed, found, planned)
+        await _apply(identities, found, planned)
     return ImportResult(
-        deeds=found.deeds, lost=(), conflicts=found.conflicts, differences=found.differences
+        steps=found.deeds, lost=(), conflicts=found.conflicts, differences=found.differences
     )
 
 
-def _permitted(allowed: AuthorizedDirectory, found: Plan) -> Plan:
-    for deed in found.deeds:
-        if not allowed.may(deed.action, **deed.given):
+def _permitted(identities: AuthorizedDirectory, found: Plan) -> Plan:
+    for step in found.deeds:
+        if not identities.may(step.action, **step.given):
             raise AuthError(
-                "AccessDenied", f"not authorized to create the {deed.said} ({deed.action})"
+                "AccessDenied", f"not authorized to create the {step.said} ({step.action})"
             )
     return found
 
 
 async def _apply(
-    allowed: AuthorizedDirectory, found: Plan, planned: Callable[[Directory], Plan]
+    identities: AuthorizedDirectory, found: Plan, planned: Callable[[Directory], Plan]
 ) -> None:
     def modify(directory: Directory) -> Directory:
         again = planned(directory)
@@ -100,7 +102,7 @@ async def _apply(
         return again.directory
 
     if found.deeds:
-        await allowed.change(modify)
+        await identities.change(modify)
 
 
 def _outdated(found: Outdated) -> str:
@@ -114,5 +116,5 @@ def _outdated(found: Outdated) -> str:
 def _refuse(why: str, found: tuple[str, ...]) -> None:
     if found:
         more = f"; and {len(found) - _MAX_LISTED} more" if len(found) > _MAX_LISTED else ""
-        said = "; ".join(found[:_MAX_LISTED])
-        raise CodedError("ImportRefused", f"nothing was changed: {why}: {said}{more}")
+        listed = "; ".join(found[:_MAX_LISTED])
+        raise CodedError("ImportRefused", f"nothing was changed: {why}: {listed}{more}")

@@ -114,7 +114,7 @@ class DirectoryCipher:
         self._current = kek_id(keks.own[0])
         self._cluster_id = cluster_id
         self._rng = rng
-        self._place = DOCUMENT.encode() + b"\0" + cluster_id
+        self._aad = DOCUMENT.encode() + b"\0" + cluster_id
 
     async def prepare(self, data: bytes) -> None:
         """Derives the root password's KEK if the document needs it. Call this before `open`."""
@@ -140,7 +140,7 @@ class DirectoryCipher:
             data_key = remembered
         if data_key is None:
             raise WrongSecret
-        plain = open_sealed(data_key, stored.sealed, self._place)
+        plain = open_sealed(data_key, stored.sealed, self._aad)
         current = any(wrap.kek_id == self._current for wrap in stored.wraps)
         return DecryptedDirectory(
             roles_by_id(decode_directory(plain)), data_key, mine and not current
@@ -163,7 +163,7 @@ class DirectoryCipher:
             for name, kek in self._own.items()
         )
         plain = encode_directory(directory)
-        sealed = seal(data_key, plain, nonce(NONCE_BYTES), self._place)
+        sealed = seal(data_key, plain, nonce(NONCE_BYTES), self._aad)
         return msgspec.msgpack.encode(_Stored(format=FORMAT, wraps=wraps, sealed=sealed))
 
     def seal_copy(self, document: bytes, version: int, data_key: bytes) -> bytes:
@@ -184,8 +184,8 @@ class DirectoryCipher:
 
     def _copy_mac(self, document: bytes, version: int, data_key: bytes) -> bytes:
         digest = hashlib.sha256(document).digest()
-        place = b"holdfast identity copy 1" + version.to_bytes(8, "big") + self._cluster_id
-        return hmac.digest(data_key, place + digest, "sha256")
+        prefix = b"holdfast identity copy 1" + version.to_bytes(8, "big") + self._cluster_id
+        return hmac.digest(data_key, prefix + digest, "sha256")
 
     def new_data_key(self) -> bytes:
         return self._rng.bytes(KEY_BYTES)

@@ -22,15 +22,19 @@ class DriveCopies:
     def __init__(self, gate: DriveGate, clock: Clock) -> None:
         self._gate = gate
         self._clock = clock
-        self._has: dict[bytes, bytes] = {}  # the copy that each drive is known to hold, by drive id
+        self._stored: dict[
+            bytes, bytes
+        ] = {}  # the copy that each drive is known to hold, by drive id
 
     async def read(self) -> tuple[bytes, ...]:
         drives = [drive for drive in self._gate.local_drives() if drive.drive_id]
-        replies = await asyncio.gather(*(self._ask(d, drive_ops.IdentityRead()) for d in drives))
+        replies = await asyncio.gather(
+            *(self._request(d, drive_ops.IdentityRead()) for d in drives)
+        )
         found = []
         for drive, reply in zip(drives, replies, strict=True):
             if isinstance(reply, drive_ops.Blob) and reply.data:
-                self._has[drive.drive_id] = reply.data
+                self._stored[drive.drive_id] = reply.data
                 found.append(reply.data)
         return tuple(found)
 
@@ -38,20 +42,20 @@ class DriveCopies:
         drives = [
             drive
             for drive in self._gate.local_drives()
-            if drive.state is DriveState.ONLINE and self._has.get(drive.drive_id) != data
+            if drive.state is DriveState.ONLINE and self._stored.get(drive.drive_id) != data
         ]
         replies = await asyncio.gather(
-            *(self._ask(drive, drive_ops.IdentityWrite(version, data)) for drive in drives)
+            *(self._request(drive, drive_ops.IdentityWrite(version, data)) for drive in drives)
         )
         for drive, reply in zip(drives, replies, strict=True):
             if isinstance(reply, drive_ops.Done):
-                self._has[drive.drive_id] = data
+                self._stored[drive.drive_id] = data
 
-    async def _ask(
-        self, drive: LocalDrive, verb: drive_ops.DriveOp
+    async def _request(
+        self, drive: LocalDrive, op: drive_ops.DriveOp
     ) -> drive_ops.Reply | HoldfastError:
         deadline = self._clock.monotonic() + IDENTITY_COPY_TIMEOUT_S
         try:
-            return await self._gate.ask(drive.drive_id, verb, deadline=deadline)
+            return await self._gate.ask(drive.drive_id, op, deadline=deadline)
         except HoldfastError as error:
             return error

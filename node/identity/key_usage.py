@@ -37,53 +37,53 @@ class KeyUsageTracker:
     def __init__(self, documents: Documents, clock: Clock) -> None:
         self._documents = documents
         self._clock = clock
-        self._here: dict[str, KeyUse] = {}
-        self._there: dict[str, KeyUse] = {}  # the document as this node last read it
+        self._local: dict[str, KeyUse] = {}
+        self._persisted: dict[str, KeyUse] = {}  # the document as this node last read it
 
     def note(self, access_key: str, service: str, region: str) -> None:
         """Records that a request was correctly signed with the key."""
         now_s = int(self._clock.now())
-        last = self._here.get(access_key)
+        last = self._local.get(access_key)
         if last is None or abs(now_s - last.at_s) >= KEY_USE_RECORD_INTERVAL_S:
-            self._here[access_key] = KeyUse(now_s, service, region)
+            self._local[access_key] = KeyUse(now_s, service, region)
 
     async def known(self, *, deadline: float) -> Mapping[str, KeyUse]:
         """Returns the last use of each key that was ever used. Raises Unavailable without a quorum."""
         await self._read(deadline)
-        return self._there | self._news(1)
+        return self._persisted | self._unstored(1)
 
     def is_due(self) -> bool:
         """Returns whether this node has seen uses that are missing from its copy of the document."""
-        return bool(self._news(KEY_USE_RESOLUTION_S))
+        return bool(self._unstored(KEY_USE_RESOLUTION_S))
 
     async def store(self, keys: Collection[str], *, deadline: float) -> None:
         """Writes new uses to the document, and drops the entries of keys that are not in `keys`."""
-        self._here = {key: use for key, use in self._here.items() if key in keys}
+        self._local = {key: use for key, use in self._local.items() if key in keys}
         version = await self._read(deadline)
         if not self.is_due():
             return  # another node has already stored them
-        every = self._there | self._news(1)
+        every = self._persisted | self._unstored(1)
         merged = {key: use for key, use in every.items() if key in keys}
         # Another node wrote first; retry on the next run.
         with contextlib.suppress(DocumentConflict):
             await self._documents.write(
                 _NAME, msgspec.msgpack.encode(merged), expected=version, deadline=deadline
             )
-            self._there = merged
+            self._persisted = merged
 
     async def _read(self, deadline: float) -> int:
         """Reads the document and returns its version, or 0 if it does not exist."""
         document = await self._documents.read(_NAME, deadline=deadline)
-        self._there = {} if document is None else _stored.decode(document.data)
+        self._persisted = {} if document is None else _stored.decode(document.data)
         return 0 if document is None else document.version
 
-    def _news(self, older_s: int) -> dict[str, KeyUse]:
+    def _unstored(self, older_s: int) -> dict[str, KeyUse]:
         """Returns the uses whose stored entry is missing, at least `older_s` older, or dated in the future."""
         ahead_s = self._clock.now() + KEY_USE_RESOLUTION_S
         return {
             key: use
-            for key, use in self._here.items()
-            if (there := self._there.get(key)) is None
-            or use.at_s - there.at_s >= older_s
-            or there.at_s > ahead_s
+            for key, use in self._local.items()
+            if (stored := self._persisted.get(key)) is None
+            or use.at_s - stored.at_s >= older_s
+            or stored.at_s > ahead_s
         }

@@ -19,27 +19,27 @@ class MfaVerifier:
         self._replica = replica
         self._clock = clock
         # Consecutive failures, time of the last.
-        self._wrong: dict[tuple[str, str], tuple[int, float]] = {}
+        self._failures: dict[tuple[str, str], tuple[int, float]] = {}
 
-    async def prove(
+    async def verify(
         self, account: str, user: str, device: str, code: str, *, deadline: float
     ) -> float:
         """Verifies and consumes a code, and returns the current Unix time.
         Raises WrongCode, NoSuchMfaDevice, or Unavailable if the code's use cannot be stored.
         """
         now_s = self._clock.now()
-        place = account, device
+        key = account, device
         known = (await self._replica.current(deadline=deadline)).directory.identities[account]
-        there = mfa.device_of(known, device, user)
-        count, last_s = self._wrong.get(place, (0, 0.0))
+        stored = mfa.device_of(known, device, user)
+        count, last_s = self._failures.get(key, (0, 0.0))
         if count >= limits.MAX_MFA_FAILURES and self._clock.monotonic() < last_s + MFA_BACKOFF_S:
             raise WrongCode(device)
         try:
-            mfa.step_of(there, code, now_s)  # a wrong code causes no write
+            mfa.step_of(stored, code, now_s)  # a wrong code causes no write
         except WrongCode:
-            if len(self._wrong) >= MAX_TRACKED_DEVICES:
-                self._wrong.pop(next(iter(self._wrong)))
-            self._wrong[place] = count + 1, self._clock.monotonic()
+            if len(self._failures) >= MAX_TRACKED_DEVICES:
+                self._failures.pop(next(iter(self._failures)))
+            self._failures[key] = count + 1, self._clock.monotonic()
             raise
         await self._replica.change(
             lambda directory: accounts.within(
@@ -49,5 +49,5 @@ class MfaVerifier:
             ),
             deadline=deadline,
         )
-        self._wrong.pop(place, None)
+        self._failures.pop(key, None)
         return now_s

@@ -66,7 +66,7 @@ class _Key(msgspec.Struct, rename="camel"):
 def read(raw: bytes) -> tuple[Export, tuple[str, ...]]:
     """Returns the archive's identities and a list of unknown or missing files. Raises InvalidArchive."""
     files: dict[str, str] = {}
-    strange = []
+    problems = []
     for path, text in unpack(raw).items():
         folder, _, name = path.rpartition("/")
         if name in files:
@@ -74,7 +74,7 @@ def read(raw: bytes) -> tuple[Export, tuple[str, ...]]:
         if name in (*_FILES, _HOLDFAST_MARKER):
             files[name] = text
         elif folder.endswith(FOLDER) or not folder:
-            strange.append(f"{path} (unknown file, possibly from a newer version)")
+            problems.append(f"{path} (unknown file, possibly from a newer version)")
         elif name in _BUCKETS:
             raise InvalidArchive("the archive contains bucket settings, not identities")
     if _USERS not in files and _POLICIES not in files:
@@ -82,7 +82,7 @@ def read(raw: bytes) -> tuple[Export, tuple[str, ...]]:
             f"the archive is not an IAM export: {FOLDER}/{_USERS} is missing; create one with "
             "`mc admin cluster iam export`"
         )
-    strange += [f"{name} (missing from the archive)" for name in _FILES[:-1] if name not in files]
+    problems += [f"{name} (missing from the archive)" for name in _FILES[:-1] if name not in files]
     users = _read(files, _USERS, _User)
     of_users, of_groups = _read(files, _OF_USERS, _Mapping), _read(files, _OF_GROUPS, _Mapping)
     groups = _read(files, _GROUPS, _Group)
@@ -106,7 +106,7 @@ def read(raw: bytes) -> tuple[Export, tuple[str, ...]]:
         others=tuple(sorted(others | (of_groups.keys() - groups.keys()))),
         ours=_HOLDFAST_MARKER in files,
     )
-    return found, tuple(strange)
+    return found, tuple(problems)
 
 
 def _read(files: Mapping[str, str], name: str, kind: type[T]) -> dict[str, T]:

@@ -89,7 +89,7 @@ class TokenVerifier:
         self._clock = clock
         self._keys: dict[str, _Keys] = {}
 
-    async def prove(
+    async def verify(
         self, token: str, providers: Mapping[str, Provider], *, deadline: float
     ) -> WebIdentity:
         """Verifies a token. Raises AuthError: InvalidIdentityToken, ExpiredTokenException or IDPCommunicationError."""
@@ -159,11 +159,11 @@ class TokenVerifier:
         keys.by_id, keys.read_at = published, self._clock.monotonic()
 
     async def _published(self, issuer: str) -> dict[str, jwt.PyJWK]:
-        place = address_in(await self.configuration(issuer), issuer, "jwks_uri")
+        url = address_in(await self.configuration(issuer), issuer, "jwks_uri")
         try:
-            found = jwt.PyJWKSet.from_dict(await self._json(place)).keys
+            found = jwt.PyJWKSet.from_dict(await self._json(url)).keys
         except (jwt.PyJWTError, ValueError, TypeError, KeyError, AttributeError) as error:
-            raise HoldfastError(f"{place} has no usable keys: {error}") from None
+            raise HoldfastError(f"{url} has no usable keys: {error}") from None
         return {str(key.key_id or ""): key for key in found}
 
     async def configuration(self, issuer: str) -> dict[str, Any]:
@@ -191,14 +191,12 @@ class TokenVerifier:
 
 def address_in(configuration: Mapping[str, Any], issuer: str, name: str) -> str:
     """Returns an endpoint from the discovery document. It must use HTTPS if the issuer does."""
-    place = configuration.get(name)
-    if not isinstance(place, str):
+    url = configuration.get(name)
+    if not isinstance(url, str):
         raise HoldfastError(f"{issuer} publishes no {name}")
-    if not place.startswith(
-        ("https://", "http://" if issuer.startswith("http://") else "https://")
-    ):
-        raise HoldfastError(f"{issuer} publishes {place[:200]} as its {name}, which is not secure")
-    return place
+    if not url.startswith(("https://", "http://" if issuer.startswith("http://") else "https://")):
+        raise HoldfastError(f"{issuer} publishes {url[:200]} as its {name}, which is not secure")
+    return url
 
 
 def _find(keys: _Keys, key_id: str) -> jwt.PyJWK | None:

@@ -88,7 +88,7 @@ class CodeFlow:
         self._clock = clock
         self._rng = rng
         # By issuer: fetch time, configuration.
-        self._known: dict[str, tuple[float, dict[str, Any]]] = {}
+        self._configurations: dict[str, tuple[float, dict[str, Any]]] = {}
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -99,23 +99,23 @@ class CodeFlow:
     ) -> LoginRedirect:
         """Starts a login. `back` is the redirect URI, and `then` the page to open afterwards."""
         login = self._login(name)
-        there = await self._configuration(login.issuer, deadline)
+        discovery = await self._configuration(login.issuer, deadline)
         expires_s = int(self._clock.now() + limits.OPENID_LOGIN_TIMEOUT_S)
         ticket = msgspec.msgpack.encode(_Ticket(name, expires_s, self._rng.bytes(16), then))
         challenge = hashlib.sha256(_mac(keys[0], b"verifier", ticket).encode()).digest()
-        question = {
+        request = {
             "response_type": "code",
             "client_id": login.client,
             "redirect_uri": back,
-            "scope": " ".join(_scopes(login, there)),
+            "scope": " ".join(_scopes(login, discovery)),
             "state": _mac(keys[0], b"state", ticket),
             "nonce": _mac(keys[0], b"nonce", ticket),
             "code_challenge": _base64(challenge),
             "code_challenge_method": "S256",
         }
-        address = address_in(there, login.issuer, "authorization_endpoint")
+        address = address_in(discovery, login.issuer, "authorization_endpoint")
         joined = "&" if "?" in address else "?"
-        return LoginRedirect(f"{address}{joined}{urlencode(question)}", _base64(ticket))
+        return LoginRedirect(f"{address}{joined}{urlencode(request)}", _base64(ticket))
 
     async def end(
         self,
@@ -138,8 +138,8 @@ class CodeFlow:
         if given.get("iss", login.issuer).rstrip("/") != login.issuer:
             raise _refused("the response came from another issuer")
         if "code" not in given:
-            said = given.get("error_description") or given.get("error") or "nothing"
-            raise _refused(f"{name} returned an error: {said[:300]}")
+            reason = given.get("error_description") or given.get("error") or "nothing"
+            raise _refused(f"{name} returned an error: {reason[:300]}")
         token = await self._redeem(login, given["code"], back, key, claimed[0], deadline)
         claims = _claims(token)
         if not _equal(str(claims.get("nonce", "")).encode(), _mac(key, b"nonce", claimed[0])):
@@ -163,17 +163,17 @@ class CodeFlow:
         return login
 
     async def _configuration(self, issuer: str, deadline: float) -> dict[str, Any]:
-        read_at, found = self._known.get(issuer, (float("-inf"), {}))
+        read_at, found = self._configurations.get(issuer, (float("-inf"), {}))
         if self._clock.monotonic() - read_at > limits.OPENID_KEYS_TTL_S:
-            found = await self._ask(lambda: self._issuers.configuration(issuer), deadline)
-            self._known[issuer] = self._clock.monotonic(), found
+            found = await self._call_issuer(lambda: self._issuers.configuration(issuer), deadline)
+            self._configurations[issuer] = self._clock.monotonic(), found
         return found
 
     async def _redeem(
         self, login: OpenIdLogin, code: str, back: str, key: bytes, ticket: bytes, deadline: float
     ) -> str:
         """Exchanges the single-use authorization code for an ID token."""
-        there = await self._configuration(login.issuer, deadline)
+        discovery = await self._configuration(login.issuer, deadline)
         form = {
             "grant_type": "authorization_code",
             "code": code,
@@ -184,7 +184,7 @@ class CodeFlow:
             "content-type": "application/x-www-form-urlencoded",
             "accept": "application/json",
         }
-        ways = there.get("token_endpoint_auth_methods_supported") or ["client_secret_basic"]
+        ways = discovery.get("token_endpoint_auth_methods_supported") or ["client_secret_basic"]
         if login.secret is not None and "client_secret_basic" in ways:
             pair = f"{quote(login.client, safe='')}:{quote(login.secret.value, safe='')}"
             headers["authorization"] = f"Basic {base64.b64encode(pair.encode()).decode()}"
@@ -192,7 +192,7 @@ class CodeFlow:
             form["client_id"] = login.client
             if login.secret is not None:
                 form["client_secret"] = login.secret.value
-        address = address_in(there, login.issuer, "token_endpoint")
+        address = address_in(discovery, login.issuer, "token_endpoint")
 
         async def ask() -> HttpResponse:
             return await self._send(
@@ -203,23 +203,25 @@ class CodeFlow:
                 max_bytes=limits.OPENID_DOCUMENT_BYTES,
             )
 
-        answer = await self._ask(ask, deadline)
+        response = await self._call_issuer(ask, deadline)
         try:
-            told = json.loads(answer.body)
+            body = json.loads(response.body)
         except (ValueError, RecursionError):
-            told = None
-        told = told if isinstance(told, dict) else {}
-        token = told.get("id_token")
-        if answer.status != 200 or not isinstance(token, str):
-            said = told.get("error_description") or told.get("error") or f"status {answer.status}"
-            raise _refused(f"the issuer returned no token: {str(said)[:300]}")
+            body = None
+        body = body if isinstance(body, dict) else {}
+        token = body.get("id_token")
+        if response.status != 200 or not isinstance(token, str):
+            reason = (
+                body.get("error_description") or body.get("error") or f"status {response.status}"
+            )
+            raise _refused(f"the issuer returned no token: {str(reason)[:300]}")
         return token
 
-    async def _ask(self, question: Any, deadline: float) -> Any:
+    async def _call_issuer(self, request: Any, deadline: float) -> Any:
         try:
             return await self._guard.run(
                 "admin", "issuer_keys", ADMIN["issuer_keys"], None,
-                lambda until: question(), deadline=deadline,
+                lambda until: request(), deadline=deadline,
             )  # fmt: skip
         except HoldfastError as error:
             raise Unavailable(f"the identity provider is not responding: {error}") from error

@@ -27,9 +27,9 @@ from typing import Any
 import msgspec
 import structlog
 
-from iam.actions import new_doubts
+from iam.actions import new_policy_warnings
 from iam.errors import IamError, LimitExceeded, NodesTooOld
-from iam.ids import owners_apart
+from iam.ids import assign_owner_names
 from iam.model import Directory
 from iam.stored import format_of
 from node import limits
@@ -69,7 +69,7 @@ class DirectoryReplica:
         documents: Documents,
         copies: LocalCopies,
         spread: Broadcaster,
-        vault: DirectoryCipher,
+        cipher: DirectoryCipher,
         guard: Guard,
         clock: Clock,
         rng: Rng,
@@ -82,8 +82,8 @@ class DirectoryReplica:
         self.nodes = nodes  # a majority of them, this one included, has to apply a change
         self._documents = documents
         self._copies = copies
-        self._spread = spread
-        self._vault = vault
+        self._broadcaster = spread
+        self._cipher = cipher
         self._guard = guard
         self._clock = clock
         self._rng = rng
@@ -94,7 +94,7 @@ class DirectoryReplica:
         self._log = structlog.get_logger("holdfast.identity")
         self._known: DirectorySnapshot | None = None
         self._verified = False  # whether `known` came from a quorum read
-        self._own: tuple[int, DecryptedDirectory] | None = (
+        self._local_copy: tuple[int, DecryptedDirectory] | None = (
             None  # the copy on the local drives at start-up
         )
         self._to_keep: tuple[int, bytes] | None = None  # the copy to write to the local drives
@@ -105,7 +105,7 @@ class DirectoryReplica:
         self._behind_since: float | None = None
         self._reading: asyncio.Task[Unavailable | None] | None = None
         self._ticking: asyncio.Task[None] | None = None
-        self._beginning: asyncio.Task[None] | None = None
+        self._startup: asyncio.Task[None] | None = None
         self._keeping: asyncio.Task[None] | None = None
         self._changing = asyncio.Lock()
 
@@ -115,12 +115,12 @@ class DirectoryReplica:
         if self._ticking is None:
             loop = asyncio.get_running_loop()
             self._ticking = loop.create_task(self._tick(), name="identity")
-            self._beginning = loop.create_task(self._begin(), name="identity copy")
+            self._startup = loop.create_task(self._load_local_copy(), name="identity copy")
 
     async def close(self) -> None:
-        every = (self._ticking, self._beginning, self._reading, self._keeping)
+        every = (self._ticking, self._startup, self._reading, self._keeping)
         tasks = [task for task in every if task is not None]
-        self._ticking = self._beginning = None
+        self._ticking = self._startup = None
         for task in tasks:
             task.cancel()
         for task in tasks:
@@ -176,7 +176,7 @@ class DirectoryReplica:
         while self._fresh_at < since:
             left_s = deadline - self._clock.monotonic()
             if left_s <= 0:
-                raise self._late()
+                raise self._timed_out()
             bound = asyncio.timeout(left_s)
             try:
                 async with bound:
@@ -184,13 +184,13 @@ class DirectoryReplica:
             except TimeoutError:
                 if not bound.expired():
                     raise
-                raise self._late() from None
+                raise self._timed_out() from None
             if failure is not None:
                 raise failure
         assert self._known is not None
         return self._known
 
-    def _late(self) -> DeadlineExceeded:
+    def _timed_out(self) -> DeadlineExceeded:
         self._metrics.config_read_timeout("iam")
         return DeadlineExceeded("reading the IAM directory timed out")
 
@@ -227,9 +227,9 @@ class DirectoryReplica:
                 deadline=begun + _READ.total_s,
                 retry_on=(Unavailable,),
             )
-            if document is not None and self._is_news(document):
-                await self._vault.prepare(document.data)
-            self._take(document)
+            if document is not None and self._is_newer(document):
+                await self._cipher.prepare(document.data)
+            self._install(document)
             self._fresh_at = begun
         except Unavailable as error:
             self._fall_back()
@@ -238,21 +238,21 @@ class DirectoryReplica:
             self._metrics.config_read("iam", self._clock.monotonic() - begun)
         return None
 
-    def _is_news(self, document: Document) -> bool:
+    def _is_newer(self, document: Document) -> bool:
         return not self._verified or document.version > self._version()
 
-    def _take(self, document: Document | None) -> None:
+    def _install(self, document: Document | None) -> None:
         """Installs the document unless it is older than the replica. Raises IdentityUnreadable."""
         if document is None:
             if not self._verified:
                 self._verified = True
                 self._apply(DirectorySnapshot(Directory(), 0, None))
             return
-        if not self._is_news(document):
+        if not self._is_newer(document):
             return
         try:
             remembered = self._known.data_key if self._known else None
-            opened = self._vault.open(document.data, remembered)
+            opened = self._cipher.open(document.data, remembered)
         except IamError as error:
             if self._problem != str(error):
                 self._problem = str(error)
@@ -270,32 +270,32 @@ class DirectoryReplica:
         self._metrics.identity_version(known.version)
 
     # ---- the copy on the local drives ------------------------------------------------------------------
-    async def _begin(self) -> None:
+    async def _load_local_copy(self) -> None:
         """Loads the copy from the local drives, and falls back to it if no quorum responds soon."""
         first = self._read_soon()
         for data in await self._copies.read():
-            await self._vault.prepare_copy(data)
+            await self._cipher.prepare_copy(data)
             try:
-                version, opened = self._vault.open_copy(data)
+                version, opened = self._cipher.open_copy(data)
             except IamError as error:
                 self._log.warning("local copy of IAM directory unusable", problem=str(error))
                 continue
-            if self._own is None or version > self._own[0]:
-                self._own = version, opened
+            if self._local_copy is None or version > self._local_copy[0]:
+                self._local_copy = version, opened
         await asyncio.wait({first}, timeout=limits.IDENTITY_STARTUP_QUORUM_TIMEOUT_S)
         self._fall_back()
 
     def _fall_back(self) -> None:
-        if self._known is not None or self._own is None:
+        if self._known is not None or self._local_copy is None:
             return
-        version, opened = self._own
+        version, opened = self._local_copy
         self._rewrap = opened.rewrap
         self._apply(DirectorySnapshot(opened.directory, version, opened.data_key))
         self._log.warning("no quorum for IAM directory; using local copy", version=version)
 
     def _keep(self, version: int, document: bytes, data_key: bytes) -> None:
-        self._own = None
-        self._to_keep = version, self._vault.seal_copy(document, version, data_key)
+        self._local_copy = None
+        self._to_keep = version, self._cipher.seal_copy(document, version, data_key)
         self._keep_soon()
 
     def _keep_soon(self) -> None:
@@ -320,9 +320,9 @@ class DirectoryReplica:
             self._keep_soon()
             if self._rewrap:
                 with contextlib.suppress(HoldfastError, IamError):  # the next tick tries again
-                    await self._wrap_anew()
+                    await self._rewrap_document()
 
-    async def _wrap_anew(self) -> None:
+    async def _rewrap_document(self) -> None:
         """Rewrites the document after a change of the cluster secret, wrapping the data key with the new secret."""
         deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S
         await self._replace(lambda directory: directory, deadline, rewrap=True)
@@ -359,10 +359,10 @@ class DirectoryReplica:
                 if directory is base.directory and not (rewrap and self._rewrap):
                     return directory
                 if not self._below(IDENTITIES):  # older nodes identify owners by user name only
-                    directory = owners_apart(base.directory, directory)
+                    directory = assign_owner_names(base.directory, directory)
                 self._check_level(base.directory, directory)
-                data_key = base.data_key or self._vault.new_data_key()
-                data = self._vault.seal(directory, data_key)
+                data_key = base.data_key or self._cipher.new_data_key()
+                data = self._cipher.seal(directory, data_key)
                 if len(data) > limits.IDENTITY_DOCUMENT_BYTES:
                     raise LimitExceeded("bytes", "directory", limits.IDENTITY_DOCUMENT_BYTES)
                 try:
@@ -378,9 +378,9 @@ class DirectoryReplica:
                 break
             else:
                 raise Unavailable("the IAM directory kept changing concurrently; try again")
-        for policy, doubts in new_doubts(base.directory, directory).items():
-            self._log.warning("policy names unknown actions", policy=policy, doubts=doubts)
-        await self._spread_to_quorum(written.version, deadline)
+        for policy, warnings in new_policy_warnings(base.directory, directory).items():
+            self._log.warning("policy names unknown actions", policy=policy, doubts=warnings)
+        await self._notify_quorum(written.version, deadline)
         return directory
 
     def _check_level(self, old: Directory, new: Directory) -> None:
@@ -393,10 +393,10 @@ class DirectoryReplica:
         if nodes := self._below(level):
             raise NodesTooOld(level, nodes)
 
-    async def _spread_to_quorum(self, version: int, deadline: float) -> None:
+    async def _notify_quorum(self, version: int, deadline: float) -> None:
         others_needed = self.nodes // 2
         until = min(deadline, self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S)
-        applied = await self._spread.spread(version, needed=others_needed, deadline=until)
+        applied = await self._broadcaster.spread(version, needed=others_needed, deadline=until)
         if applied < others_needed:
             raise OutcomeUnknown(
                 f"the change is stored, but only {applied + 1} nodes have applied it so far; "

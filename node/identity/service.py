@@ -83,7 +83,7 @@ class Identity:
         """Sets the cluster's node count, a majority of which must apply each change."""
         self.replica.nodes = nodes
 
-    async def handle_spread(self, payload: bytes) -> bytes:
+    async def handle_announcement(self, payload: bytes) -> bytes:
         """Handles a peer's change notification (Method.IDENTITY)."""
         return await self.replica.handle_announcement(payload)
 
@@ -104,7 +104,7 @@ class Identity:
         if not auth.signed:
             # A POST form also counts as anonymous until its handler has read the policy in the body.
             return Authenticated(caller=ANONYMOUS_CALLER, verification=None, auth=auth)
-        credential = await self._claimed(auth, deadline)
+        credential = await self._credential_for(auth, deadline)
         region = auth.region if auth.region in scope.regions else self._region
         service = auth.service if auth.service in scope.services else scope.services[0]
         verified = sigv4.verify(
@@ -126,7 +126,7 @@ class Identity:
         auth = sigv4.parse_post_form(fields)
         if not auth.access_key:
             return Authenticated(caller=ANONYMOUS_CALLER, verification=None, auth=auth), None
-        credential = await self._claimed(auth, deadline)
+        credential = await self._credential_for(auth, deadline)
         policy = sigv4.verify_post_policy(
             fields, credential.secret, self._clock.now(), region=self._region
         )
@@ -135,9 +135,9 @@ class Identity:
 
     async def secret_of(self, auth: Authentication, *, deadline: float) -> str:
         """Returns the signer's secret key, for protocols that also encrypt with it. Raises like `authenticate`."""
-        return (await self._claimed(auth, deadline)).secret
+        return (await self._credential_for(auth, deadline)).secret
 
-    async def _claimed(self, auth: Authentication, deadline: float) -> Credential:
+    async def _credential_for(self, auth: Authentication, deadline: float) -> Credential:
         if auth.session_token:
             return await self.sessions.credential(
                 auth.access_key, auth.session_token, deadline=deadline
@@ -153,10 +153,10 @@ class Identity:
             return self._root
         known = await self.replica.current(deadline=deadline)
         found = self._find(known, access_key)
-        if found is None or self._is_over(found):
+        if found is None or self._is_expired(found):
             # Another node may have just created the key, so only a fresh read can reject it.
             found = self._find(await self.replica.newest(deadline=deadline), access_key)
-        if found is None or self._is_over(found):
+        if found is None or self._is_expired(found):
             raise AuthError(
                 "InvalidAccessKeyId",
                 "The AWS Access Key Id you provided does not exist in our records.",
@@ -164,7 +164,7 @@ class Identity:
             )
         return found
 
-    def _is_over(self, credential: Credential) -> bool:
+    def _is_expired(self, credential: Credential) -> bool:
         return 0 < credential.expires_s <= self._clock.now()
 
     async def log_in(self, access_key: str, secret: str, *, deadline: float) -> Caller:
@@ -275,7 +275,9 @@ class Identity:
         ):
             raise AuthError("AccessDenied", "Access Denied")
 
-    async def principals_of(self, document: PolicyDocument, *, deadline: float) -> ids.Named:
+    async def principals_of(
+        self, document: PolicyDocument, *, deadline: float
+    ) -> ids.ResolvedPrincipals:
         """Resolves a policy's principals to ids. Raises Unavailable if the directory cannot be read."""
         known = await self.replica.current(deadline=deadline)
         found = ids.named_in(known.directory, document)

@@ -77,7 +77,7 @@ class _Response:
     data: object
     reason: str
 
-    def result(self, shape: type[T]) -> T:
+    def result(self, kind: type[T]) -> T:
         """Returns the data of a successful response. Raises VaultUnavailable for any other."""
         if self.status == 403 and "invalid token" in self.reason:
             raise TokenRejected("Vault rejects the node's token, which has expired or was revoked")
@@ -90,7 +90,7 @@ class _Response:
                 f"Vault returned status {self.status}: {self.reason or 'no reason'}"
             )
         try:
-            return msgspec.convert(self.data, shape)
+            return msgspec.convert(self.data, kind)
         except msgspec.ValidationError as error:
             raise VaultUnavailable(f"Vault's response is not as documented: {error}") from None
 
@@ -123,7 +123,7 @@ class TransitClient:
         self._clock = clock
         self._observer = observer
         self._slots = asyncio.Semaphore(TRANSIT_CONCURRENCY)
-        self._silent_until = float("-inf")
+        self._backoff_until = float("-inf")
 
     # ---- keys ------------------------------------------------------------------------------------------
     async def generate(self, name: str) -> DataKey:
@@ -215,16 +215,16 @@ class TransitClient:
         """Sends a request. After a timeout, requests fail immediately for TRANSIT_BACKOFF_S so that they do not
         pile up.
         """
-        silent = VaultUnavailable(f"Vault did not respond within {TRANSIT_TIMEOUT_S:g} s")
+        timed_out = VaultUnavailable(f"Vault did not respond within {TRANSIT_TIMEOUT_S:g} s")
         async with self._slots:
-            if self._clock.monotonic() < self._silent_until:
-                raise silent
+            if self._clock.monotonic() < self._backoff_until:
+                raise timed_out
             try:
                 async with asyncio.timeout(TRANSIT_TIMEOUT_S):
                     answer = await self._follow(method, url, body)
             except TimeoutError:
-                self._silent_until = self._clock.monotonic() + TRANSIT_BACKOFF_S
-                raise silent from None
+                self._backoff_until = self._clock.monotonic() + TRANSIT_BACKOFF_S
+                raise timed_out from None
         try:
             document = msgspec.json.decode(answer.body or b"{}", type=_Document)
         except msgspec.MsgspecError:
