@@ -1,0 +1,1 @@
+"""Node configuration: the settings, their sources (flags, environment, file), parsing and validation."""

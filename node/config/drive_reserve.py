@@ -1,4 +1,4 @@
-"""How much of a drive stays free of shards, so that deletes and repair records always find room."""
+"""The space that is kept free on each drive so that deletes and repair records can always be written."""
 
 from __future__ import annotations
 
@@ -8,21 +8,21 @@ from dataclasses import dataclass
 from node.config.sizes import parse_size
 from node.limits import GIB
 
-DRIVE_RESERVE_FRACTION = 0.01  # of each drive, that shards leave free
-DRIVE_RESERVE_BYTES = 1 * GIB  # and no less than this,
-MAX_DRIVE_RESERVE_FRACTION = 0.05  # unless it is more than this share of a small drive
+DRIVE_RESERVE_FRACTION = 0.01
+DRIVE_RESERVE_BYTES = 1 * GIB
+MAX_DRIVE_RESERVE_FRACTION = 0.05  # caps DRIVE_RESERVE_BYTES on small drives
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DriveReserve:
-    """`size_bytes`, but no more than `max_fraction` of the drive; and never less than `fraction` of it."""
+    """Reserves `size_bytes`, capped at `max_fraction` of the drive, but at least `fraction` of it."""
 
     fraction: float = DRIVE_RESERVE_FRACTION
     size_bytes: int = DRIVE_RESERVE_BYTES
     max_fraction: float = MAX_DRIVE_RESERVE_FRACTION
 
     def of(self, total_bytes: int) -> int:
-        """Of a drive of this size."""
+        """Returns the reserved bytes for a drive of this size."""
         return int(
             max(total_bytes * self.fraction, min(self.size_bytes, total_bytes * self.max_fraction))
         )
@@ -32,12 +32,12 @@ DEFAULT_RESERVE = DriveReserve()
 
 
 def parse_reserve(text: str) -> DriveReserve:
-    """'2%' of each drive, or a size for each, as in '10GiB'."""
+    """Parses a percentage such as '2%' or a size such as '10GiB'."""
     if match := re.fullmatch(r"(\d{1,2}(?:\.\d{1,3})?)\s*%", text):
         return DriveReserve(fraction=float(match[1]) / 100, size_bytes=0)
     try:
         return DriveReserve(fraction=0.0, size_bytes=parse_size(text), max_fraction=1.0)
     except ValueError:
         raise ValueError(
-            f"{text!r} is no reserve; write a share or a size, as in 2% or 10GiB"
+            f"{text!r} is not a valid reserve; use a percentage or a size, such as 2% or 10GiB"
         ) from None

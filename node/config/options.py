@@ -1,4 +1,4 @@
-"""The settings one by one: name, parser, default, and what each is for."""
+"""Defines every setting: its name, parser, default and help text."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ Address = tuple[str, int]
 
 @dataclass(frozen=True, slots=True)
 class Secret:
-    """A value that never shows in a repr, a log line or `holdfast config`."""
+    """A value that is masked in reprs, log lines and `holdfast config`."""
 
     value: str = field(repr=False)
 
@@ -35,19 +35,18 @@ class Secret:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemoteTargetConfig:
-    """Another S3 endpoint that buckets are replicated to."""
+    """The address and credentials of a remote S3 endpoint."""
 
     endpoint: str  # http(s)://host:port
     region: str
     access_key: str
     secret: Secret
-    session_token: Secret | None = None  # of temporary credentials
+    session_token: Secret | None = None  # only for temporary credentials
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OpenIdLogin:
-    """An OpenID Connect issuer by which browsers log in to the console. The first of `roles` that lets somebody in
-    is what he may."""
+    """An OpenID Connect provider for console login. A user gets the first of `roles` that they may assume."""
 
     issuer: str  # http(s)://host/path
     client: str
@@ -58,14 +57,14 @@ class OpenIdLogin:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Option:
-    """One setting. `parse` raises ValueError or ConfigError with what is wrong."""
+    """The definition of one setting. `parse` raises ValueError or ConfigError for an invalid value."""
 
     name: str
     parse: Callable[[str], Any]
     help: str
     default: str | None = None
     secret: bool = False
-    from_file: bool = False  # NAME_FILE names a file that holds the value
+    from_file: bool = False  # NAME_FILE may name a file that contains the value
 
     @property
     def variable(self) -> str:
@@ -74,10 +73,10 @@ class Option:
 
 # ---- parsers ---------------------------------------------------------------------------------------
 def parse_listen(text: str) -> Address:
-    """'host:port', ':port' for every address; IPv6 in brackets."""
+    """Parses 'host:port', or ':port' for all addresses. IPv6 hosts are in brackets."""
     match = re.fullmatch(r"(?:\[([0-9a-fA-F:.]+)\]|([^:\[\]\s]*)):(\d{1,5})", text)
     if match is None or not 0 < int(match[3]) < 65536:
-        raise ValueError(f"{text!r} is no listen address; write host:port, as in 0.0.0.0:9000")
+        raise ValueError(f"{text!r} is not a listen address; use host:port, such as 0.0.0.0:9000")
     return (match[1] or match[2] or "0.0.0.0", int(match[3]))
 
 
@@ -85,7 +84,7 @@ def _parse_memory(text: str) -> int:
     size = parse_size(text)
     if size < MIN_MEMORY_BYTES:
         raise ValueError(
-            f"{text!r} is too little; give a node at least {MIN_MEMORY_BYTES // MIB}MiB"
+            f"{text!r} is too small; a node needs at least {MIN_MEMORY_BYTES // MIB}MiB"
         )
     return size
 
@@ -94,7 +93,9 @@ def _parse_user(text: str) -> str:
     if len(text) < MIN_USER_CHARACTERS:
         raise ValueError(f"the root user needs at least {MIN_USER_CHARACTERS} characters")
     if not re.fullmatch(r"[A-Za-z0-9._@+-]{1,128}", text):
-        raise ValueError("the root user may have letters, digits and . _ @ + - (128 at the most)")
+        raise ValueError(
+            "the root user may contain only letters, digits and . _ @ + - (at most 128 characters)"
+        )
     return text
 
 
@@ -109,22 +110,20 @@ def _secret_of(minimum: int, what: str) -> Callable[[str], Secret]:
 
 def _parse_parity(text: str) -> int:
     if not re.fullmatch(r"\d{1,2}", text):
-        raise ValueError(f"{text!r} is no number of parity shards, as in 4")
+        raise ValueError(f"{text!r} is not a number of parity shards, such as 4")
     return int(text)
 
 
 def _parse_level(text: str) -> int:
     if not text.isdecimal() or not OLDEST <= int(text) <= NEWEST:
-        raise ValueError(
-            f"{text!r} is no feature level of this program; it has {OLDEST} to {NEWEST}"
-        )
+        raise ValueError(f"{text!r} is not a supported feature level; use {OLDEST} to {NEWEST}")
     return int(text)
 
 
 def _one_of(*choices: str) -> Callable[[str], str]:
     def parse(text: str) -> str:
         if text.lower() not in choices:
-            raise ValueError(f"{text!r} is none of {', '.join(choices)}")
+            raise ValueError(f"{text!r} is not one of {', '.join(choices)}")
         return text.lower()
 
     return parse
@@ -132,26 +131,26 @@ def _one_of(*choices: str) -> Callable[[str], str]:
 
 def _parse_day(text: str) -> float:
     if not re.fullmatch(r"\d{1,6}", text) or not 0 < int(text) <= 86_400:
-        raise ValueError(f"{text!r} is no length of a day in seconds; it is 86400 but in tests")
+        raise ValueError(f"{text!r} is not a day length; use 1 to 86400 seconds")
     return float(text)
 
 
 def _parse_region(text: str) -> str:
     if not re.fullmatch(r"[a-z0-9][a-z0-9-]{0,62}", text):
-        raise ValueError(f"{text!r} is no region name; use lower-case letters, digits and -")
+        raise ValueError(f"{text!r} is not a region name; use lower-case letters, digits and -")
     return text
 
 
 def _parse_domain(text: str) -> str:
     label = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
     if not re.fullmatch(rf"{label}(\.{label})*", text.lower()) or len(text) > 253:
-        raise ValueError(f"{text!r} is no domain name, as in s3.example.com")
+        raise ValueError(f"{text!r} is not a domain name, such as s3.example.com")
     return text.lower()
 
 
 def _parse_endpoint(text: str) -> str:
     if not re.fullmatch(r"https?://[^/\s?#]+/?", text):
-        raise ValueError(f"{text!r} is no endpoint; write http://host:port")
+        raise ValueError(f"{text!r} is not an endpoint URL; use http://host:port")
     return text.rstrip("/")
 
 
@@ -167,17 +166,15 @@ def _parse_webhooks(text: str) -> dict[str, Secret]:
     for item in _named_urls(text):
         match = re.fullmatch(r"([A-Za-z0-9_-]{1,80})=(https?://[^/\s?#]+(?:[/?]\S*)?)", item)
         if match is None:
-            raise ValueError(
-                "a webhook is written NAME=https://host/path, several with spaces between"
-            )
+            raise ValueError("use NAME=https://host/path for each webhook, separated by spaces")
         if match[1] in found:
-            raise ValueError(f"the webhook {match[1]} is there twice")
+            raise ValueError(f"the webhook {match[1]} is listed twice")
         found[match[1]] = Secret(match[2])
     return found
 
 
 def _parse_remotes(text: str) -> dict[str, RemoteTargetConfig]:
-    """A secret may have any character but white space: the host begins behind the last @."""
+    """Parses remote targets. A secret may contain anything but white space, so the host starts after the last @."""
     found = {}
     for item in _named_urls(text):
         match = re.fullmatch(
@@ -186,13 +183,13 @@ def _parse_remotes(text: str) -> dict[str, RemoteTargetConfig]:
         )
         if match is None:
             raise ValueError(
-                "a replication target is written NAME=https://ACCESSKEY:SECRET@host:port, with ?region=REGION "
-                "behind it where that is not us-east-1; several with spaces between"
+                "use NAME=https://ACCESSKEY:SECRET@host:port for each replication target, "
+                "separated by spaces; append ?region=REGION unless the region is us-east-1"
             )
         name, scheme, access_key, secret, host, query = match.groups()
         region, token = _parse_remote_query(name, query)
         if name in found:
-            raise ValueError(f"the replication target {name} is there twice")
+            raise ValueError(f"the replication target {name} is listed twice")
         found[name] = RemoteTargetConfig(
             endpoint=scheme + host,
             region=region,
@@ -222,7 +219,7 @@ def _parse_remote_query(name: str, query: str | None) -> tuple[str, Secret | Non
 def _parse_vault(text: str) -> str:
     if not re.fullmatch(r"https?://[^/\s?#@]+/v1/[^\s?#]+", text):
         raise ValueError(
-            f"{text!r} is no transit engine, as in https://vault.example.com:8200/v1/transit"
+            f"{text!r} is not a transit engine URL, such as https://vault.example.com:8200/v1/transit"
         )
     return text
 
@@ -230,15 +227,15 @@ def _parse_vault(text: str) -> str:
 def _parse_audit(text: str) -> Secret:
     if not re.fullmatch(r"/\S*[^/\s]|syslog://[^/\s?#@]+|https?://[^/\s?#]+(?:[/?]\S*)?", text):
         raise ValueError(
-            "an audit log goes to a file (/var/log/holdfast/audit.jsonl), to syslog://host:port or to "
-            "https://host/path"
+            "the audit log destination must be a file (/var/log/holdfast/audit.jsonl), "
+            "syslog://host:port or https://host/path"
         )
     return Secret(text)
 
 
 def _parse_path(text: str) -> str:
     if not text.startswith("/"):
-        raise ValueError(f"{text!r} is no absolute path")
+        raise ValueError(f"{text!r} is not an absolute path")
     return text
 
 
@@ -250,17 +247,17 @@ def _parse_classes(text: str) -> dict[str, str]:
         )
         if match is None or match[1] == "STANDARD":
             raise ValueError(
-                "a storage class is written NAME=TARGET/BUCKET, its name in capitals and not STANDARD; several with "
-                "spaces between"
+                "use NAME=TARGET/BUCKET for each storage class, separated by spaces; NAME "
+                "must be in upper case and cannot be STANDARD"
             )
         if match[1] in found:
-            raise ValueError(f"the storage class {match[1]} is there twice")
+            raise ValueError(f"the storage class {match[1]} is listed twice")
         found[match[1]] = match[2]
     return found
 
 
 def _parse_logins(text: str) -> dict[str, OpenIdLogin]:
-    """Client and secret may be percent-encoded, as in any URL."""
+    """Parses OpenID Connect logins. The client ID and the secret may be percent-encoded."""
     found = {}
     for item in _named_urls(text):
         match = re.fullmatch(
@@ -270,12 +267,13 @@ def _parse_logins(text: str) -> dict[str, OpenIdLogin]:
         )
         if match is None:
             raise ValueError(
-                "a login is written NAME=https://CLIENT:SECRET@issuer/path?role=ROLE, without :SECRET for a public "
-                "client; several roles with commas, several logins with spaces between; &scope=SCOPE,SCOPE may follow"
+                "use NAME=https://CLIENT:SECRET@issuer/path?role=ROLE for each login, "
+                "separated by spaces; omit :SECRET for a public client, separate roles with "
+                "commas, and optionally append &scope=SCOPE,SCOPE"
             )
         name, scheme, client, secret, place, roles, scopes = match.groups()
         if name in found:
-            raise ValueError(f"the login {name} is there twice")
+            raise ValueError(f"the login {name} is listed twice")
         found[name] = OpenIdLogin(
             issuer=scheme + place.rstrip("/"),
             client=unquote(client),
@@ -294,69 +292,82 @@ def _parse_proxies(text: str) -> tuple[str, ...]:
 
 _password = _secret_of(MIN_PASSWORD_CHARACTERS, "the root password")
 _cluster_secret = _secret_of(MIN_CLUSTER_SECRET_CHARACTERS, "a cluster secret")
-# It may have been the root password, which took the place of a cluster secret.
+# The previous secret may be the root password, which is used when no cluster secret is set.
 _previous_secret = _secret_of(MIN_PASSWORD_CHARACTERS, "the previous cluster secret")
 
 OPTIONS: tuple[Option, ...] = (
-    Option(name="volumes", parse=parse_volumes, help="drives of all nodes, node{1...4}:9002/data/disk{1...4}"),
-    Option(name="node", parse=str.lower, help="which host:port of the volumes is this node"),
-    Option(name="root_user", parse=_parse_user, help="name of the root access key", from_file=True),
-    Option(name="root_password", parse=_password, help="its secret", secret=True, from_file=True),
-    Option(name="cluster_secret", parse=_cluster_secret, help="authenticates nodes to each other and "
-           "encrypts identities; derived from the root password when absent", secret=True, from_file=True),
+    Option(name="volumes", parse=parse_volumes, help="drives of all nodes, such as node{1...4}:9002/data/disk{1...4}"),
+    Option(name="node", parse=str.lower, help="this node's host:port in the volume list"),
+    Option(name="root_user", parse=_parse_user, help="access key of the root user", from_file=True),
+    Option(name="root_password", parse=_password, help="secret key of the root user", secret=True, from_file=True),
+    Option(name="cluster_secret", parse=_cluster_secret, secret=True, from_file=True,
+           help="authenticates nodes to each other and encrypts identities; derived from the root password if not "
+           "set"),
     Option(name="cluster_secret_previous", parse=_previous_secret,
-           help="the one before, while it is rotated", secret=True, from_file=True),
-    Option(name="s3_listen", parse=parse_listen, help="address of the S3 API", default="0.0.0.0:9000"),
-    Option(name="console_listen", parse=parse_listen, help="address of the console", default="0.0.0.0:9001"),
-    Option(name="peer_listen", parse=parse_listen, help="address for peers; its port is that of the node"),
-    Option(name="tls_certificate", parse=str, help="PEM file of this node's certificate: S3 and console speak TLS"),
-    Option(name="tls_key", parse=str, help="PEM file of its key"),
-    Option(name="tls_ca", parse=str, help="PEM file of who signed all nodes' certificates: peers speak TLS, too, "
-           "and prove themselves by theirs"),
-    Option(name="parity", parse=_parse_parity, help="parity shards of a stripe"),
-    Option(name="durability", parse=_one_of("strict", "relaxed"), help="relaxed: no sync, for benchmarks only"),
-    Option(name="region", parse=_parse_region, help="region that clients sign for", default="us-east-1"),
-    Option(name="domain", parse=_parse_domain, help="domain for virtual-hosted buckets"),
-    Option(name="website_domain", parse=_parse_domain, help="domain for buckets as web sites; none are served when "
-           "absent"),
-    Option(name="s3_url", parse=_parse_endpoint, help="where browsers reach S3, for uploads and links of the console; "
-           "the console's own host and the S3 port when absent"),
-    Option(name="endpoint", parse=_parse_endpoint, help="S3 endpoint that the commands talk to"),
+           help="previous cluster secret, during a rotation", secret=True, from_file=True),
+    Option(name="s3_listen", parse=parse_listen, help="listen address of the S3 API", default="0.0.0.0:9000"),
+    Option(name="console_listen", parse=parse_listen, help="listen address of the console", default="0.0.0.0:9001"),
+    Option(name="peer_listen", parse=parse_listen,
+           help="listen address for peers; defaults to this node's port in the volume list"),
+    Option(name="tls_certificate", parse=str,
+           help="PEM file with this node's certificate; enables TLS for S3 and the console"),
+    Option(name="tls_key", parse=str, help="PEM file with the certificate's private key"),
+    Option(name="tls_ca", parse=str,
+           help="PEM file with the CA that signed all node certificates; enables mutual TLS between nodes"),
+    Option(name="parity", parse=_parse_parity, help="parity shards per stripe"),
+    Option(name="durability", parse=_one_of("strict", "relaxed"),
+           help="strict or relaxed; relaxed skips fsync and is only for benchmarks"),
+    Option(name="region", parse=_parse_region, help="region that clients use to sign requests", default="us-east-1"),
+    Option(name="domain", parse=_parse_domain, help="domain for virtual-hosted-style bucket addresses"),
+    Option(name="website_domain", parse=_parse_domain,
+           help="domain for static website hosting, which is disabled if not set"),
+    Option(name="s3_url", parse=_parse_endpoint,
+           help="S3 URL that browsers use for console uploads and links; defaults to the console's host and the S3 "
+           "port"),
+    Option(name="endpoint", parse=_parse_endpoint, help="S3 endpoint that CLI commands connect to"),
     Option(name="memory_limit", parse=_parse_memory,
-           help="what a node and its drive processes may use: permits for requests follow from it; when absent "
-           "512 MiB for each worker, within a quarter of the memory that there is"),
-    Option(name="workers", parse=parse_workers, help="processes that serve clients; as many as cores when absent, "
-           "one where there are one or two, and no more than one for each 512 MiB of the memory limit"),
-    Option(name="drive_reserve", parse=parse_reserve, help="what shards leave free on each drive, for deletes "
-           "and repair: a share (2%) or a size (10GiB); 1 %, and 1 GiB at least, when absent"),
+           help="memory for a node and its drive processes, which determines the request limits; defaults to 512 MiB"
+           " per worker, up to a quarter of the available memory"),
+    Option(name="workers", parse=parse_workers,
+           help="processes that serve clients; defaults to one per core (one in total on one or two cores), and at "
+           "most one per 512 MiB of the memory limit"),
+    Option(name="drive_reserve", parse=parse_reserve,
+           help="space kept free on each drive for deletes and repair, as a percentage (2%) or a size (10GiB); "
+           "defaults to 1 %, and at least 1 GiB"),
     Option(name="direct_io", parse=_one_of("on", "off"), default="on",
-           help="on: large objects are written past the page cache, on ext4 and XFS"),
+           help="on: writes of large objects bypass the page cache on ext4 and XFS"),
     Option(name="log_level", parse=_one_of("debug", "info", "warning", "error"), default="info",
            help="debug, info, warning or error"),
     Option(name="feature_level", parse=_parse_level, default=str(NEWEST),
-           help="lower than the program's own while going back to an older one must stay possible"),
+           help="set to an older version's level to keep a downgrade to that version possible"),
     Option(name="lifecycle_day_s", parse=_parse_day, default="86400",
-           help="seconds of a day of lifecycle rules and inventories; anything but 86400 is for tests"),
+           help="length of a day in seconds for lifecycle rules and inventories; change it only in tests"),
     Option(name="guard", parse=_one_of("on", "off"), default="on",
-           help="off: no breakers, bounds and retries, only to measure what they cost"),
+           help="off: disables circuit breakers, timeouts and retries; only for measuring their overhead"),
     Option(name="webhooks", parse=_parse_webhooks, secret=True, from_file=True,
-           help="where events of buckets may go, as in audit=https://user:password@host/path"),
+           help="destinations for event notifications, such as audit=https://user:password@host/path"),
     Option(name="replication_targets", parse=_parse_remotes, secret=True, from_file=True,
-           help="S3 endpoints that buckets may replicate to, as in backup=https://ACCESSKEY:SECRET@host:port"),
+           help="remote S3 targets for replication, cold storage and migration, such as "
+           "backup=https://ACCESSKEY:SECRET@host:port"),
     Option(name="storage_classes", parse=_parse_classes, default="",
-           help="buckets at those endpoints that lifecycle rules may move objects to, as in COLD=backup/archive"),
-    Option(name="vault", parse=_parse_vault, help="transit engine with master keys vault/NAME, as in "
+           help="buckets at remote targets that lifecycle rules can transition objects to, such as "
+           "COLD=backup/archive"),
+    Option(name="vault", parse=_parse_vault,
+           help="Vault transit engine that holds the master keys vault/NAME, such as "
            "https://vault.example.com:8200/v1/transit"),
-    Option(name="vault_token_file", parse=_parse_path, help="file with the token for it, read again for each question"),
-    Option(name="audit", parse=_parse_audit, secret=True, from_file=True, help="where a line for each request goes: "
-           "/var/log/holdfast/audit.jsonl, syslog://host:601 or https://user:password@host/path"),
-    Option(name="audit_outbox", parse=_parse_path, help="folder for lines that wait for syslog or the webhook"),
+    Option(name="vault_token_file", parse=_parse_path, help="file with the Vault token; read again for each request"),
+    Option(name="audit", parse=_parse_audit, secret=True, from_file=True,
+           help="destination of the audit log: /var/log/holdfast/audit.jsonl, syslog://host:601 or "
+           "https://user:password@host/path"),
+    Option(name="audit_outbox", parse=_parse_path,
+           help="directory for audit records that are queued for syslog or the webhook"),
     Option(name="audit_when_full", parse=_one_of("drop", "refuse"), default="drop",
-           help="drop: requests go on without a line; refuse: they are answered by 503"),
+           help="when the audit queue is full: drop serves requests without a record, refuse rejects them with 503"),
     Option(name="openid_logins", parse=_parse_logins, secret=True, from_file=True,
-           help="issuers by which browsers log in to the console, as in "
+           help="OpenID Connect providers for console login, such as "
            "work=https://CLIENT:SECRET@id.example.com?role=staff"),
-    Option(name="trusted_proxies", parse=_parse_proxies, help="networks whose X-Forwarded-* counts", default=""),
+    Option(name="trusted_proxies", parse=_parse_proxies, default="",
+           help="networks whose X-Forwarded-* headers are trusted"),
 )  # fmt: skip
 BY_NAME = {option.name: option for option in OPTIONS}
 VARIABLES = frozenset(

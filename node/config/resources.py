@@ -1,4 +1,4 @@
-"""The cores and the memory that this process is given: the machine's, or less where a control group says so."""
+"""Detects the CPU cores and memory available to this process, taking cgroup limits into account."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ ROOT = Path("/")
 
 
 def cores(root: Path = ROOT) -> int:
-    quotas = [text.split() for text in _limits(root, "", "cpu.max")]  # of microseconds in a period
+    quotas = [text.split() for text in _limits(root, "", "cpu.max")]  # quota and period, in µs
     older = _limits(root, "cpu", "cpu.cfs_quota_us"), _limits(root, "cpu", "cpu.cfs_period_us")
     quotas += map(list, zip(*older, strict=False))
     shares = [math.ceil(int(quota) / int(period)) for quota, period in quotas if quota.isdecimal()]
@@ -26,7 +26,7 @@ def memory_bytes(root: Path = ROOT) -> int:
 
 
 def _limits(root: Path, controller: str, name: str) -> Iterator[str]:
-    """What a file says in this process's group and each one above it. `controller`: of cgroup v1; "" is v2."""
+    """Yields the file `name` of this process's cgroup and of each ancestor. `controller` is "" for cgroup v2."""
     try:
         lines = (root / "proc/self/cgroup").read_text().splitlines()
     except OSError:
@@ -36,5 +36,5 @@ def _limits(root: Path, controller: str, name: str) -> Iterator[str]:
         if controller in controllers.split(","):
             own = Path(path.lstrip("/"))
             for group in (own, *own.parents):
-                with contextlib.suppress(OSError):  # a container sees only its own, as the top
+                with contextlib.suppress(OSError):  # a container sees its cgroup as the root
                     yield (root / "sys/fs/cgroup" / controller / group / name).read_text().strip()

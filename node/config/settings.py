@@ -1,7 +1,6 @@
-"""The node's checked configuration. node.config.sources says where each value comes from.
+"""Validates a node's configuration and builds its `Settings`. node.config.sources provides the raw values.
 
-Every problem is collected and reported at once, and each says what to do; nothing starts on a configuration that
-is wrong.
+All problems are reported together, each with its remedy. A node does not start with an invalid configuration.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from typing import Any, Literal, cast
 
 from erasure.errors import ErasureError
 from erasure.geometry import layout
-from erasure.sites import dealt, pool_parity
+from erasure.sites import interleave_sites, pool_parity
 from node.config import feature_levels
 from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
 from node.config.options import BY_NAME, Address, OpenIdLogin, RemoteTargetConfig, Secret
@@ -30,7 +29,7 @@ Durability = Literal["strict", "relaxed"]
 
 
 class InvalidConfig(ConfigError):
-    """Everything that is wrong with a configuration. `problems`: one sentence each."""
+    """The configuration is invalid. `problems` has one sentence per problem."""
 
     def __init__(self, problems: tuple[str, ...]) -> None:
         super().__init__("\n".join(problems))
@@ -39,7 +38,7 @@ class InvalidConfig(ConfigError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfiguredPool:
-    """Nodes that the volume list names together, each with so many drives. `sites`: one for each, or none at all."""
+    """A pool as the volume list defines it. `sites` has one entry per node, or is empty."""
 
     nodes: tuple[str, ...]
     drives_per_node: int
@@ -47,16 +46,16 @@ class ConfiguredPool:
 
     @property
     def dealt(self) -> tuple[str, ...]:
-        """The nodes in the order that a new pool gets, and keeps: each of its sets has drives of every site."""
-        return dealt(self.nodes, self.sites)
+        """The permanent node order of a new pool, interleaved so that each erasure set has drives at every site."""
+        return interleave_sites(self.nodes, self.sites)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """A checked configuration of one node."""
+    """The validated configuration of one node."""
 
     volumes: tuple[Volume, ...]
-    node: str  # "host:port" of this node, as in the volumes
+    node: str  # "host:port" of this node in the volume list
     root_user: str
     root_password: Secret
     cluster_secret: Secret | None = None
@@ -70,31 +69,29 @@ class Settings:
     domain: str | None = None
     website_domain: str | None = None
     s3_url: str | None = None
-    webhooks: Mapping[str, Secret] = field(default_factory=dict)  # name -> address
+    webhooks: Mapping[str, Secret] = field(default_factory=dict)  # URL by name
     replication_targets: Mapping[str, RemoteTargetConfig] = field(default_factory=dict)  # by name
     replication_targets_file: str | None = None  # read again for renewed credentials
     storage_classes: Mapping[str, str] = field(default_factory=dict)  # TARGET/BUCKET by name
-    openid_logins: Mapping[str, OpenIdLogin] = field(default_factory=dict)  # likewise
+    openid_logins: Mapping[str, OpenIdLogin] = field(default_factory=dict)  # by name
     lifecycle_day_s: float = 86400.0
     endpoint: str | None = None
     memory_limit_bytes: int = 512 * MIB
-    workers: int = 1  # processes that serve clients; one is the node's own
+    workers: int = 1  # processes that serve clients, including the main process
     drive_reserve: DriveReserve = DEFAULT_RESERVE
     direct_io: bool = True
     feature_level: int = feature_levels.NEWEST
-    guarded: bool = True  # False: only to measure what the guard costs
+    guarded: bool = True  # False only to measure the guard's overhead
     log_level: str = "info"
     trusted_proxies: tuple[str, ...] = ()
-    vault: str | None = None  # the address of a transit engine
-    vault_token_file: str | None = None  # there where `vault` is
-    audit: Secret | None = None  # a path or an address
-    audit_outbox: str | None = None  # there unless `audit` is a path
+    vault: str | None = None  # URL of a transit engine
+    vault_token_file: str | None = None  # set if `vault` is
+    audit: Secret | None = None  # a path or a URL
+    audit_outbox: str | None = None  # set unless `audit` is a path
     audit_when_full: str = "drop"
     tls: TlsFiles | None = None
     warnings: tuple[str, ...] = ()
-    shown: tuple[
-        tuple[str, str, str], ...
-    ] = ()  # (variable, value or stars, origin) of each option
+    shown: tuple[tuple[str, str, str], ...] = ()  # (variable, masked value, origin) of each option
 
     @property
     def node_names(self) -> tuple[str, ...]:
@@ -103,7 +100,7 @@ class Settings:
 
     @property
     def local_paths(self) -> tuple[str, ...]:
-        """The paths of this node's drives; their order is the drive index."""
+        """The paths of this node's drives, ordered by drive index."""
         return tuple(volume.path for volume in self.volumes if volume.node == self.node)
 
     @property
@@ -113,24 +110,24 @@ class Settings:
 
     @property
     def pools(self) -> tuple[ConfiguredPool, ...]:
-        """The listed pools, in order; what the cluster has of them is in the format of its drives."""
+        """The configured pools, in order. The drive format records which of them the cluster has adopted."""
         return listed_pools(self.volumes)
 
     @property
     def alone(self) -> bool:
-        """A cluster of this node only: no peers."""
+        """Whether this is a single-node cluster."""
         return len(self.node_names) == 1
 
 
 def load(
     flags: Mapping[str, str | None] | None = None, environ: Mapping[str, str] | None = None
 ) -> Settings:
-    """The checked configuration of a node; InvalidConfig names every problem."""
+    """Returns the validated configuration. Raises InvalidConfig with every problem."""
     return build(resolve(flags or {}, environment() if environ is None else environ))
 
 
 def parse_values(resolved: ResolvedSettings, problems: list[str]) -> dict[str, Any]:
-    """Each option's parsed value, None where it is absent or wrong (then a problem is added)."""
+    """Returns each option's parsed value, or None if it is unset or invalid. Appends errors to `problems`."""
     parsed: dict[str, Any] = {}
     for name, value in resolved.values.items():
         parsed[name] = None
@@ -149,7 +146,7 @@ def parse_values(resolved: ResolvedSettings, problems: list[str]) -> dict[str, A
 
 
 def build(resolved: ResolvedSettings) -> Settings:
-    """Checks what was resolved, alone and together; InvalidConfig names every problem."""
+    """Validates the values individually and in combination. Raises InvalidConfig with every problem."""
     problems = list(resolved.problems)
     parsed = parse_values(resolved, problems)
     for name, advice in _REQUIRED.items():
@@ -167,11 +164,12 @@ def build(resolved: ResolvedSettings) -> Settings:
     _check_secrets(parsed, problems)
     if parsed["audit"] and parsed["audit"].value[0] != "/" and not parsed["audit_outbox"]:
         problems.append(
-            "HOLDFAST_AUDIT_OUTBOX is not set: name a folder for lines that wait, as in /var/lib/holdfast/audit"
+            "HOLDFAST_AUDIT_OUTBOX is not set: specify a directory for queued audit records, "
+            "such as /var/lib/holdfast/audit"
         )
     if parsed["vault"] and not parsed["vault_token_file"]:
         problems.append(
-            "HOLDFAST_VAULT_TOKEN_FILE is not set: name the file with the token for the Vault"
+            "HOLDFAST_VAULT_TOKEN_FILE is not set: specify the file that contains the Vault token"
         )
     if resolved.values["memory_limit"].text is None:
         parsed["memory_limit"] = default_memory_limit(parsed["workers"])
@@ -226,8 +224,8 @@ def build(resolved: ResolvedSettings) -> Settings:
 
 
 _REQUIRED = {
-    "volumes": "name the drives of all nodes, as in node{1...4}:9002/data/disk{1...4}",
-    "root_user": "choose the name of the root access key; there is no default",
+    "volumes": "list the drives of all nodes, such as node{1...4}:9002/data/disk{1...4}",
+    "root_user": "choose the root user's access key; there is no default",
     "root_password": f"choose a secret of {MIN_PASSWORD_CHARACTERS} or more characters, or name its file "
     "in HOLDFAST_ROOT_PASSWORD_FILE; there is no default",
 }
@@ -237,8 +235,10 @@ _PLACEHOLDER = "replace-me"
 
 
 def _secret_with_bom(resolved: ResolvedSettings) -> Secret | None:
-    """The cluster secret with the byte order mark that earlier versions took for a part of it: as the previous
-    secret it opens what they stored, and their nodes are understood."""
+    """Returns the cluster secret with its file's byte order mark, which earlier versions treated as part of it.
+
+    As the previous secret, it decrypts what those versions stored and authenticates their nodes.
+    """
     secret = resolved.values["cluster_secret"]
     with_bom = (secret if secret.text else resolved.values["root_password"]).with_bom
     return Secret(with_bom) if with_bom else None
@@ -257,7 +257,7 @@ def _choose_node(volumes: tuple[Volume, ...], node: str | None, problems: list[s
     listed = ", ".join(names)
     if node is None:
         problems.append(
-            f"HOLDFAST_NODE is not set: say which node of the volumes this is, one of {listed}"
+            f"HOLDFAST_NODE is not set: set it to this node's name in the volume list, one of {listed}"
         )
         return None
     near = difflib.get_close_matches(node, names, n=1, cutoff=0.5)
@@ -267,7 +267,7 @@ def _choose_node(volumes: tuple[Volume, ...], node: str | None, problems: list[s
 
 
 def listed_pools(volumes: tuple[Volume, ...]) -> tuple[ConfiguredPool, ...]:
-    """Of a checked list: all nodes of a pool have as many drives."""
+    """Groups a validated volume list into pools. All nodes of a pool have the same number of drives."""
     pools = []
     for _, members in groupby(volumes, key=lambda volume: volume.pool):
         listed = tuple(members)
@@ -283,7 +283,7 @@ def listed_pools(volumes: tuple[Volume, ...]) -> tuple[ConfiguredPool, ...]:
 
 
 def _check_geometry(volumes: tuple[Volume, ...], parity: int | None, problems: list[str]) -> None:
-    """Each pool has a shape; `parity` is that of the first one."""
+    """Checks that each pool can be divided into erasure sets. `parity` applies to the first pool."""
     for pool, members in groupby(volumes, key=lambda volume: volume.pool):
         check_pool(tuple(members), None if pool else parity, problems)
 
@@ -306,10 +306,11 @@ def check_pool(volumes: tuple[Volume, ...], parity: int | None, problems: list[s
         return
     if not 1 <= parity <= drives // 2:
         problems.append(
-            f"HOLDFAST_PARITY={parity} does not fit stripes of {drives} drives: use 1 to {drives // 2}, "
-            f"or leave it out for the default of {pool_parity(len(names), counts[0], sites)}"
+            f"HOLDFAST_PARITY={parity} is not valid for stripes of {drives} drives: use 1 to "
+            f"{drives // 2}, or unset it for the default of "
+            f"{pool_parity(len(names), counts[0], sites)}"
             if drives > 1
-            else f"HOLDFAST_PARITY={parity}: a single drive has no parity; leave it out"
+            else f"HOLDFAST_PARITY={parity}: a single drive has no parity; unset it"
         )
 
 
@@ -319,7 +320,7 @@ def _default_peer_listen(
     resolved: ResolvedSettings,
     parsed: dict[str, Any],
 ) -> None:
-    """Peers reach this node at the port of its name, so by default that is where it listens."""
+    """Defaults the peer listen address to the port in this node's name, which is where peers connect."""
     value = resolved.values["peer_listen"]
     if value.text is not None:
         return
@@ -338,30 +339,30 @@ def _tls_files(parsed: dict[str, Any], problems: list[str]) -> TlsFiles | None:
         return TlsFiles(certificate=certificate, key=key, ca=ca)
     if certificate or key or ca:
         problems.append(
-            "HOLDFAST_TLS_CERTIFICATE and HOLDFAST_TLS_KEY go together: name both files, or neither"
+            "HOLDFAST_TLS_CERTIFICATE and HOLDFAST_TLS_KEY must be set together: set both or neither"
         )
     return None
 
 
 def _check_secrets(parsed: dict[str, Any], problems: list[str]) -> None:
-    """Those of the documentation's examples are known to everybody. As the previous secret one is let in: so a
-    cluster that runs with it gets another."""
+    """Rejects the documentation's placeholder secrets. One is allowed as the previous secret, to rotate it out."""
     for name in ("root_password", "cluster_secret"):
         secret = cast(Secret | None, parsed[name])
         if secret is not None and secret.value.lower().startswith(_PLACEHOLDER):
             problems.append(
-                f"{BY_NAME[name].variable} is the placeholder of an example, which everybody knows: put a random one "
-                "there, as `openssl rand -hex 32` makes it. Where a cluster runs with it already, keep the old one as "
-                f"{BY_NAME['cluster_secret_previous'].variable} until every node has the new one"
+                f"{BY_NAME[name].variable} is a publicly known placeholder from an example: "
+                "generate a secret with `openssl rand -hex 32`. If a cluster already uses "
+                f"the placeholder, keep it in {BY_NAME['cluster_secret_previous'].variable} "
+                "until every node has the new secret"
             )
 
 
 def _check_domains(domain: str | None, website: str | None, problems: list[str]) -> None:
-    """Host names of the S3 API must not be those of web sites."""
+    """Checks that the host names of the S3 API and of websites do not overlap."""
     if domain and website and f".{domain}".endswith(f".{website}"):
         problems.append(
-            f"HOLDFAST_WEBSITE_DOMAIN {website} takes the host names of HOLDFAST_DOMAIN: "
-            f"give it a name of its own, as in web.{domain}"
+            f"HOLDFAST_WEBSITE_DOMAIN {website} overlaps the host names of HOLDFAST_DOMAIN: "
+            f"use a separate domain, such as web.{domain}"
         )
 
 
@@ -374,6 +375,6 @@ def _check_listens(parsed: dict[str, Any], problems: list[str]) -> None:
         other = taken.setdefault(address[1], name)
         if other != name:
             problems.append(
-                f"{BY_NAME[name].variable} has the port of {BY_NAME[other].variable} ({address[1]}): "
-                "give each its own"
+                f"{BY_NAME[name].variable} uses the same port as {BY_NAME[other].variable} "
+                f"({address[1]}): use different ports"
             )

@@ -1,6 +1,6 @@
-"""Where each setting's text comes from: flags over environment over file over defaults.
+"""Resolves each setting from flags, the environment, the configuration file and defaults, in that precedence.
 
-The only reader of the environment. What is wrong is collected, not raised: node.config.settings reports it.
+No other module reads the environment. Problems are collected, not raised, and node.config.settings reports them.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pathlib import Path
 from node.config import text_files
 from node.config.options import BY_NAME, OPTIONS, PREFIX, VARIABLES, Option
 
-# What other servers of this kind call some settings: environments outlive the server that they were written for.
+# The equivalent variables of MinIO and RustFS, which often remain in the environment after a migration.
 _FOREIGN_VARIABLES = {
     "MINIO_ROOT_USER": "root_user",
     "MINIO_ACCESS_KEY": "root_user",
@@ -32,16 +32,16 @@ _FOREIGN_VARIABLES = {
     "MINIO_DOMAIN": "domain",
     "RUSTFS_SERVER_DOMAINS": "domain",
 }
-# Kubernetes injects these for a service called holdfast; they are nobody's mistake.
+# Kubernetes injects these for a service named holdfast, so they are not configuration errors.
 _SERVICE_LINKS = ("HOLDFAST_SERVICE_", "HOLDFAST_PORT")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SettingValue:
-    """An effective value. `origin` is for people: "flag --node", "environment HOLDFAST_NODE", ...
+    """The effective text of a setting. `origin` is for display, such as "flag --node".
 
-    `with_bom`: what earlier versions took for the value, where that differs: a file's byte order mark was part of it.
-    `path`: the file that the option's _FILE variable names.
+    `with_bom` is the value as earlier versions read it, if its file starts with a byte order mark. `path` is the
+    file that the option's _FILE variable names.
     """
 
     option: Option
@@ -59,7 +59,7 @@ class SettingValue:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ResolvedSettings:
-    """What the sources say, before it is checked as a whole."""
+    """The values of all settings before validation, and the problems found while reading them."""
 
     values: dict[str, SettingValue]
     problems: tuple[str, ...]
@@ -67,12 +67,11 @@ class ResolvedSettings:
 
 
 def environment() -> Mapping[str, str]:
-    """The process's environment; nobody else reads it."""
     return os.environ
 
 
 def resolve(flags: Mapping[str, str | None], environ: Mapping[str, str]) -> ResolvedSettings:
-    """Every option's text with its origin. `flags` holds setting names, and "config" for the file."""
+    """Returns every option's text and origin. The keys of `flags` are setting names, and "config" for the file."""
     problems: list[str] = []
     warnings: list[str] = []
     _check_names(environ, problems, warnings)
@@ -96,7 +95,7 @@ def resolve(flags: Mapping[str, str | None], environ: Mapping[str, str]) -> Reso
 def _from_environment(
     option: Option, environ: Mapping[str, str], problems: list[str], warnings: list[str]
 ) -> SettingValue | None:
-    text = environ.get(option.variable) or None  # an empty value, as compose files give, is none
+    text = environ.get(option.variable) or None  # Compose passes unset values as ""
     file_variable = f"{option.variable}_FILE"
     path = (environ.get(file_variable) or None) if option.from_file else None
     if path is None:
@@ -120,7 +119,9 @@ def _from_environment(
         problems.append(f"{file_variable}: {path} is empty; write the value into it")
         return None
     if content != content.strip():
-        warnings.append(f"{file_variable}: {path} begins or ends with white space, which counts")
+        warnings.append(
+            f"{file_variable}: {path} begins or ends with white space, which is part of the value"
+        )
     with_bom = f"\ufeff{content}" if data.startswith(text_files.MARK) else None
     return SettingValue(
         option=option,
@@ -147,7 +148,7 @@ def _report_foreign_variables(
     problems: list[str],
     warnings: list[str],
 ) -> None:
-    """Tells which setting stands for a variable of another server. It is not read: nothing is guessed of secrets."""
+    """Reports the Holdfast equivalent of MinIO and RustFS variables. Their values are never used."""
     for theirs in sorted(_FOREIGN_VARIABLES.keys() & environ.keys()):
         ours = values[_FOREIGN_VARIABLES[theirs]]
         if ours.text is not None and ours.origin != "default":
@@ -156,7 +157,7 @@ def _report_foreign_variables(
         if ours.text is None and ours.option.name in ("root_user", "root_password", "volumes"):
             if not any(problem.startswith(name) for problem in problems):
                 problems.append(
-                    f"{name} is not set: {theirs} is, which Holdfast does not read; set {name} instead"
+                    f"{name} is not set: Holdfast does not read {theirs}; set {name} instead"
                 )
         else:
             warnings.append(f"{theirs} is not read by Holdfast: the setting is called {name}")
@@ -182,9 +183,11 @@ def _read_file(path: Path, problems: list[str], warnings: list[str]) -> dict[str
         elif isinstance(value, str | int) and not isinstance(value, bool):
             values[name] = str(value)
         else:
-            problems.append(f"{path}: {name} must be a text, a number or a list of texts")
+            problems.append(f"{path}: {name} must be a string, a number or a list of strings")
     if any(BY_NAME[name].secret for name in values) and path.stat().st_mode & 0o077:
-        warnings.append(f"{path} holds a secret and others may read it: chmod 600 {path}")
+        warnings.append(
+            f"{path} contains a secret and is accessible to other users: run chmod 600 {path}"
+        )
     return values
 
 

@@ -1,8 +1,7 @@
-"""Text files that people save: configuration, secrets, policies. The only place that decodes them.
+"""Decodes user-edited text files: configuration, secrets and policies.
 
-Editors write them as UTF-8 with or without a byte order mark, as UTF-16 with one, and with any line ends; all
-of these say the same. What is none of them is refused by name, never guessed: a wrong guess in a password would
-only show when nobody can log in.
+Accepts UTF-8 with or without a byte order mark, UTF-16 and UTF-32 with one, and any line endings. Other encodings
+are rejected instead of guessed, because a wrong guess in a password would show only as a failed login.
 """
 
 from __future__ import annotations
@@ -28,25 +27,25 @@ _UNMARKED = f"it looks like UTF-16 without a byte order mark: {_REMEDY}"
 
 
 def read(path: Path) -> str:
-    """The text, with plain line ends and without a mark; OSError, or ValueError that says what to do."""
+    """Returns the text with LF line endings and no byte order mark. Raises OSError or ValueError."""
     return decode(read_raw(path))
 
 
 def read_raw(path: Path) -> bytes:
-    """The file for `decode`; it may be a pipe, which can be read only once."""
+    """Returns the bytes for `decode`. The file may be a pipe, which can be read only once."""
     with path.open("rb") as file:
         return file.read(MAX_CONFIG_BYTES + 1)
 
 
 def read_input() -> str:
-    """The same of what is piped into a command."""
+    """Like `read`, for standard input."""
     return decode(sys.stdin.buffer.read(MAX_CONFIG_BYTES + 1))
 
 
 def decode(data: bytes) -> str:
-    """As `read`, of bytes that are there already."""
+    """Like `read`, for bytes in memory."""
     if len(data) > MAX_CONFIG_BYTES:
-        raise ValueError(f"it is too large: {MAX_CONFIG_BYTES} bytes are the limit")
+        raise ValueError(f"it is too large: the limit is {MAX_CONFIG_BYTES} bytes")
     encoding = encoding_of(data) or "utf-8"
     try:
         text = data.decode(encoding)
@@ -58,14 +57,15 @@ def decode(data: bytes) -> str:
 
 
 def encoding_of(data: bytes) -> str:
-    """As its byte order mark says; "" where it has none."""
+    """Returns the encoding that the byte order mark indicates, or "" if there is none."""
     return next((name for mark, name in _MARKS if data.startswith(mark)), "")
 
 
 def _decode_error(data: bytes, encoding: str, error: UnicodeDecodeError) -> str:
     if encoding != "utf-8":
         return (
-            f"it begins as {encoding.upper().removesuffix('-SIG')} and does not go on so: {_REMEDY}"
+            f"it has a {encoding.upper().removesuffix('-SIG')} byte order mark but is not "
+            f"valid in that encoding: {_REMEDY}"
         )
     if b"\0" in data:
         return _UNMARKED

@@ -1,4 +1,4 @@
-"""Where a node's certificate lies."""
+"""The paths of a node's TLS certificate, key and CA."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TlsFiles:
-    """PEM files. `ca`: who signed the certificates of all nodes; None: peers do without TLS."""
+    """PEM files. `ca` signed the certificates of all nodes; without it, peer connections do not use TLS."""
 
     certificate: str
     key: str

@@ -1,16 +1,15 @@
-"""HOLDFAST_VOLUMES: which directories of which nodes are the cluster's drives.
+"""Parses HOLDFAST_VOLUMES, the list of all drives in the cluster.
 
     node{1...4}:9002/data/disk{1...4}       host, peer port, path; every node lists the same text
     10.0.0.1:9002/a [fd00::2]:9002/a        a list separated by spaces, IPv6 in brackets
-    /data/disk{1...4}                       plain paths: a cluster of this node alone
+    /data/disk{1...4}                       plain paths: a single-node cluster
     node{1...4}:9002/d{1...4} + node{5...8}:9002/d{1...8}
                                             pools of equal nodes; each node belongs to one
     bonn=node{1...2}:9002/d{1...4} kiel=node{3...4}:9002/d{1...4}
-                                            sites: what may fail, or be cut off, as a whole
+                                            sites: groups of nodes that can fail together
 
-`{1...4}` counts (`{01...12}` with leading zeros); of several ranges the left one varies slowest. The
-order of the list is part of the cluster's identity: it says which drive is which slot. Sites are not: they may be
-named, or changed, at any time.
+`{1...4}` is a range (`{01...12}` keeps leading zeros), and the leftmost range varies slowest. The order of the list
+assigns drives to slots, so it is part of the cluster's identity. Sites can be added or changed at any time.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ from node.errors import ConfigError
 
 MAX_VOLUMES = 4096
 LOCAL_HOST = "local"
-LOCAL_PORT = 9002  # only a name: a node alone listens where its listen addresses say
+LOCAL_PORT = 9002  # only part of the name: a single node uses its listen addresses
 
 POOL_MARK = "+"
 
@@ -41,9 +40,9 @@ _SITE_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Volume:
-    """One drive: a directory of a node. `host` without brackets, `path` absolute and normal.
+    """One drive: a directory on a node. `host` has no brackets, and `path` is absolute and normalized.
 
-    `pool`: which of the listed pools, counted from 0. `site`: where the node stands; "" where no sites are named.
+    `pool` is the zero-based index of the listed pool. `site` is "" if the list names no sites.
     """
 
     host: str
@@ -61,12 +60,12 @@ class Volume:
 
 
 def join_address(host: str, port: int) -> str:
-    """'host:port', IPv6 hosts in brackets."""
+    """Returns 'host:port', with IPv6 hosts in brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def parse_volumes(text: str) -> tuple[Volume, ...]:
-    """The volumes of a list, in order. ConfigError says which entry is wrong and how to write it."""
+    """Returns the volumes of a list, in order. Raises ConfigError with the invalid entry and the remedy."""
     volumes: list[Volume] = []
     pool = 0
     for entry in text.split():
@@ -77,15 +76,15 @@ def parse_volumes(text: str) -> tuple[Volume, ...]:
         site, drives = _split_site(entry)
         volumes.extend(replace(_parse_entry(name, pool), site=site) for name in _expand(drives))
         if len(volumes) > MAX_VOLUMES:
-            raise ConfigError(f"more than {MAX_VOLUMES} drives: {entry!r} is probably a slip")
+            raise ConfigError(f"more than {MAX_VOLUMES} drives: check {entry!r} for a typo")
     if not volumes:
         raise ConfigError("the list is empty")
     _require_members(volumes, pool)
     plain = [volume.host == LOCAL_HOST for volume in volumes]
     if any(plain) and not all(plain):
         raise ConfigError(
-            f"{volumes[plain.index(True)].path!r} has no host: write host:port/path for every entry, "
-            "or plain paths for every entry (a node alone)"
+            f"{volumes[plain.index(True)].path!r} has no host: write host:port/path for every "
+            "entry, or plain paths for every entry (single node)"
         )
     _refuse_overlaps(volumes)
     _refuse_shared_nodes(volumes)
@@ -94,17 +93,17 @@ def parse_volumes(text: str) -> tuple[Volume, ...]:
 
 
 def node_names(volumes: Iterable[Volume]) -> tuple[str, ...]:
-    """The nodes, each once, in listed order."""
+    """Returns the distinct nodes in listed order."""
     return tuple(dict.fromkeys(volume.node for volume in volumes))
 
 
 def site_names(volumes: Iterable[Volume]) -> dict[str, str]:
-    """The site of each node; empty where none are named."""
+    """Returns the site of each node, or {} if the list names no sites."""
     return {volume.node: volume.site for volume in volumes if volume.site}
 
 
 def digest_of(volumes: Iterable[Volume]) -> int:
-    """56 bits that are equal for equal lists: nodes compare theirs by heartbeat."""
+    """Returns a 56-bit hash of the list, which nodes compare in heartbeats."""
     text = "\n".join(
         f"{volume.pool} {volume}" + (f" {volume.site}" if volume.site else "") for volume in volumes
     )
@@ -112,15 +111,15 @@ def digest_of(volumes: Iterable[Volume]) -> int:
 
 
 def _split_site(entry: str) -> tuple[str, str]:
-    """'bonn=node1:9002/data' -> the site, and the rest."""
+    """Splits 'bonn=node1:9002/data' into the site and the rest."""
     match = _SITE.fullmatch(entry)
     if match is None:
         return "", entry
     site = match[1].lower()
     if not _SITE_NAME.fullmatch(site):
         raise ConfigError(
-            f"{entry!r}: {match[1]!r} is no name of a site; use up to 32 letters, digits and -, as in "
-            "bonn=node1:9002/data/disk1"
+            f"{entry!r}: {match[1]!r} is not a site name; use up to 32 letters, digits and -, "
+            "as in bonn=node1:9002/data/disk1"
         )
     return site, match[2]
 
@@ -149,9 +148,9 @@ def _expand(entry: str) -> Iterator[str]:
 
 def _parse_entry(entry: str, pool: int) -> Volume:
     if "://" in entry:
-        raise ConfigError(f"{entry!r}: leave the scheme out, as in node1:9002/data/disk1")
+        raise ConfigError(f"{entry!r}: omit the scheme, as in node1:9002/data/disk1")
     if "," in entry:
-        raise ConfigError(f"{entry!r}: separate entries by spaces, not by commas")
+        raise ConfigError(f"{entry!r}: separate entries with spaces, not with commas")
     if entry.startswith("/"):
         return Volume(host=LOCAL_HOST, port=LOCAL_PORT, path=_path(entry, entry), pool=pool)
     address, slash, path = entry.partition("/")
@@ -160,15 +159,17 @@ def _parse_entry(entry: str, pool: int) -> Volume:
         raise ConfigError(f"{entry!r}: write host:port/path, as in node1:9002/data/disk1")
     host = match["v6"] or match["host"]
     if match["v6"] is None and not _HOST.fullmatch(host):
-        raise ConfigError(f"{entry!r}: {host!r} is no host name")
+        raise ConfigError(f"{entry!r}: {host!r} is not a host name")
     if host == LOCAL_HOST:
-        raise ConfigError(f"{entry!r}: 'local' stands for a node alone; use another host name")
+        raise ConfigError(
+            f"{entry!r}: 'local' is reserved for single-node clusters; use another host name"
+        )
     if (
         not match["port"].isascii()
         or not match["port"].isdigit()
         or not 0 < int(match["port"]) < 65536
     ):
-        raise ConfigError(f"{entry!r}: the port after the host is a number from 1 to 65535")
+        raise ConfigError(f"{entry!r}: the port must be a number from 1 to 65535")
     if match["path"] is None:
         raise ConfigError(f"{entry!r}: the path of the drive is missing, as in {entry}/data/disk1")
     path = _path(match["path"], entry)
@@ -180,15 +181,13 @@ def _path(path: str, entry: str) -> str:
         raise ConfigError(f"{entry!r}: write the path without '..'")
     normal = "/" + posixpath.normpath(path).lstrip("/")
     if normal == "/":
-        raise ConfigError(
-            f"{entry!r}: the root directory cannot be a drive; name a directory in it"
-        )
+        raise ConfigError(f"{entry!r}: the root directory cannot be a drive; use a subdirectory")
     return normal
 
 
 def _require_members(volumes: list[Volume], pool: int) -> None:
     if not volumes or volumes[-1].pool != pool:
-        raise ConfigError(f"a {POOL_MARK!r} stands between two pools: name drives on both sides")
+        raise ConfigError(f"{POOL_MARK!r} separates two pools: list drives on both sides of it")
 
 
 def _refuse_shared_nodes(volumes: list[Volume]) -> None:
@@ -196,8 +195,8 @@ def _refuse_shared_nodes(volumes: list[Volume]) -> None:
     for volume in volumes:
         if pool_of.setdefault(volume.node, volume.pool) != volume.pool:
             raise ConfigError(
-                f"{volume.node} is listed in two pools: a node belongs to one, with all its drives. "
-                "Grow a cluster by new nodes"
+                f"{volume.node} is listed in two pools: all drives of a node must be in one "
+                "pool. Add new nodes to expand a cluster"
             )
 
 
@@ -205,7 +204,7 @@ def _refuse_unclear_sites(volumes: list[Volume]) -> None:
     site_of: dict[str, str] = {}
     for volume in volumes:
         if site_of.setdefault(volume.node, volume.site) != volume.site:
-            raise ConfigError(f"{volume.node} is listed at two sites: a node stands at one")
+            raise ConfigError(f"{volume.node} is listed at two sites: a node can be at only one")
     if len({bool(site) for site in site_of.values()}) > 1:
         without = next(node for node, site in site_of.items() if not site)
         raise ConfigError(
@@ -214,7 +213,7 @@ def _refuse_unclear_sites(volumes: list[Volume]) -> None:
 
 
 def _refuse_overlaps(volumes: list[Volume]) -> None:
-    """Two drives in one directory, or one inside another, would count one failure as two."""
+    """Rejects duplicate and nested drive directories, which would turn one failure into two."""
     seen: set[tuple[str, str]] = set()
     for volume in volumes:
         if (volume.node, volume.path) in seen:
@@ -224,5 +223,5 @@ def _refuse_overlaps(volumes: list[Volume]) -> None:
         parent = posixpath.dirname(volume.path)
         while parent != "/":
             if (volume.node, parent) in seen:
-                raise ConfigError(f"{volume} lies inside another drive, {volume.node}{parent}")
+                raise ConfigError(f"{volume} is inside another drive, {volume.node}{parent}")
             parent = posixpath.dirname(parent)

@@ -1,4 +1,4 @@
-"""Archives that another server gave out: files by their names, read within bounds, and written."""
+"""Reads and writes the zip archives of IAM and bucket exports, with limits on size and file count."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from node import limits
 from node.config.text_files import encoding_of
 from node.errors import ClientError
 
-# What systems add when a folder is packed again after a look into it.
+# Files that operating systems add when a user unpacks and repacks an archive.
 _ADDED = ("__MACOSX/", ".DS_Store", "Thumbs.db", "desktop.ini")
 
 
@@ -22,7 +22,7 @@ class InvalidArchive(ClientError):
 
 
 def unpack(raw: bytes) -> dict[str, str]:
-    """The texts of a zip archive by their paths. InvalidArchive says what is wrong with it, and what to do."""
+    """Returns the text of each file in a zip archive by path. Raises InvalidArchive."""
     found: dict[str, str] = {}
     left = limits.ARCHIVE_UNPACKED_BYTES
     try:
@@ -35,19 +35,17 @@ def unpack(raw: bytes) -> dict[str, str]:
                 if entry.is_dir() or name.startswith(_ADDED) or name.endswith(_ADDED):
                     continue
                 with archive.open(entry) as file:
-                    data = file.read(left + 1)  # what it says of its size may be wrong
+                    data = file.read(left + 1)  # the declared size may be wrong
                 left -= len(data)
                 if left < 0:
                     most = limits.ARCHIVE_UNPACKED_BYTES // limits.MIB
-                    raise InvalidArchive(
-                        f"the archive has more than {most} MiB when it is unpacked"
-                    )
+                    raise InvalidArchive(f"the archive exceeds {most} MiB when unpacked")
                 if name in found:
-                    raise InvalidArchive(f"the archive has {name} twice")
+                    raise InvalidArchive(f"the archive contains {name} twice")
                 found[name] = _text(name, data)
     except zipfile.BadZipFile as error:
         raise InvalidArchive(
-            f"this is no whole zip archive ({error}): copy it again, or export it again"
+            f"this is not a complete zip archive ({error}): copy or export it again"
         ) from None
     except (zlib.error, EOFError, OSError, NotImplementedError, RuntimeError) as error:
         raise InvalidArchive(f"the archive cannot be unpacked: {error}") from None
@@ -63,7 +61,7 @@ def pack(files: Mapping[str, str]) -> bytes:
 
 
 def _text(name: str, data: bytes) -> str:
-    """Editors write marks and UTF-16 as well."""
+    """Decodes a file. An editor may have saved it with a byte order mark or as UTF-16."""
     try:
         return data.decode(encoding_of(data) or "utf-8")
     except UnicodeDecodeError:

@@ -1,14 +1,10 @@
-"""What is known of a bucket: its settings, what it holds, and what it may hold."""
+"""Value types for a bucket's metadata, usage and quota."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    pass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -18,14 +14,12 @@ class BucketInfo:
     generation: int
     owner: str
     region: str = ""
-    settings: dict[str, str] = field(
-        default_factory=dict
-    )  # versioning, policy, … documents by name
+    settings: dict[str, str] = field(default_factory=dict)  # versioning, policy and others, by name
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BucketUsage:
-    """What a bucket holds: its objects and their bytes, and the older versions beside them. Parts are not counted."""
+    """The number and size of a bucket's current and noncurrent versions. Uploaded parts are not counted."""
 
     objects: int = 0
     size_bytes: int = 0
@@ -35,7 +29,7 @@ class BucketUsage:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Quota:
-    """What a bucket may hold, older versions included; 0: as much as there is room for."""
+    """The limits of a bucket, including noncurrent versions. 0 means unlimited."""
 
     size_bytes: int = 0
     objects: int = 0

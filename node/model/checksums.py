@@ -1,4 +1,4 @@
-"""The ten checksums of S3: running ones, and a multipart object's out of those of its parts."""
+"""The ten S3 checksum algorithms, and how part checksums combine into a multipart object's checksum."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ from node.protocol.record import Part
 
 COMPOSITE = "COMPOSITE"
 FULL_OBJECT = "FULL_OBJECT"
-DEFAULT = "CRC64NVME"  # of what clients send without a checksum
+DEFAULT = "CRC64NVME"  # used if the client sends no checksum
 
 
 class Digest(Protocol):
-    """A running digest, as of hashlib."""
+    """An incremental digest with hashlib's interface."""
 
     def update(self, data: memoryview, /) -> None: ...
     def digest(self) -> bytes: ...
 
 
 class _Crc:
-    """A running CRC with hashlib's interface."""
+    """An incremental CRC with hashlib's interface."""
 
     __slots__ = ("_function", "_length", "_value")
 
@@ -47,9 +47,9 @@ class _Crc:
 
 @dataclass(frozen=True, slots=True)
 class Algorithm:
-    """`joined`: a CRC's value of two runs of data, out of the value of each and the length of the second.
+    """A checksum algorithm. `kinds` are its checksum types for multipart objects, the default first.
 
-    `kinds`: what it can say of an object in parts, the usual one first.
+    `joined` computes the CRC of two concatenated ranges from their CRCs and the length of the second.
     """
 
     new: Callable[[], Digest]
@@ -78,17 +78,17 @@ ALGORITHMS: Mapping[str, Algorithm] = {
 
 
 def new_digest(algorithm: str) -> Digest:
-    """A running checksum; KeyError for an algorithm that is none of the ten."""
+    """Returns an incremental digest. Raises KeyError for an unknown algorithm."""
     return ALGORITHMS[algorithm].new()
 
 
 def text_of(digest: Digest) -> str:
-    """As S3 writes it."""
+    """Returns the digest in base64, as S3 reports it."""
     return base64.b64encode(digest.digest()).decode()
 
 
 def check_algorithm(expected: str, actual: str) -> None:
-    """Whether a part's checksum is of the algorithm that its upload was made with ("": any will do)."""
+    """Raises InvalidRequest unless a part's checksum algorithm is that of its upload. "" matches any."""
     if expected and actual and expected != actual:
         raise CodedError(
             "InvalidRequest",
@@ -98,17 +98,16 @@ def check_algorithm(expected: str, actual: str) -> None:
 
 
 def chosen(checksums: Mapping[str, str]) -> dict[str, str]:
-    """Of a part's, the one that its client chose: it stands in front of what is computed beside it."""
+    """Returns the checksum that the client chose for a part, which precedes any that the server added."""
     return dict(list(checksums.items())[:1])
 
 
 def check_completion(
     algorithm: str, kind: str, asked: str, claimed: Iterable[tuple[int, Collection[str]]]
 ) -> None:
-    """Whether the end of an upload goes with its beginning.
+    """Raises CodedError unless CompleteMultipartUpload matches the checksum settings of the upload.
 
-    `asked`: the kind of checksum that the client names now, if it does. `claimed`: each part's number, and the algorithms
-    of the checksums that the client says it has.
+    `asked` is the request's checksum type, if any. `claimed` has each part's number and checksum algorithms.
     """
     kind = kind if algorithm else FULL_OBJECT
     if asked not in ("", kind):
@@ -132,7 +131,7 @@ def check_completion(
 
 
 def unknown_checksum(algorithm: str, number: int) -> CodedError:
-    """A part was not sent with what its client says of it."""
+    """Returns the error for a part that was not uploaded with the checksum that the client names."""
     return CodedError(
         "BadDigest",
         f"The {algorithm.lower()} you specified for part {number} did not match what we received.",
@@ -142,15 +141,15 @@ def unknown_checksum(algorithm: str, number: int) -> CodedError:
 def combine(
     algorithm: str, kind: str, parts: Sequence[Part], claimed: Mapping[str, str]
 ) -> dict[str, str]:
-    """-> {algorithm: base64}, with -N where it is composite; {} when the parts carry none.
+    """Returns {algorithm: base64} for a multipart object, with a -N suffix if composite, or {} if parts lack it.
 
-    `algorithm` "": none was chosen. `claimed`: the whole object's checksum as the client states it; BadDigest when
-    it is another one.
+    `algorithm` is "" if none was chosen. Raises BadDigest if `claimed`, the client's checksum of the object,
+    differs.
     """
     if not algorithm:
         algorithm, kind = DEFAULT, FULL_OBJECT
     for name, stated in claimed.items():
-        # Clients send checksums with each part, though the upload was not made with any.
+        # Clients send part checksums even if the upload was created without an algorithm.
         kinds = (kind,) if name == algorithm else ALGORITHMS[name].kinds
         if not _carried(name, parts):
             check_algorithm(algorithm, name)

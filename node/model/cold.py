@@ -1,8 +1,8 @@
-"""Storage classes beside STANDARD: objects whose data lies at another S3 endpoint. Values and rules only.
+"""How an object's record represents cold storage, where the data is stored at a remote target.
 
-A record keeps all that clients see of its object. Its parts, which name shard files, stand in an annotation together
-with the place of the data: so nothing looks for shards that are not here, and who needs the parts gets them by `with_original_parts`.
-A restored object has parts of its own again, until they are let go; its place is still known.
+The record keeps all metadata that clients see. Its parts, which name shard files, move into an annotation together
+with the remote location, so that no job searches for shards that are gone. `with_original_parts` puts them back. A
+restored object has local parts again until the restore expires, and keeps its remote location.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from node.protocol import record as records
 from node.protocol.record import CLASS_HEADER, Part, Record
 
 STANDARD = "STANDARD"
-RESTORE_HEADER = "x-amz-restore"  # among an object's headers, as CLASS_HEADER is
+RESTORE_HEADER = "x-amz-restore"  # stored in the object's headers, like CLASS_HEADER
 _LOCATION, _UNTIL = "cold", "restored"
 
 
 class ColdLocation(msgspec.Struct, frozen=True, array_like=True):
-    """`target`: TARGET/BUCKET. `name`: of the object there. `sums`: XXH3-64 of each COLD_BLOCK_BYTES of its data."""
+    """The object `name` in `target` (TARGET/BUCKET). `sums` has the XXH3-64 of each COLD_BLOCK_BYTES of data."""
 
     target: str
     name: str
@@ -34,7 +34,7 @@ _decode = msgspec.msgpack.Decoder(ColdLocation).decode
 
 
 def location_of(record: Record) -> ColdLocation | None:
-    """Where its data is kept beside, or instead of, this cluster."""
+    """Returns the remote location of the data, or None if the object was never transitioned."""
     text = record.system.get(_LOCATION)
     return None if text is None else _decode(base64.b64decode(text))
 
@@ -44,12 +44,12 @@ def storage_class(record: Record) -> str:
 
 
 def is_remote_only(record: Record) -> bool:
-    """Whether its data is nowhere in this cluster."""
+    """Returns whether the object is in cold storage and has no restored copy."""
     return not record.parts and _LOCATION in record.system
 
 
 def with_original_parts(record: Record) -> Record:
-    """With the parts that clients know."""
+    """Returns the record with the part layout that clients see."""
     if not is_remote_only(record):
         return record
     place = location_of(record)
@@ -58,20 +58,20 @@ def with_original_parts(record: Record) -> Record:
 
 
 def own_headers(record: Record) -> dict[str, str]:
-    """What the object was given: a copy of it has no storage class and no restoration."""
+    """Returns the headers without storage class and restore status, which a copy does not inherit."""
     return {n: v for n, v in record.headers.items() if n not in (CLASS_HEADER, RESTORE_HEADER)}
 
 
 # ---- changes of a record --------------------------------------------------------------------------------
 def transitioned(record: Record, name: str, place: ColdLocation) -> Record:
-    """Its data is at `place` alone from now on. `name`: the storage class."""
+    """Returns the record after its transition to `place`, in the storage class `name`."""
     system = {**record.system, _LOCATION: base64.b64encode(_encode(place)).decode()}
     headers = {**own_headers(record), CLASS_HEADER: name}
     return records.replace(record, parts=(), headers=headers, system=system)
 
 
 def with_restore(record: Record, until_s: float) -> Record:
-    """A copy of the data is to be here until then. Where there is one, that has a new end."""
+    """Returns the record with a restore that lasts until `until_s`. An existing restore gets the new expiry."""
     if is_remote_only(record):
         header = 'ongoing-request="true"'
     else:
@@ -84,12 +84,12 @@ def with_restore(record: Record, until_s: float) -> Record:
 
 
 def without_restore(record: Record) -> Record:
-    """The copy here ends; the data is at its place."""
+    """Returns the record after its restored copy has expired."""
     headers = {name: text for name, text in record.headers.items() if name != RESTORE_HEADER}
     system = {name: text for name, text in record.system.items() if name != _UNTIL}
     return records.replace(record, parts=(), headers=headers, system=system)
 
 
 def restore_expiry(record: Record) -> float | None:
-    """Until when a copy is to be here; None: nobody has asked for one."""
+    """Returns when the restored copy expires, or None if no restore was requested."""
     return float(record.system[_UNTIL]) if _UNTIL in record.system else None

@@ -1,4 +1,4 @@
-"""What a request may demand of the record that is there: conditions of RFC 9110, as S3 applies them, and our own."""
+"""Preconditions of reads and writes: those of RFC 9110 as S3 applies them, and internal ones."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from node.errors import NoSuchKey, NotModified, PreconditionFailed
 from node.model.objects import Conditions
 from node.protocol.record import Kind, Record
 
-# Raises ClientError. None: absent or deleted for good; a delete marker is a record.
+# Raises ClientError. Receives None if the key is absent or permanently deleted; a delete marker is a record.
 Condition = Callable[[Record | None], None]
 
 
 class DestinationOccupied(PreconditionFailed):
-    """The key's new home has something already, if only a delete."""
+    """The erasure set that a key is relocated to already has a record or a tombstone for it."""
 
 
 class ConcurrentWrite(PreconditionFailed):
-    """The key was written by somebody else since it was read."""
+    """Another request wrote the key after it was read."""
 
 
 def unchanged(read: Record | None) -> Condition:
-    """What is there is still what was read; a tombstone is as good as nothing."""
+    """Returns the condition that the record is still `read`. A tombstone counts as absent."""
     epoch = read.epoch if read is not None and read.kind != Kind.TOMBSTONE else b""
 
     def condition(there: Record | None) -> None:
@@ -34,11 +34,11 @@ def unchanged(read: Record | None) -> Condition:
 
 
 def vacant(_record: Record | None) -> None:
-    """The condition of a key that is carried home: nothing was ever written there, not even a tombstone."""
+    """The condition for relocating a key: the destination has no record of it, not even a tombstone."""
 
 
 def check_read(record: Record, conditions: Conditions) -> None:
-    """PreconditionFailed or NotModified (If-Match wins over the dates, as in AWS's table)."""
+    """Raises PreconditionFailed or NotModified. ETag conditions take precedence over dates, as at AWS."""
     if not conditions:
         return
     modified_s = record.mtime_ns // 1_000_000_000
@@ -61,7 +61,7 @@ def check_read(record: Record, conditions: Conditions) -> None:
 
 
 def check_write(record: Record | None, conditions: Conditions) -> None:
-    """Conditional writes: If-None-Match (with *, create only) and If-Match (replace only this)."""
+    """Evaluates a conditional write: If-None-Match (* means create only) and If-Match."""
     if (
         conditions.if_none_match
         and record is not None
@@ -76,7 +76,7 @@ def check_write(record: Record | None, conditions: Conditions) -> None:
 
 
 def check_source(record: Record, conditions: Conditions) -> None:
-    """x-amz-copy-source-if-*: every failure is a 412."""
+    """Evaluates x-amz-copy-source-if-*, for which every failure is a 412."""
     try:
         check_read(record, conditions)
     except NotModified as error:
@@ -84,7 +84,7 @@ def check_source(record: Record, conditions: Conditions) -> None:
 
 
 def _not_modified(record: Record) -> NotModified:
-    """With the headers that a 304 carries: caches go by them from now on."""
+    """Returns the error with the headers that a 304 must carry for caches."""
     modified = format_datetime(
         datetime.fromtimestamp(record.mtime_ns // 1_000_000_000, UTC), usegmt=True
     )
@@ -101,7 +101,7 @@ def _matches(record: Record, etags: tuple[str, ...]) -> bool:
 
 
 def write_condition(conditions: Conditions) -> Condition | None:
-    """The condition of a conditional write, None when there is none. A delete marker is as good as nothing."""
+    """Returns the condition of a conditional write, or None. A delete marker counts as absent."""
     if not conditions:
         return None
 

@@ -1,15 +1,11 @@
-"""What objects and buckets say of server-side encryption. Doing it: node.buckets.encryption."""
+"""Server-side encryption settings of objects and buckets. node.buckets.encryption does the encrypting."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    pass
-
-# Names in a record's `system`.
+# Keys in a record's `system` annotations.
 METHOD, WRAPPED, KEY_ID, CONTEXT, KEY_MD5, SEALS = (
     "sse",
     "sse-wrapped",
@@ -20,7 +16,7 @@ METHOD, WRAPPED, KEY_ID, CONTEXT, KEY_MD5, SEALS = (
 )
 
 DEFAULT_ENCRYPTION = "encryption-default"  # the bucket's setting
-VAULT_PREFIX = "vault/"  # begins the ids of master keys that are in Vault
+VAULT_PREFIX = "vault/"  # prefix of the ids of master keys in Vault
 
 
 def key_name(key_id: str) -> str:
@@ -38,9 +34,9 @@ class Method(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Encryption:
-    """How an object is to be encrypted. `customer_key`: 32 bytes that are not kept (SSE-C); else by a master key."""
+    """How to encrypt an object: with a master key, or with `customer_key` (SSE-C; 32 bytes, never stored)."""
 
-    method: str  # of node.buckets.encryption
-    key_id: str = ""  # of a master key; "": the cluster's own
+    method: str  # a value of Method
+    key_id: str = ""  # the master key; "" for the cluster's default key
     context: str = ""
     customer_key: bytes = field(default=b"", repr=False)

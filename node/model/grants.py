@@ -1,7 +1,6 @@
-"""Access control lists as a bucket or a record keeps them: grants to users and groups.
+"""The stored form of bucket and object ACLs: one "PERMISSION grantee" line per grant.
 
-Kept is one line for each grant, "PERMISSION grantee"; "" is what everything has that nobody gave a list: its
-owner may do all.
+The empty string is the default ACL, which gives the owner full control.
 """
 
 from __future__ import annotations
@@ -10,8 +9,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import lru_cache
 
-ACL = "acl"  # the bucket's setting, and its name in a record's annotations
-_NO_GRANTS = "-"  # a list that was emptied on purpose
+ACL = "acl"  # key in bucket settings and in a record's annotations
+_NO_GRANTS = "-"  # an explicitly empty ACL
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,7 +21,7 @@ class Grant:
 
 @lru_cache(maxsize=4096)
 def grants_of(text: str, owner_id: str) -> tuple[Grant, ...]:
-    """The grants of a list as it is kept."""
+    """Parses a stored ACL."""
     if not text:
         return (Grant("FULL_CONTROL", owner_id),)
     if text == _NO_GRANTS:
@@ -31,7 +30,7 @@ def grants_of(text: str, owner_id: str) -> tuple[Grant, ...]:
 
 
 def text_of(grants: Iterable[Grant], owner_id: str) -> str:
-    """The form in which a list is kept."""
+    """Serializes an ACL for storage."""
     listed = tuple(grants)
     if listed == (Grant("FULL_CONTROL", owner_id),):
         return ""

@@ -1,7 +1,7 @@
-"""What an inventory says of each version, and how: columns and their order are those of AWS. No I/O.
+"""Formats the CSV rows of an S3 Inventory report, with the columns in AWS's order.
 
-Each value stands in quotes; a key is percent-encoded but for its slashes. What a version does not have is empty: its id
-where it is the null version, and of a delete marker everything but its date.
+Values are quoted, and keys are percent-encoded except for slashes. The id of a null version is empty, as is every
+optional field of a delete marker except its date.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _OF_VERSIONS = ("VersionId", "IsLatest", "IsDeleteMarker")
 
 @dataclass(frozen=True, slots=True)
 class InventoryEntry:
-    """A version and what its bucket has for it. `owner`: the bucket's; `rules`: of its lifecycle."""
+    """A version to report, with its bucket's `owner` and lifecycle `rules`."""
 
     version: ListedVersion
     owner: str
@@ -47,7 +47,7 @@ class InventoryEntry:
 
 
 def _timestamp(time_ns: int) -> str:
-    """2009-10-12T17:50:30.000Z"""
+    """Formats a time as 2009-10-12T17:50:30.000Z."""
     when = datetime.fromtimestamp(time_ns // 1_000_000 / 1000, UTC)
     return when.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
@@ -66,7 +66,7 @@ def _bucket_key(entry: InventoryEntry) -> str:
 
 
 def _acl(entry: InventoryEntry) -> str:
-    """JSON in base64, in the form of 2022."""
+    """Returns the ACL as base64-encoded JSON, in AWS's 2022-11-10 format."""
     owner_id = canonical_id(entry.record.owner or entry.owner)
     grants = [
         {"uri": grant.grantee, "permission": grant.permission, "type": "Group"}
@@ -79,7 +79,7 @@ def _acl(entry: InventoryEntry) -> str:
 
 
 def _expires(entry: InventoryEntry) -> str:
-    """Of a current version."""
+    """Returns the expiration date of a current version, or ""."""
     record, version = entry.record, entry.version
     if not entry.rules or not version.is_latest:
         return ""
@@ -112,12 +112,12 @@ OBJECT_LOCK_FIELDS = frozenset(
 
 
 def schema(fields: tuple[str, ...], *, all_versions: bool) -> str:
-    """The columns of a row."""
+    """Returns the column names."""
     return ", ".join((*_BASE, *(_OF_VERSIONS if all_versions else ()), *fields))
 
 
 def row(bucket: str, entry: InventoryEntry, fields: tuple[str, ...], *, all_versions: bool) -> str:
-    """One line of CSV."""
+    """Returns one CSV line."""
     version = entry.version
     values = [bucket, quote(version.key, safe="/")]
     if all_versions:

@@ -1,8 +1,8 @@
-"""Where the objects of an inventory report lie, and its manifests, as AWS has them. No I/O.
+"""Builds the object keys and manifests of an S3 Inventory report, in AWS's layout.
 
 <directory>/<source bucket>/<id>/data/<name>.csv.gz
-<directory>/<source bucket>/<id>/<moment>/manifest.json, manifest.checksum
-<directory>/<source bucket>/<id>/hive/dt=<moment>/symlink.txt
+<directory>/<source bucket>/<id>/<time>/manifest.json, manifest.checksum
+<directory>/<source bucket>/<id>/hive/dt=<time>/symlink.txt
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _VERSION = "2016-11-30"  # of the format
 
 
 class DataFile(msgspec.Struct, frozen=True):
-    """As the manifest names it. `md5`: of the compressed file, in hex."""
+    """A manifest's entry for a data file. `md5` is the hex digest of the compressed file."""
 
     key: str
     size: int
@@ -32,7 +32,7 @@ def data_key(source: str, inventory: Inventory, name: str) -> str:
 
 
 def _root(source: str, inventory: Inventory) -> str:
-    # At AWS a slash at the end of the prefix comes twice, and the manifest's keys are wrong then.
+    # AWS doubles a trailing slash of the prefix, which makes the keys in its manifest wrong.
     directory = inventory.directory.rstrip("/")
     return "/".join((*([directory] if directory else ()), source, inventory.inventory_id))
 
@@ -40,7 +40,7 @@ def _root(source: str, inventory: Inventory) -> str:
 def manifests(
     source: str, inventory: Inventory, begun_s: float, files: tuple[DataFile, ...]
 ) -> Iterator[tuple[str, str, bytes]]:
-    """(key, content type, data) of each, in the order of writing: with the checksum the report is complete."""
+    """Yields (key, content type, data) in write order. The checksum comes last and marks the report complete."""
     root, moment = _root(source, inventory), time.gmtime(begun_s)
     links = "\n".join(f"s3://{inventory.bucket}/{file.key}" for file in files)
     yield (

@@ -1,4 +1,4 @@
-"""What a bucket's inventory configurations ask for, and when the next report is due. No I/O."""
+"""Parses a bucket's S3 Inventory configurations and computes when the next report is due."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from node.limits import MAX_CONFIGURATION_BYTES, MAX_INVENTORIES
 from node.model.encryption import Encryption, Method, key_name
 from node.model.inventory_columns import OPTIONAL
 
-INVENTORY = "inventory"  # the bucket's setting: its configurations by their ids, as JSON
+INVENTORY = "inventory"  # bucket setting: the configurations by id, as JSON
 _ID = re.compile(r"[A-Za-z0-9._-]{1,64}")
 _BUCKET = re.compile(r"arn:[a-z-]+:s3:::([a-z0-9][a-z0-9.-]{1,61}[a-z0-9])")
-_SUNDAY = 3  # the first one since 1970 began
+_SUNDAY = 3  # days from the Unix epoch to the first Sunday
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Inventory:
-    """One configuration. `bucket`, `directory`, `account`, `encryption`: of where its reports go.
+    """One inventory configuration. `bucket`, `directory`, `account` and `encryption` describe the destination.
 
-    `fields`: in the order of their columns. `account` "": nobody said whose bucket that is.
+    `fields` are in column order. `account` is "" if the destination's owner was not specified.
     """
 
     inventory_id: str
@@ -41,7 +41,7 @@ class Inventory:
     encryption: Encryption | None
 
     def is_due(self, last_s: float, now_s: float, day_s: float) -> bool:
-        """Whether a report is due after one that was begun at `last_s`: daily after midnight UTC, weekly on Sundays."""
+        """Returns whether midnight UTC (on a Sunday, if weekly) has passed since the report begun at `last_s`."""
         last, now = int(last_s // day_s), int(now_s // day_s)
         if self.weekly:
             last, now = (last - _SUNDAY) // 7, (now - _SUNDAY) // 7
@@ -50,19 +50,19 @@ class Inventory:
 
 # ---- the documents -----------------------------------------------------------------------------------
 def documents_of(settings: Mapping[str, str]) -> dict[str, str]:
-    """The configurations of a bucket as they were written, by id and in that order."""
+    """Returns the XML of a bucket's configurations, keyed and sorted by id."""
     text = settings.get(INVENTORY)
     return msgspec.json.decode(text, type=dict[str, str]) if text else {}
 
 
 def store_documents(settings: dict[str, str], documents: Mapping[str, str]) -> None:
-    """Changes the setting. TooManyConfigurations."""
+    """Stores the configurations in `settings`. Raises TooManyConfigurations."""
     text = msgspec.json.encode(documents, order="sorted").decode()
     if len(documents) > MAX_INVENTORIES or len(text) > MAX_CONFIGURATION_BYTES:
         raise CodedError(
             "TooManyConfigurations",
-            f"A bucket has at most {MAX_INVENTORIES} inventory configurations, and together they have at most "
-            f"{MAX_CONFIGURATION_BYTES} bytes",
+            f"A bucket can have at most {MAX_INVENTORIES} inventory configurations, with a "
+            f"total size of at most {MAX_CONFIGURATION_BYTES} bytes",
         )
     if documents:
         settings[INVENTORY] = text
@@ -72,17 +72,18 @@ def store_documents(settings: dict[str, str], documents: Mapping[str, str]) -> N
 
 @lru_cache(maxsize=1024)
 def inventory_of(text: str) -> Inventory:
-    """Of a document that was checked when it was written."""
+    """Parses a stored configuration, which was validated when it was written."""
     return parse_configuration(fromstring(text))
 
 
 def parse_configuration(document: Element) -> Inventory:
-    """CodedError where it is none, or asks for what is not done."""
+    """Validates and parses a configuration. Raises CodedError if it is invalid or unsupported."""
     inventory_id = _text(document, "Id")
     if not _ID.fullmatch(inventory_id):
         raise CodedError(
             "InvalidConfigurationId",
-            "The specified configuration id is invalid: it has 1 to 64 letters, digits, dots, dashes and underscores",
+            "The specified configuration id is invalid: use 1 to 64 letters, digits, dots, "
+            "dashes and underscores",
         )
     there = document.find("{*}Destination/{*}S3BucketDestination")
     if there is None:
@@ -91,12 +92,12 @@ def parse_configuration(document: Element) -> Inventory:
     if file_format != "CSV":
         raise CodedError(
             "NotImplemented",
-            f"The format {file_format} is not implemented: inventories come as CSV",
+            f"The format {file_format} is not implemented: use CSV",
         )
     bucket = _BUCKET.fullmatch(_text(there, "Bucket"))
     if bucket is None:
         raise CodedError(
-            "InvalidS3DestinationBucket", "Invalid bucket ARN: it looks like arn:aws:s3:::BUCKET"
+            "InvalidS3DestinationBucket", "Invalid bucket ARN: use arn:aws:s3:::BUCKET"
         )
     return Inventory(
         inventory_id=inventory_id,
@@ -120,13 +121,12 @@ def _fields(document: Element) -> tuple[str, ...]:
         if name in _UNSUPPORTED_FIELDS:
             raise CodedError("NotImplemented", f"The field {name} is not implemented")
         if name not in OPTIONAL:
-            raise _malformed(f"{name[:100]} is no field of an inventory")
+            raise _malformed(f"{name[:100]} is not an inventory field")
     if len(set(wanted)) < len(wanted):
-        raise _malformed("A field is named twice")
+        raise _malformed("A field is specified twice")
     return tuple(name for name in OPTIONAL if name in wanted)
 
 
-# Objects have none of that here.
 _UNSUPPORTED_FIELDS = (
     "ObjectLockEventHoldStatus",
     "ObjectLockEventHoldDuration",
@@ -135,11 +135,11 @@ _UNSUPPORTED_FIELDS = (
 
 
 def _encryption(element: Element | None) -> Encryption | None:
-    """None: as the destination has it."""
+    """Returns None if the destination's default encryption applies."""
     if element is None or not len(element):
         return None
     if len(element) > 1:
-        raise _malformed("Encryption has one of SSE-S3 and SSE-KMS")
+        raise _malformed("Encryption must contain only one of SSE-S3 and SSE-KMS")
     key = element.find("{*}SSE-KMS")
     if key is None:
         return Encryption(method=Method.S3)
@@ -153,7 +153,7 @@ def _text(element: Element | None, name: str) -> str:
 def _one_of(element: Element | None, name: str, *values: str) -> str:
     found = _text(element, name)
     if found not in values:
-        raise _malformed(f"{name} is one of {', '.join(values)}")
+        raise _malformed(f"{name} must be one of {', '.join(values)}")
     return found
 
 

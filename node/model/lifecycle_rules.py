@@ -1,4 +1,4 @@
-"""The rules of a LifecycleConfiguration: what they say of an object, a version or an upload. No I/O."""
+"""Parses lifecycle rules and computes when objects, versions and uploads expire or transition."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from defusedxml.ElementTree import fromstring
 from node.errors import CodedError
 from node.limits import MAX_LIFECYCLE_RULES
 
-MAX_NEWER_VERSIONS = 100  # that a lifecycle rule may ask to keep
+MAX_NEWER_VERSIONS = 100  # upper limit of NewerNoncurrentVersions
 LIFECYCLE = "lifecycle"  # the bucket's setting
 DAY_NS = 86_400 * 1_000_000_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Transition:
-    """To another storage class: of current versions by age or date, or of older ones (`is_noncurrent`) since they are."""
+    """A transition to another storage class: by age or date, or by the time since a version became noncurrent."""
 
     storage_class: str
     days: int = 0
@@ -32,7 +32,7 @@ class Transition:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rule:
-    """What is None is not asked for. Sizes in bytes: more than `above`, less than `below`."""
+    """One lifecycle rule. None means not specified. `above` and `below` are exclusive size limits in bytes."""
 
     rule_id: str
     prefix: str = ""
@@ -41,9 +41,9 @@ class Rule:
     below: int | None = None
     days: int | None = None
     date_ns: int | None = None
-    expired_markers: bool = False  # delete markers that hide nothing any more
+    expired_markers: bool = False  # ExpiredObjectDeleteMarker
     noncurrent_days: int | None = None
-    newest_kept: int = 0  # of the versions that are not current
+    newest_kept: int = 0  # NewerNoncurrentVersions
     upload_days: int | None = None
     transitions: tuple[Transition, ...] = ()
 
@@ -56,7 +56,7 @@ class Rule:
         )
 
     def ends_ns(self, since_ns: int, day_ns: int) -> int | None:
-        """When an object of this age expires."""
+        """Returns when an object written at `since_ns` expires, or None."""
         if self.date_ns is not None:
             return self.date_ns
         return None if self.days is None else due_ns(since_ns, self.days, day_ns)
@@ -67,7 +67,7 @@ class Rule:
 
 
 def due_ns(since_ns: int, days: int, day_ns: int) -> int:
-    """The first midnight (UTC) after so many days."""
+    """Returns the first midnight UTC that is at least `days` after `since_ns`."""
     return -(-(since_ns + days * day_ns) // day_ns) * day_ns
 
 
@@ -79,7 +79,7 @@ def expiry(
     mtime_ns: int,
     day_ns: int = DAY_NS,
 ) -> tuple[int, str] | None:
-    """(when, by which rule) a current version expires first; None: never."""
+    """Returns the time and rule id of a current version's earliest expiration, or None."""
     ends = [
         (end, rule.rule_id)
         for rule in rules
@@ -99,10 +99,10 @@ def class_due(
     older: int | None = None,
     day_ns: int = DAY_NS,
 ) -> str:
-    """The storage class that a version should have by now, the latest one that is due; "": none.
+    """Returns the storage class of the latest transition that is due, or "".
 
-    `older`: how many newer versions that are not current there are; None: it is the current one. `since_ns`: when it
-    was written, or ceased to be current.
+    `older` is the number of newer noncurrent versions, or None for the current version. `since_ns` is when the
+    version was written or became noncurrent.
     """
     due = [
         (when, each.storage_class)
@@ -121,14 +121,14 @@ def class_due(
 # ---- the document ------------------------------------------------------------------------------------
 @lru_cache(maxsize=256)
 def rules_of(text: str) -> tuple[Rule, ...]:
-    """The rules that are on, of a document that was checked when it was written."""
+    """Returns the enabled rules of a stored configuration, which was validated when it was written."""
     return tuple(rule for rule in parse_rules(fromstring(text)) if rule is not None)
 
 
 def parse_rules(document: Element) -> tuple[Rule | None, ...]:
-    """Every rule, None for one that is off. CodedError where it is none, or asks for what is not done.
+    """Returns every rule, with None for disabled ones. Raises CodedError if one is invalid or unsupported.
 
-    A rule without an ID gets one in the document.
+    Adds an ID to each rule in `document` that has none.
     """
     elements = document.findall("{*}Rule")
     if len(elements) > MAX_LIFECYCLE_RULES:
@@ -145,7 +145,7 @@ def parse_rules(document: Element) -> tuple[Rule | None, ...]:
 
 def _rule(element: Element) -> Rule:
     if _text(element, "Status") not in ("Enabled", "Disabled"):
-        raise _malformed("The Status of a rule is Enabled or Disabled")
+        raise _malformed("The Status of a rule must be Enabled or Disabled")
     rule_id = _text(element, "ID")
     if not rule_id:
         rule_id = hashlib.sha256(tostring(element)).hexdigest()[:32]
@@ -190,14 +190,14 @@ def _rule(element: Element) -> Rule:
 def _filter(
     element: Element,
 ) -> tuple[str, tuple[tuple[str, str], ...], int | None, int | None]:
-    """(prefix, tags, above, below)"""
+    """Returns (prefix, tags, above, below)."""
     older, found = element.findall("{*}Prefix"), element.find("{*}Filter")
     if (found is None) != bool(older):
-        raise _malformed("A rule needs either a Filter or, as of old, a Prefix")
+        raise _malformed("A rule must have either a Filter or the legacy Prefix")
     if found is None:
         return older[0].text or "", (), None, None
     if len(found) > 1:
-        raise _malformed("A Filter has one element; And holds several")
+        raise _malformed("A Filter must have only one element; use And to combine several")
     if (several := found.find("{*}And")) is not None:
         found = several
     tags = tuple((_text(tag, "Key"), _text(tag, "Value")) for tag in found.findall("{*}Tag"))
@@ -211,12 +211,14 @@ def _filter(
 
 
 def _expiration(element: Element) -> tuple[int | None, int | None, bool]:
-    """(days, date, lone markers)"""
+    """Returns (days, date, whether expired delete markers are removed)."""
     found = element.find("{*}Expiration")
     if found is None:
         return None, None, False
     if len(found) != 1:
-        raise _malformed("Expiration has one of Days, Date and ExpiredObjectDeleteMarker")
+        raise _malformed(
+            "Expiration must have exactly one of Days, Date and ExpiredObjectDeleteMarker"
+        )
     if found.find("{*}Days") is not None:
         return _number(found, "Days"), None, False
     if found.find("{*}Date") is None:
@@ -228,7 +230,7 @@ def _transitions(element: Element) -> tuple[Transition, ...]:
     found = []
     for each in element.findall("{*}Transition"):
         if (each.find("{*}Days") is None) == (each.find("{*}Date") is None):
-            raise _malformed("A Transition has one of Days and Date")
+            raise _malformed("A Transition must have exactly one of Days and Date")
         dated = each.find("{*}Date") is not None
         found.append(
             Transition(
@@ -263,7 +265,7 @@ def _date_ns(element: Element) -> int:
         when = datetime.fromisoformat(_text(element, "Date"))
         seconds = (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp()
     except (ValueError, OverflowError):
-        raise _malformed("A Date looks like 2030-01-31T00:00:00Z") from None
+        raise _malformed("A Date must have the form 2030-01-31T00:00:00Z") from None
     if seconds % 86_400:
         raise _invalid("'Date' must be at midnight GMT")
     return int(seconds) * 1_000_000_000

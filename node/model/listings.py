@@ -1,21 +1,17 @@
-"""Pages of listings: objects, versions, uploads and parts."""
+"""Result types for listing objects, versions, multipart uploads and parts."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 import msgspec
 
 from node.protocol.record import Kind, Record
 
-if TYPE_CHECKING:
-    pass
-
 
 class ListedObject(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """A thousand of them are made for a page; a dataclass would take five times as long."""
+    """One object in a listing. A page creates 1,000 of them, and a dataclass would be five times slower."""
 
     key: str
     size: int
@@ -23,12 +19,12 @@ class ListedObject(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     mtime_ns: int
     owner: str
     checksums: dict[str, str]
-    storage_class: str = ""  # STANDARD
+    storage_class: str = ""  # "" means STANDARD
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Listing:
-    """One page. `next_after`: the key (or common prefix) to go on behind, None on the last page."""
+    """One page of objects. The next starts after the key or common prefix `next_after`; None on the last page."""
 
     objects: tuple[ListedObject, ...]
     common_prefixes: tuple[str, ...]
@@ -37,7 +33,7 @@ class Listing:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListedVersion:
-    """One version, or a delete marker. `version_id` "null": of a time without versioning."""
+    """A version or a delete marker. `version_id` is "null" if it was written without versioning."""
 
     key: str
     version_id: str
@@ -71,7 +67,7 @@ class ListedVersion:
 
 @dataclass(frozen=True, slots=True)
 class VersionListing:
-    """One page. Go on behind `next_version` of `next_key` (or behind that common prefix); "" on the last page."""
+    """One page of versions. The next starts after `next_key` and `next_version`, which are "" on the last page."""
 
     versions: tuple[ListedVersion, ...] = ()
     common_prefixes: tuple[str, ...] = ()
@@ -98,7 +94,7 @@ class PartInfo:
     mtime_ns: int
     checksums: dict[str, str] = field(default_factory=dict)
     encryption: dict[str, str] = field(default_factory=dict)  # as in a record's `system`
-    source_version: str = ""  # of a part that was just copied: what it was copied from
+    source_version: str = ""  # only for UploadPartCopy
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,4 +1,4 @@
-"""Which names buckets and keys may have, whichever API layer they come through."""
+"""Validates bucket names and object keys for all APIs."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _FORBIDDEN_SUFFIXES = ("-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3")
 
 @lru_cache(maxsize=4096)
 def is_bucket_name(name: str) -> bool:
-    """S3's naming rules. Names of internal buckets never pass."""
+    """Returns whether the name follows S3's naming rules. Names of internal buckets never do."""
     if not _BUCKET_NAME.fullmatch(name):
         return False
     if ".." in name or name.startswith(_FORBIDDEN_PREFIXES) or name.endswith(_FORBIDDEN_SUFFIXES):
@@ -34,7 +34,7 @@ def check_bucket_name(name: str) -> None:
 
 
 def check_labels(name: str) -> None:
-    """For new buckets alone: each label can be one of a host name. Those that are there stay in reach."""
+    """Checks that each label of a new bucket's name is valid in a host name. Existing buckets are exempt."""
     if ".-" in name or "-." in name:
         raise _invalid(name)
 
@@ -46,9 +46,9 @@ def _invalid(name: str) -> CodedError:
 
 
 def check_key(key: str) -> None:
-    """Anything is a key but NUL (the catalog's separator) and more than 1,024 bytes."""
+    """Rejects keys that contain NUL (the catalog's separator) or exceed 1,024 bytes."""
     if "\0" in key:
-        raise CodedError("InvalidURI", "A key may not hold a NUL character.")
+        raise CodedError("InvalidURI", "A key cannot contain a NUL character.")
     size = len(key) if key.isascii() else len(key.encode())
     if size > limits.MAX_KEY_BYTES:
         raise CodedError(

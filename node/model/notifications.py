@@ -1,7 +1,7 @@
-"""What a bucket's NotificationConfiguration asks for, and how an event looks. No I/O.
+"""Parses a bucket's NotificationConfiguration and builds event messages.
 
-A queue in the configuration is a webhook that the operator has named: the owner of a bucket chooses among those, and
-cannot make the nodes call addresses of its own.
+A queue in the configuration refers to a webhook that the operator has defined. Bucket owners choose among those, so
+they cannot make the nodes call arbitrary addresses.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Rule:
     suffix: str = ""
 
     def fits(self, event: str, key: str) -> bool:
-        """`event`: as in ObjectCreated:Put."""
+        """Returns whether the rule matches the key and an event such as ObjectCreated:Put."""
         group = event.partition(":")[0]
         asked = f"s3:{event}" in self.events or f"s3:{group}:*" in self.events
         return (
@@ -86,7 +86,7 @@ def _matches(pattern: str, key: str) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class RequestOrigin:
-    """Whose request an event comes from."""
+    """The principal, address and ids of the request that caused an event."""
 
     principal: str
     address: str = ""
@@ -95,7 +95,7 @@ class RequestOrigin:
 
 
 class Event(msgspec.Struct, frozen=True, array_like=True):
-    """One message for one webhook. `order` grows with the writes of a key; `record`: the entry of "Records", JSON."""
+    """One message for one target. `order` increases with each write of a key. `record` is a JSON "Records" entry."""
 
     target: str
     bucket: str
@@ -106,24 +106,24 @@ class Event(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def name(self) -> tuple[str, str, str, str]:
-        """No other event has it, however often this one is met."""
+        """The unique identity of the event, which is equal for duplicates."""
         return self.target, self.bucket, self.key, self.order
 
     @property
     def message(self) -> bytes:
-        """The whole body, as S3 sends it."""
+        """The request body, in S3's format."""
         return f'{{"Records":[{self.record}]}}'.encode()
 
 
 # ---- the document ------------------------------------------------------------------------------------
 @lru_cache(maxsize=256)
 def rules_of(text: str) -> tuple[Rule, ...]:
-    """Of a document that was checked when it was written."""
+    """Parses a stored configuration, which was validated when it was written."""
     return parse_rules(fromstring(text))
 
 
 def parse_rules(document: Element) -> tuple[Rule, ...]:
-    """CodedError where a rule is none, or asks for what is not done."""
+    """Validates and parses a configuration. Raises CodedError if a rule is invalid or unsupported."""
     elements = document.findall("{*}QueueConfiguration")
     if len(elements) < len(document):
         raise CodedError(
@@ -153,7 +153,7 @@ def _rule(element: Element) -> Rule:
     for item in element.findall("{*}Filter/{*}S3Key/{*}FilterRule"):
         name = _text(item, "Name").lower()
         if name not in ends or name in given:
-            raise _invalid("A filter has one rule named prefix and one named suffix at the most")
+            raise _invalid("A filter can have at most one prefix rule and one suffix rule")
         given.add(name)
         ends[name] = item.findtext("{*}Value") or ""
     return Rule(rule_id=_text(element, "Id"), target=queue[1], events=events, **ends)
@@ -169,26 +169,26 @@ def _invalid(message: str) -> CodedError:
 
 # ---- events ------------------------------------------------------------------------------------------
 def removal_event(gone: Record, version: str = "") -> str:
-    """The event of a delete. `gone`: as ObjectStore.delete gave it; `version`: what it was asked to delete."""
+    """Returns the event name of a delete. `gone` is the result of ObjectStore.delete for the requested `version`."""
     marked = gone.kind == Kind.MARKER and not version
     return "ObjectRemoved:DeleteMarkerCreated" if marked else "ObjectRemoved:Delete"
 
 
 def is_removed_version(event: str, record: Record) -> bool:
-    """Whether `record` is a version that was deleted for good, and not what the request wrote."""
+    """Returns whether `record` is a permanently deleted version, not a record that the request wrote."""
     return event == "ObjectRemoved:Delete" and record.kind != Kind.TOMBSTONE
 
 
 def events_of(
     info: BucketInfo, key: str, event: str, record: Record, origin: RequestOrigin, now_s: float
 ) -> Iterator[Event]:
-    """The messages about a write of `key`: one for each webhook that a rule names.
+    """Yields one event for each webhook with a matching rule.
 
-    `record`: what was written, or the version that was deleted for good.
+    `record` is the record that was written, or the version that was permanently deleted.
     """
     order = record.epoch.hex().upper()
     if is_removed_version(event, record):
-        order += "1"  # behind the event that told of this version
+        order += "1"  # sorts after the event that created this version
     notified: set[str] = set()
     for rule in rules_of(info.settings[NOTIFICATION]):
         if rule.target in notified or not rule.fits(event, key):
@@ -208,7 +208,7 @@ def _entry(
     order: str,
     rule_id: str,
 ) -> dict[str, object]:
-    """The structure that AWS documents as version 2.5."""
+    """Returns an event record in AWS's message structure 2.5."""
     about: dict[str, object] = {"key": quote_plus(key, safe="/")}
     if event.startswith("ObjectCreated:"):
         about |= {"size": record.size, "eTag": record.etag}

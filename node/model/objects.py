@@ -1,4 +1,4 @@
-"""An object as requests bring it and take it: its body, its conditions, a range of it, its end."""
+"""Types for reading and writing objects: request bodies, conditions, byte ranges, readers and deletions."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from node.protocol.record import Record
 
 
 class BodyResult(msgspec.Struct, frozen=True, kw_only=True):
-    """What a body turned out to be, once its last byte was digested and everything it promised was verified."""
+    """The digests of a request body that was fully read and verified."""
 
     md5_hex: str
-    checksums: dict[str, str] = {}  # algorithm -> base64
+    checksums: dict[str, str] = {}  # base64 by algorithm
 
 
 class Body(Protocol):
@@ -34,11 +34,11 @@ class Body(Protocol):
 
     @property
     def checksum(self) -> str:
-        """The algorithm of the checksum that the client chose for it; "": none."""
+        """The checksum algorithm that the client chose, or ""."""
         ...
 
     def want(self, algorithm: str) -> None:
-        """Compute this checksum too ("" : none), before any byte is read; it comes with the result."""
+        """Adds a checksum ("" for none) to the result. Must be called before the first read."""
         ...
 
     async def readinto(self, view: memoryview) -> int: ...
@@ -50,7 +50,7 @@ class Body(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Conditions:
-    """RFC 9110 conditions, ETags without quotes, times in seconds since 1970; '*' stands for any."""
+    """RFC 9110 preconditions. ETags are unquoted, '*' matches any, and times are Unix seconds."""
 
     if_match: tuple[str, ...] = ()
     if_none_match: tuple[str, ...] = ()
@@ -71,17 +71,17 @@ NO_CONDITIONS = Conditions()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NewObject:
-    """What a client says about the object it writes."""
+    """The metadata that a client specifies for a new object."""
 
     headers: dict[str, str] = field(default_factory=dict)  # content-type, cache-control, …
     metadata: dict[str, str] = field(default_factory=dict)
     tags: dict[str, str] = field(default_factory=dict)
     owner: str = ""
-    checksum_algorithm: str = ""  # of an upload in parts or a copy: one of node.model.checksums
+    checksum_algorithm: str = ""  # for a multipart upload or a copy; see node.model.checksums
     checksum_type: str = ""  # COMPOSITE or FULL_OBJECT
     checksums: dict[str, str] = field(default_factory=dict)
-    system: dict[str, str] = field(default_factory=dict)  # annotations of the record: its ACL, …
-    encryption: Encryption | None = None  # None: as the bucket has it
+    system: dict[str, str] = field(default_factory=dict)  # record annotations, such as the ACL
+    encryption: Encryption | None = None  # None: the bucket's default
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,29 +95,29 @@ class MetadataEdit:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ByteRange:
-    """`first` None: the last `last` bytes (suffix range). `last` None: to the end. Both inclusive."""
+    """An inclusive byte range. Without `first`, the last `last` bytes; without `last`, up to the end."""
 
     first: int | None
     last: int | None
 
 
 class MemoryCredit(Protocol):
-    """Memory that a reading may use beside its least: lent for as long as nobody else needs it."""
+    """Spare memory that a reader may borrow for read-ahead until another request needs it."""
 
     def borrow(self, nbytes: int, recall: Callable[[], None]) -> bool:
-        """False: there is none now. `recall` asks for it back; it may be called at any time until then."""
+        """Returns False if no memory is free. `recall` may be called at any time to request the memory back."""
         ...
 
     def keep(self, nbytes: int) -> None:
-        """No more than this is used any longer of what was lent."""
+        """Releases all borrowed memory above `nbytes`."""
         ...
 
 
 class ObjectReader(Protocol):
-    """An open object: `start` (inclusive) and `end` (exclusive) are the bytes that `chunks` gives.
+    """An open object. `chunks` yields the bytes from `start` (inclusive) to `end` (exclusive). Always close it.
 
-    `chunks` raises in mid-stream when the bytes cannot be had: the API layer must abort the connection then,
-    never end the body cleanly. Close it in any case.
+    `chunks` raises in mid-stream if data is unavailable. The API layer must then abort the connection, and never
+    end the body cleanly.
     """
 
     record: Record
@@ -126,18 +126,18 @@ class ObjectReader(Protocol):
 
     @property
     def least_bytes(self) -> int:
-        """What it holds in memory in any case."""
+        """The minimum memory that the reader holds."""
         ...
 
     def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
-        """Each chunk is valid until the next one is asked for. `credit` None: it may read ahead as it likes."""
+        """Yields chunks that are each valid until the next is requested. Without `credit`, read-ahead is unlimited."""
         ...
 
     async def close(self) -> None: ...
 
 
 class Subresource(StrEnum):
-    """What of a version may be changed after it was written, by the name of its sub-resource."""
+    """The subresources of a version that can change after it was written."""
 
     TAGS = "tagging"
     ACL = "acl"
@@ -147,7 +147,7 @@ class Subresource(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Deletion:
-    """One of many; see ObjectStore.delete."""
+    """One entry of a batch delete, with the arguments of ObjectStore.delete."""
 
     key: str
     version: str = ""
@@ -155,4 +155,4 @@ class Deletion:
     bypass_governance: bool = False
 
 
-DeleteResult = Record | None | HoldfastError  # what ObjectStore.delete returns, or would raise
+DeleteResult = Record | None | HoldfastError  # the result or error of ObjectStore.delete

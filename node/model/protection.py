@@ -1,7 +1,7 @@
-"""What may keep a version from being deleted: a retention until a date, and a legal hold. Values and rules only.
+"""Object Lock rules: the retention periods and legal holds that prevent a version from being deleted.
 
-A retention in GOVERNANCE mode yields to who has the right to bypass it; one in COMPLIANCE mode to nobody until its
-date, and it can only be made longer.
+A caller with the bypass permission can override GOVERNANCE mode. A retention in COMPLIANCE mode can only be
+extended.
 """
 
 from __future__ import annotations
@@ -15,8 +15,9 @@ from node.errors import CodedError
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
 
-OBJECT_LOCK = "objectLock"  # the bucket's setting: its default retention as text, "" for none; absent: no lock
-_SYSTEM = "protection"  # in a record's annotations: what it was written with
+# Bucket setting: the default retention, or "" for none. Absent if Object Lock is disabled.
+OBJECT_LOCK = "objectLock"
+_SYSTEM = "protection"  # record annotation: the protection at the time of the write
 
 
 class Mode(StrEnum):
@@ -25,7 +26,7 @@ class Mode(StrEnum):
 
 
 class ObjectLocked(CodedError):
-    """The version may not be deleted, or its retention not be weakened."""
+    """Object Lock forbids deleting the version or weakening its retention."""
 
     def __init__(self, message: str) -> None:
         super().__init__("AccessDenied", message)
@@ -33,7 +34,7 @@ class ObjectLocked(CodedError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Protection:
-    """`mode` None: no retention. `legal_hold` None: nobody ever said."""
+    """A version's retention and legal hold. `mode` and `legal_hold` are None if they are not set."""
 
     mode: Mode | None = None
     until_ns: int = 0
@@ -50,7 +51,7 @@ class Protection:
         return self.mode is not None and now_ns < self.until_ns
 
     def check_delete(self, now_ns: int, *, bypass: bool) -> None:
-        """Protected where the version must stay. `bypass`: who asks may, and wants to, override GOVERNANCE."""
+        """Raises ObjectLocked if the version cannot be deleted. `bypass` overrides GOVERNANCE mode."""
         if self.legal_hold:
             raise ObjectLocked("The version is under a legal hold")
         self._check_weaker(now_ns, bypass=bypass)
@@ -63,7 +64,7 @@ class Protection:
     def retained(
         self, mode: Mode | None, until_ns: int, now_ns: int, *, bypass: bool
     ) -> Protection:
-        """With another retention. Protected where this one may not be changed so."""
+        """Returns the protection with a new retention. Raises ObjectLocked if the change is not allowed."""
         if mode is not self.mode or until_ns < self.until_ns:
             self._check_weaker(now_ns, bypass=bypass)
         return replace(self, mode=mode, until_ns=until_ns)
@@ -73,7 +74,7 @@ UNPROTECTED = Protection()
 
 
 def parse_protection(text: str) -> Protection:
-    """Of `str(protection)`."""
+    """Parses `str(protection)`."""
     mode, until_ns, hold = text.split(" ")
     return Protection(
         mode=None if mode == "-" else Mode(mode),
@@ -84,7 +85,7 @@ def parse_protection(text: str) -> Protection:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DefaultRetention:
-    """What a bucket gives to versions that bring none. `unit`: Days or Years."""
+    """The retention that a bucket applies to versions written without one. `unit` is Days or Years."""
 
     mode: Mode
     count: int
@@ -110,7 +111,6 @@ def _is_leap(year: int) -> bool:
 
 
 def default_retention(settings: Mapping[str, str]) -> DefaultRetention | None:
-    """Of a bucket's settings."""
     text = settings.get(OBJECT_LOCK)
     if not text:
         return None
@@ -120,18 +120,18 @@ def default_retention(settings: Mapping[str, str]) -> DefaultRetention | None:
 
 # ---- what a version is written with ------------------------------------------------------------------
 def protection_annotations(protection: Protection) -> dict[str, str]:
-    """For the record of a new version or of an upload."""
+    """Returns the annotations for the record of a new version or an upload."""
     return {_SYSTEM: str(protection)} if protection else {}
 
 
 def initial_protection(record: Record) -> Protection:
-    """What the version was written with. It never changes: node.objects.object_lock has what was said later."""
+    """Returns the protection that the version was written with. node.objects.object_lock stores later changes."""
     text = record.system.get(_SYSTEM)
     return parse_protection(text) if text else UNPROTECTED
 
 
 def with_default(record: Record, settings: Mapping[str, str]) -> Record:
-    """A new version of a bucket, with the bucket's retention where it brings none."""
+    """Applies the bucket's default retention to a new version that has none."""
     default = default_retention(settings)
     given = initial_protection(record)
     if default is None or record.kind != Kind.OBJECT or given.mode is not None:

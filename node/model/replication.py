@@ -1,8 +1,8 @@
-"""What a bucket's ReplicationConfiguration asks for, and what versions say of it. No I/O.
+"""Parses a bucket's ReplicationConfiguration and tracks the replication status of versions.
 
-A new version is marked as pending in the very record that commits it, so no power-off parts the two. A destination is
-"TARGET/BUCKET": the operator has named the other endpoint and given its credentials, the bucket's owner chooses among
-those. A version that came by replication is a replica and goes no further, so two clusters may replicate to each other.
+The record that commits a new version also marks it as pending, so a crash cannot separate the two. A destination is
+"TARGET/BUCKET": the operator defines remote targets and their credentials, and the bucket's owner chooses among
+them. Replicas are not replicated further, so two clusters can replicate to each other.
 """
 
 from __future__ import annotations
@@ -24,23 +24,23 @@ from node.model.versions import NULL, NULL_SORT_KEY, NULL_SUFFIX, time_of
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
 
-MAX_REPLICA_CLOCK_SKEW_S = 86400.0  # how much newer than now a version of another cluster may be
-# the bucket's setting, and a version's own among its record's annotations
+MAX_REPLICA_CLOCK_SKEW_S = 86400.0  # how far in the future a replica's timestamp may be
+# Key of the configuration in bucket settings, and of the status in a record's annotations.
 REPLICATION = "replication"
 MAX_RULES = 1000
-DEFAULT_TARGET = "default"  # that a plain ARN means
-REPLICA_HEADER = "x-holdfast-replica"  # of the request that brings a version: its id and its time
-LATE = " late"  # behind the version in an event: newer ones may have arrived before
-_ARRIVING = "replica"  # the same in the annotations that a request gives
+DEFAULT_TARGET = "default"  # for an ARN that names no target
+REPLICA_HEADER = "x-holdfast-replica"  # carries the id and time of a replicated version
+LATE = " late"  # suffix of the version in an event: newer versions may have arrived first
+_ARRIVING = "replica"  # annotation with the content of REPLICA_HEADER, until the commit
 _EXACT = " exact"
-_REMOTE_IDS = "replica_ids"  # among a version's annotations: the ids that destinations gave it
+_REMOTE_IDS = "replica_ids"  # annotation: the ids that destinations assigned to the version
 _BUCKET = re.compile(
     r"arn:[a-z-]+:s3:([A-Za-z0-9_-]{0,80}):[0-9]*:([a-z0-9][a-z0-9.-]{1,61}[a-z0-9])"
 )
 
 
 class State(StrEnum):
-    """As x-amz-replication-status has it."""
+    """The values of x-amz-replication-status."""
 
     PENDING = "PENDING"
     COMPLETED = "COMPLETED"
@@ -50,7 +50,7 @@ class State(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Filter:
-    """Which versions a rule is about."""
+    """Selects the versions that a rule applies to."""
 
     prefix: str = ""
     tags: frozenset[tuple[str, str]] = frozenset()
@@ -63,7 +63,7 @@ class Filter:
 
     def fits(self, key: str, record: Record) -> bool:
         if record.kind != Kind.OBJECT and self.by_tags:
-            return False  # a delete marker has none to go by
+            return False  # a delete marker has no tags
         if not key.startswith(self.prefix) or key.startswith(self.not_prefixes):
             return False
         return self.tags <= record.tags.items() and self.not_tags.isdisjoint(record.tags.items())
@@ -71,17 +71,17 @@ class Filter:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rule:
-    """One rule that is enabled."""
+    """An enabled replication rule."""
 
     destination: str
     about: Filter
     priority: int = 0
-    markers: bool = False  # delete markers, too
-    kms: bool = False  # versions that are encrypted by named master keys, too
-    existing: bool = False  # what was there before, too
+    markers: bool = False  # replicate delete markers
+    kms: bool = False  # replicate SSE-KMS objects
+    existing: bool = False  # replicate objects that predate the rule
 
     def takes(self, record: Record) -> bool:
-        """Its decision."""
+        """Returns whether the rule replicates a version that matches its filter."""
         if record.kind != Kind.OBJECT:
             return self.markers
         return self.kms or record.system.get(METHOD) != Method.KMS
@@ -90,12 +90,12 @@ class Rule:
 # ---- the document ------------------------------------------------------------------------------------
 @lru_cache(maxsize=256)
 def rules_of(text: str) -> tuple[Rule, ...]:
-    """The enabled rules of a document that was checked when it was written, the most important first."""
+    """Returns the enabled rules of a stored configuration, highest priority first."""
     return parse_rules(fromstring(text))
 
 
 def parse_rules(document: Element) -> tuple[Rule, ...]:
-    """CodedError where a rule is none, or asks for what is not done."""
+    """Validates and parses a configuration. Raises CodedError if a rule is invalid or unsupported."""
     elements = document.findall("{*}Rule")
     if len(elements) > MAX_RULES:
         raise _invalid(f"There cannot be more than {MAX_RULES} replication rules")
@@ -111,7 +111,7 @@ def parse_rules(document: Element) -> tuple[Rule, ...]:
 
 
 def _rule(element: Element) -> tuple[bool, Rule, bool]:
-    """-> whether it is enabled, the rule, whether it has the newer form, with a Filter."""
+    """Returns whether the rule is enabled, the rule, and whether it uses the newer schema with a Filter."""
     _refuse_unsupported(element)
     match = _BUCKET.fullmatch(_text(element, "Destination/{*}Bucket"))
     if match is None:
@@ -128,7 +128,7 @@ def _rule(element: Element) -> tuple[bool, Rule, bool]:
         _check_newer(element, choice)
         about = _filter(choice)
     if markers and about.by_tags:
-        raise _request("Delete marker replication is not supported if any Tag filter is there")
+        raise _request("Delete marker replication is not supported if any Tag filter is specified")
     rule = Rule(
         destination=f"{match[1] or DEFAULT_TARGET}/{match[2]}",
         about=about,
@@ -154,16 +154,16 @@ def _filter(choice: Element) -> Filter:
 
 
 def _check_newer(element: Element, choice: Element) -> None:
-    """What a rule with a Filter must say."""
+    """Checks the elements that a rule with a Filter requires."""
     for name in ("Priority", "DeleteMarkerReplication"):
         if element.find(f"{{*}}{name}") is None:
             raise _request(f"{name} must be specified for a rule with a Filter")
     if len(choice) > 1:
-        raise _malformed("A Filter has one of Prefix, Tag, And and Not")
+        raise _malformed("A Filter must have only one of Prefix, Tag, And and Not")
 
 
 def _condition_group(element: Element, name: str) -> Element:
-    """The child of this name, which gathers several conditions, or else the element with its one."""
+    """Returns the child `name` that groups several conditions, or else the element itself."""
     found = element.find(f"{{*}}{name}")
     return element if found is None else found
 
@@ -186,24 +186,24 @@ def _refuse_unsupported(element: Element) -> None:
     for name in ("AccessControlTranslation", "EncryptionConfiguration"):
         if element.find(f"{{*}}Destination/{{*}}{name}") is not None:
             raise CodedError(
-                "NotImplemented", f"{name} is not implemented: the destination's own settings count"
+                "NotImplemented", f"{name} is not implemented: the destination's own settings apply"
             )
     if _text(element, "Destination/{*}StorageClass") not in ("", "STANDARD"):
         raise CodedError("NotImplemented", "Only the storage class STANDARD is implemented")
 
 
 def _status(element: Element, path: str, default: str, name: str = "Status") -> bool:
-    """Whether what lies at `path` is Enabled."""
+    """Returns whether the status at `path` is Enabled."""
     text = _text(element, f"{path}/{{*}}{name}" if path else name) or default
     if text not in ("Enabled", "Disabled"):
-        raise _malformed(f"{name} is Enabled or Disabled")
+        raise _malformed(f"{name} must be Enabled or Disabled")
     return text == "Enabled"
 
 
 def _priority(element: Element) -> int:
     text = _text(element, "Priority") or "0"
     if not re.fullmatch(r"[0-9]{1,9}", text):
-        raise _malformed("Priority is a number")
+        raise _malformed("Priority must be a number")
     return int(text)
 
 
@@ -223,11 +223,11 @@ def _malformed(message: str) -> CodedError:
     return CodedError("MalformedXML", message)
 
 
-# ---- what a version says -----------------------------------------------------------------------------
+# ---- the status of a version -------------------------------------------------------------------
 def destinations(settings: Mapping[str, str], key: str, record: Record) -> list[str]:
-    """Where a version of this bucket is to go. Of several rules for one destination the most important counts."""
+    """Returns the destinations of a version. For each, the matching rule with the highest priority decides."""
     if REPLICATION not in settings or record.system.get(METHOD) == Method.CUSTOMER:
-        return []  # nobody here can read what a client's own key encrypts
+        return []  # the cluster cannot decrypt SSE-C objects
     found: dict[str, bool] = {}
     for rule in rules_of(settings[REPLICATION]):
         if rule.about.fits(key, record):
@@ -236,7 +236,7 @@ def destinations(settings: Mapping[str, str], key: str, record: Record) -> list[
 
 
 def states(record: Record) -> dict[str, State]:
-    """By destination. Empty: nothing was ever asked for, or it is a replica."""
+    """Returns the state by destination, or {} for a replica or a version that was never marked."""
     text = record.system.get(REPLICATION, "")
     if not text or text == State.REPLICA:
         return {}
@@ -245,7 +245,7 @@ def states(record: Record) -> dict[str, State]:
 
 
 def status(record: Record) -> str:
-    """x-amz-replication-status, "" for none."""
+    """Returns the value of x-amz-replication-status, or ""."""
     found = states(record).values()
     for state in (State.FAILED, State.PENDING, State.COMPLETED):
         if state in found:
@@ -254,7 +254,7 @@ def status(record: Record) -> str:
 
 
 def with_states(record: Record, changes: Mapping[str, State]) -> Record:
-    """The record with other states of some destinations."""
+    """Returns the record with updated states for some destinations."""
     text = " ".join(f"{name}={state}" for name, state in (states(record) | dict(changes)).items())
     return records.replace(record, system={**record.system, REPLICATION: text})
 
@@ -272,14 +272,14 @@ def with_remote_id(record: Record, destination: str, version_id: str) -> Record:
 
 
 def mark_pending(record: Record, settings: Mapping[str, str], key: str) -> Record:
-    """A new version of a bucket: pending where it is to go. What says already what it is stays so."""
+    """Marks a new version as pending for its destinations, unless it already has a replication status."""
     if REPLICATION in record.system:
         return record
     wanted = destinations(settings, key, record)
     return with_states(record, dict.fromkeys(wanted, State.PENDING)) if wanted else record
 
 
-# The annotation of a delete marker that a lifecycle rule makes: the other side has rules of its own.
+# Annotates delete markers that lifecycle rules create: the destination has its own lifecycle rules.
 NOT_REPLICATED = ""
 LOCAL_ONLY = {REPLICATION: NOT_REPLICATED}
 
@@ -287,10 +287,10 @@ LOCAL_ONLY = {REPLICATION: NOT_REPLICATED}
 # ---- replicas ----------------------------------------------------------------------------------------
 @dataclass(frozen=True, slots=True)
 class Replica:
-    """What a version has from its origin.
+    """The id and time that a version keeps from its source.
 
-    `exact`: it moves in as it was, so a null version stays one (`version_id` is its place then), and the bucket's
-    default retention is not for it.
+    `exact` marks a migrated version: a null version stays null (`version_id` is then its sort key), and the
+    bucket's default retention does not apply.
     """
 
     version_id: str
@@ -305,28 +305,31 @@ class Replica:
         return NULL if self.version_id.endswith(NULL_SUFFIX) else self.version_id
 
     def check(self, now_s: float) -> None:
-        """InvalidArgument for one out of the future: later versions of its key could never be newer."""
+        """Raises InvalidArgument for a timestamp in the future, which later versions could never supersede."""
         latest_s = max(time_of(self.version_id) / 1e6, self.mtime_ns / 1e9)
         if latest_s > now_s + MAX_REPLICA_CLOCK_SKEW_S:
-            raise _invalid("The version is of the future: compare the clocks of both clusters")
+            raise _invalid(
+                "The version's timestamp is in the future. Check that the clocks of both "
+                "clusters are synchronized."
+            )
 
 
 def parse_replica(text: str) -> Replica:
-    """Of REPLICA_HEADER. InvalidArgument."""
+    """Parses REPLICA_HEADER. Raises InvalidArgument."""
     match = re.fullmatch(r"([0-9a-f]{48}) ([0-9]{1,19})", text)
     if match is None:
-        raise _invalid(f"{REPLICA_HEADER} has a version's id and its time in nanoseconds")
+        raise _invalid(f"{REPLICA_HEADER} must contain a version id and a time in nanoseconds")
     return Replica(match[1], int(match[2]))
 
 
 def replica_annotations(replica: Replica) -> dict[str, str]:
-    """Annotations for the record of a new version or of an upload. What moves in may be replicated from here on."""
+    """Returns the annotations for an incoming version or upload. A migrated version may be replicated further."""
     own = {} if replica.exact else {REPLICATION: State.REPLICA.value}
     return {_ARRIVING: str(replica), **own}
 
 
 def replica_of(record: Record) -> Replica | None:
-    """Of a record that `replica_annotations` annotated and that is not committed yet."""
+    """Returns the replica information of an uncommitted record with `replica_annotations`."""
     text = record.system.get(_ARRIVING)
     if not text:
         return None
@@ -335,7 +338,7 @@ def replica_of(record: Record) -> Replica | None:
 
 
 def as_replica(record: Record, replica: Replica) -> Record:
-    """As it is committed."""
+    """Returns the record to commit, with the id and time from the source."""
     system = {n: text for n, text in record.system.items() if n not in (_ARRIVING, NULL_SORT_KEY)}
     version_id = replica.version_id
     if replica.public_id == NULL:
@@ -344,9 +347,10 @@ def as_replica(record: Record, replica: Replica) -> Record:
 
 
 class ResyncScan(msgspec.Struct, frozen=True):
-    """Over one bucket. It goes on behind `version` of `key`. Times are of the wall clock; 0: not yet.
+    """The stored progress of a resync scan of one bucket, which resumes after `version` of `key`.
 
-    `everything`: with what was there before the rules, and what has failed. `seen`, `lined_up`: versions so far.
+    Times are wall-clock, and 0 until reached. `everything` includes failed versions and those that predate the
+    rules. `seen` and `lined_up` count the versions scanned and queued.
     """
 
     begun_s: float = 0.0

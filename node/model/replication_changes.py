@@ -1,7 +1,7 @@
-"""What was said of a version after it was written, and which destinations have yet to hear of it. No I/O.
+"""Tracks metadata changes (tags, ACL, Object Lock) that have not reached a version's replication destinations.
 
-The record that commits a change of a replicated version says that it is pending again, as that of a new version does.
-Changes are counted, so who brings the version as it was before the last one does not end the matter.
+The record that commits a change also marks the version as pending again. Changes are counted, so a delivery that
+started before the last change does not complete the replication.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from node.model.replication import REPLICATION, State, rules_of, states, with_st
 from node.protocol import record as records
 from node.protocol.record import Record
 
-_CHANGES = "changes"  # among a record's annotations
+_CHANGES = "changes"  # key in a record's annotations
 
 
 @dataclass(frozen=True, slots=True)
 class PendingChanges:
-    """`aspects`: what changed since all destinations were alike. `behind`: those that have the version without it."""
+    """`aspects` are the subresources to replicate. Destinations in `behind` have the data but not these changes."""
 
     count: int = 0
     aspects: frozenset[str] = frozenset()
@@ -41,7 +41,7 @@ def changes_of(record: Record) -> PendingChanges:
 
 
 def differences(before: Record, after: Record) -> set[Subresource]:
-    """What of the two descriptions of one version is replicated."""
+    """Returns the replicated subresources that differ between two records of one version."""
     found = {Subresource.TAGS} if before.tags != after.tags else set()
     return found | ({Subresource.ACL} if before.system.get(ACL) != after.system.get(ACL) else set())
 
@@ -49,7 +49,7 @@ def differences(before: Record, after: Record) -> set[Subresource]:
 def mark_changed(
     record: Record, aspects: Collection[Subresource], settings: Mapping[str, str]
 ) -> Record:
-    """As it is committed after a client's change: pending wherever it has arrived and the bucket still sends it."""
+    """Returns the record to commit for a client's change: pending at each active destination that has it."""
     if not aspects or REPLICATION not in settings:
         return record
     there = states(record)
@@ -68,14 +68,14 @@ def mark_changed(
 
 
 def mark_behind(record: Record, destination: str, aspects: Collection[str]) -> Record:
-    """The destination has the version, and waits for this of it."""
+    """Records that the destination has the version's data but not these subresources."""
     known = changes_of(record)
     there = known.behind | {destination}
     return _with_changes(record, PendingChanges(known.count, known.aspects | set(aspects), there))
 
 
 def mark_delivered(record: Record, destination: str, count: int) -> Record:
-    """The destination has the version as it was after so many changes."""
+    """Records that the destination has the version with its first `count` changes."""
     known = changes_of(record)
     if known.count == count:
         if destination in known.behind:

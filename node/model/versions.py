@@ -1,4 +1,4 @@
-"""The ids of versions: what clients call them, and where each stands among the others of its key."""
+"""Version ids, and the sort keys that order the versions of an object, newest first."""
 
 from __future__ import annotations
 
@@ -12,24 +12,24 @@ from node.protocol.record import Kind, Record
 
 
 def time_of(place: str) -> int:
-    """The number that a version's id or place begins with, the later the higher: microseconds, where it was new."""
+    """Returns the logical timestamp, in microseconds, that a version id or sort key begins with."""
     return (1 << 64) - 1 - int(place[:16], 16)
 
 
 VERSION_PREFIX = records.VERSION_PREFIX
 
-NULL = "null"  # what clients call the null version
+NULL = "null"  # the id of the null version for clients
 
-VERSIONING = "versioning"  # the bucket's setting: one of these, or absent
+VERSIONING = "versioning"  # bucket setting: ENABLED, SUSPENDED or absent
 
 ENABLED, SUSPENDED = "Enabled", "Suspended"
 
-NULL_SUFFIX = "n"  # behind the place of a null version
+NULL_SUFFIX = "n"  # ends the sort key of a null version
 
-NULL_SORT_KEY = "place"  # of a null version that was written after others, in its annotations
+NULL_SORT_KEY = "place"  # annotation of a null version written after other versions
 
-# Annotations of a version that a migration copied: its ETag at the source, its id there, and a flag that clients see
-# this id. Commit ebd8a24 wrote only the first.
+# Annotations of a migrated version: its ETag at the source, its id there, and a flag that clients see that id.
+# Versions migrated by release 0.1.0 have only the first.
 ORIGIN, SOURCE_ID, SHOWS_SOURCE_ID = "origin", "source-id", "source-id-shown"
 
 _OWN_ID = re.compile(r"[0-9a-f]{48}")
@@ -59,7 +59,7 @@ def is_source_id(version_id: str) -> bool:
 
 
 def source_mark(source_id: str) -> str:
-    """Returns the 32 hex digits that stand for a source's id in the place of the copy."""
+    """Returns the 32 hex digits that represent a source's version id in the sort key of the copy."""
     try:
         return UUID(source_id).hex
     except ValueError:
@@ -67,7 +67,7 @@ def source_mark(source_id: str) -> str:
 
 
 def mark_in(place: str) -> str:
-    """Returns the part of a place that distinguishes a version from the others of its key."""
+    """Returns the mark: the part of a sort key that distinguishes a version from the others of its key."""
     return place[16:48]
 
 
@@ -82,7 +82,7 @@ def has_id(record: Record, version_id: str) -> bool:
 
 
 def is_version(record: Record | None) -> TypeGuard[Record]:
-    """Whether a key has a current version, if only a delete marker."""
+    """Returns whether the record is an object or a delete marker."""
     return record is not None and record.kind in (Kind.OBJECT, Kind.MARKER)
 
 
@@ -90,7 +90,7 @@ LAST = (1 << 64) - 1
 
 
 def next_id(epoch: bytes, mtime_ns: int, there: Record | None) -> str:
-    """48 hex digits, unique by the epoch; later versions come first."""
+    """Returns a version id of 48 hex digits, made unique by the epoch. Later versions sort first."""
     moment = mtime_ns // 1000
     if there is not None:
         moment = max(moment, time_of(sort_key_of(there)) + 1)
@@ -98,7 +98,7 @@ def next_id(epoch: bytes, mtime_ns: int, there: Record | None) -> str:
 
 
 def sort_key_of(record: Record) -> str:
-    """Where a version stands among the kept ones of its key."""
+    """Returns the string that orders a version among those of its key, newest first."""
     if record.version_id:
         return record.version_id
     by_time = f"{LAST - record.mtime_ns // 1000:016x}{'0' * 32}"
@@ -106,5 +106,5 @@ def sort_key_of(record: Record) -> str:
 
 
 def age_of(record: Record) -> str:
-    """Sorts the versions of a key by their age, the oldest first."""
+    """Returns a string that sorts the versions of a key oldest first."""
     return f"{time_of(sort_key_of(record)):016x}{sort_key_of(record)[16:]}"

@@ -38,7 +38,7 @@ from node.model import cold
 from node.model.cold import ColdLocation
 from node.model.objects import ObjectReader
 from node.object_jobs.cold_transfer import ColdObjectMissing, ColdTransfer, Open, digests_of
-from node.objects.service import Objects
+from node.objects.store import ObjectStore
 from node.observe.log import Log
 from node.protocol.record import Kind, Record
 from node.quorum.sets import SYSTEM_BUCKET, Cluster
@@ -74,8 +74,10 @@ class _Sweep(msgspec.Struct, frozen=True):
     after: str = ""
     objects: int = 0
     size_bytes: int = 0
-    told_objects: int = 0  # by the last one that came to its end
-    told_bytes: int = 0
+    last_objects: int = msgspec.field(
+        default=0, name="told_objects"
+    )  # by the last one that came to its end
+    last_bytes: int = msgspec.field(default=0, name="told_bytes")
 
 
 @dataclass(slots=True)
@@ -100,7 +102,7 @@ class ColdStorage:
     def __init__(
         self,
         cluster: Cluster,
-        objects: Objects,
+        objects: ObjectStore,
         documents: Documents,
         lister: Lister,
         endpoints: Endpoints,
@@ -234,7 +236,7 @@ class ColdStorage:
     async def _sweep(self, until: float) -> None:
         document = await self._documents.read(_SWEEP, deadline=self._deadline())
         sweep = msgspec.json.decode(document.data, type=_Sweep) if document else _Sweep()
-        self.status.objects, self.status.size_bytes = sweep.told_objects, sweep.told_bytes
+        self.status.objects, self.status.size_bytes = sweep.last_objects, sweep.last_bytes
         today, now = int(self._clock.now() / self._day_s), self._clock.monotonic()
         if not sweep.after:
             recount = self._has_moved and now >= self._recounts_at
@@ -261,7 +263,7 @@ class ColdStorage:
 
     async def _end_sweep(self, sweep: _Sweep) -> None:
         await self._write(_SWEEP, sweep)
-        self.status.objects, self.status.size_bytes = sweep.told_objects, sweep.told_bytes
+        self.status.objects, self.status.size_bytes = sweep.last_objects, sweep.last_bytes
         now = self._clock.monotonic()
         self._recounts_at = now + _RECOUNT_DELAY_FACTOR * (now - (self._sweep_began or now))
         self._retries_at = max(self._recounts_at, now + self._day_s / 24)
