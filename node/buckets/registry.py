@@ -172,12 +172,12 @@ class BucketRegistry:
         alive = self._cluster.membership.alive
         left = set(alive())
         while left and self._clock.monotonic() < until:
-            told: FanOut[str, bytes] = FanOut()
+            notices: FanOut[str, bytes] = FanOut()
             for peer in left:
                 call = self._cluster.peers.call(peer, Method.BUCKET, notice, deadline=until)
-                told.add(peer, call)
-            await told.all_but(self._cluster.is_unresponsive)
-            left = {peer for peer in told.errors if not self._cluster.is_unresponsive(peer)}
+                notices.add(peer, call)
+            await notices.all_but(self._cluster.is_unresponsive)
+            left = {peer for peer in notices.errors if not self._cluster.is_unresponsive(peer)}
             left &= set(alive())
             if left:
                 await self._clock.sleep(BUCKET_NOTIFY_RETRY_S)
@@ -241,16 +241,16 @@ class BucketRegistry:
         `at_once` also fences the old generation on the drives, so that no node can write with cached settings.
         Changes of one bucket through this node are serialized, so only other nodes can conflict.
         """
-        turn = self._locks.setdefault(name, asyncio.Lock())
+        lock = self._locks.setdefault(name, asyncio.Lock())
         try:
             async with asyncio.timeout(deadline - self._clock.monotonic()):
-                await turn.acquire()
+                await lock.acquire()
         except TimeoutError:
             raise DeadlineExceeded("timed out waiting for other changes to the bucket") from None
         try:
             return await self._configure(name, change, at_once=at_once, deadline=deadline)
         finally:
-            turn.release()
+            lock.release()
 
     async def _configure(
         self,

@@ -123,10 +123,10 @@ class Bootstrap:
             await self._pause()
 
     async def _pause(self) -> None:
-        heard = self._peer_format
-        for _ in range(_JOIN_POLL_FACTOR if heard is not None else 1):
+        seen = self._peer_format
+        for _ in range(_JOIN_POLL_FACTOR if seen is not None else 1):
             await self._clock.sleep(BOOTSTRAP_RETRY_S)
-            if self._peer_format is not heard:
+            if self._peer_format is not seen:
                 return
 
     async def _find(self) -> Format | None:
@@ -415,9 +415,9 @@ class Bootstrap:
     def _report(self, event: str) -> None:
         """Logs what this node is waiting for, on every change and once a minute."""
         now = self._clock.monotonic()
-        said, at = self._reported
+        reported, at = self._reported
         awaited = _by_node(self.waiting_for)
-        if awaited.keys() != said or now - at >= _REMINDED_S:
+        if awaited.keys() != reported or now - at >= _REMINDED_S:
             self._reported = (set(awaited), now)
             self._log.warning(event, awaited=_shortened(tuple(awaited.values())))
 

@@ -71,8 +71,8 @@ class FailureDetector:
         self._unseen_s = 0.0  # how long the peer reports not having seen this node
         self._talking_since = now
 
-    def beat(self, now: float, lag_s: float, unheard_s: float | None) -> Status:
-        """Records a heartbeat. `unheard_s` is the time since the peer last saw this node, or None if it never did."""
+    def beat(self, now: float, lag_s: float, unseen_s: float | None) -> Status:
+        """Records a heartbeat. `unseen_s` is the time since the peer last saw this node, or None if it never did."""
         if self._last_beat_at is not None and self.status is not Status.DEAD:
             gap_s = now - self._last_beat_at
             self._deviation_s += _WEIGHT * (abs(gap_s - self._mean_s) - self._deviation_s)
@@ -80,7 +80,7 @@ class FailureDetector:
         self._last_beat_at = now
         self.life_at = now
         self.lag_s = lag_s
-        self._unseen_s = 0.0 if unheard_s is None else unheard_s
+        self._unseen_s = 0.0 if unseen_s is None else unseen_s
         self.status = self._evaluate(now)
         return self.status
 
@@ -113,11 +113,11 @@ class FailureDetector:
         if max(silence_s, self.lag_s, self._unseen_s) < rules.suspect_s:
             return Status.UP  # fast path: no timeout below is shorter
         dead_s = self._dead_after_s()
-        deaf_s = self._unseen_s if now - self._talking_since > rules.dead_cap_s else 0.0
-        if silence_s >= dead_s or self.lag_s >= rules.max_lag_s or deaf_s > dead_s:
+        one_way_s = self._unseen_s if now - self._talking_since > rules.dead_cap_s else 0.0
+        if silence_s >= dead_s or self.lag_s >= rules.max_lag_s or one_way_s > dead_s:
             return Status.DEAD
         suspect_s = self._suspect_after_s()
-        if silence_s >= suspect_s or self.lag_s >= rules.suspect_s or deaf_s > suspect_s:
+        if silence_s >= suspect_s or self.lag_s >= rules.suspect_s or one_way_s > suspect_s:
             return Status.SUSPECT
         return Status.UP
 

@@ -146,7 +146,7 @@ class Handshake:
             nothing_yet = WatermarkExchange((), ready=False)
             rollback_check = self._rollback_check()
             return _encoder.encode(
-                rollback_check.answer(peer, question) if rollback_check else nothing_yet
+                rollback_check.handle(peer, question) if rollback_check else nothing_yet
             )
         if isinstance(question, Hello):
             self._meet(peer, question)

@@ -72,7 +72,7 @@ class PeerLinks(Protocol):
 
     def kick(self, peer: str) -> None: ...
 
-    def on_life(self, heard: Callable[[str], None]) -> None: ...
+    def on_life(self, callback: Callable[[str], None]) -> None: ...
 
 
 class _Peer:
@@ -375,8 +375,8 @@ class Membership:
         peer.last_seen_at = now
         peer.versions = dict(beat.versions)
         before = peer.detector.status
-        unheard_s = None if beat.heard_ms < 0 else beat.heard_ms / 1000
-        after = peer.detector.beat(now, beat.lag_ms / 1000, unheard_s)
+        unseen_s = None if beat.heard_ms < 0 else beat.heard_ms / 1000
+        after = peer.detector.beat(now, beat.lag_ms / 1000, unseen_s)
         if after is not before:
             self._changed(peer, before, after)
         elif after is not Status.DEAD:

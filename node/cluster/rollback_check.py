@@ -140,8 +140,10 @@ class RollbackCheck:
     async def _sync_drive(self, drive: bytes, *, pass_rollback_check: bool = False) -> None:
         first = drive not in self._kept
         kept = Marks() if first else self._kept[drive]
-        news = self._known.beyond(kept)
-        op = drive_ops.Remember(news, pass_rollback_check=pass_rollback_check, include_others=first)
+        unsent = self._known.beyond(kept)
+        op = drive_ops.Remember(
+            unsent, pass_rollback_check=pass_rollback_check, include_others=first
+        )
         deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
         try:
             reply = await self._gate.ask(drive, op, deadline=deadline)
@@ -151,7 +153,7 @@ class RollbackCheck:
             self._gate.look(drive)
             return
         assert isinstance(reply, drive_ops.Remembered)
-        kept.learn_all(news)
+        kept.learn_all(unsent)
         self._kept[drive] = kept
         if first:
             self._learn(reply.others, self._me)
@@ -198,36 +200,38 @@ class RollbackCheck:
         """Returns what a peer is certain to know. The record starts empty for each incarnation."""
         life = (peer, self._members.state(peer).incarnation)
         if life not in self._sent:
-            self._sent = {other: told for other, told in self._sent.items() if other[0] != peer}
+            self._sent = {
+                other: received for other, received in self._sent.items() if other[0] != peer
+            }
             self._sent[life] = Marks()
         return self._sent[life]
 
     async def _sync_peer(self, peer: str) -> None:
-        told_before = self._sent_to(peer)
-        news = self._known.beyond(told_before)
+        peer_knows = self._sent_to(peer)
+        unsent = self._known.beyond(peer_knows)
         asked_at = self._asked_at.setdefault(peer, self._clock.monotonic())
         late = self._clock.monotonic() - asked_at >= WATERMARK_PEER_TIMEOUT_S
-        payload = _encoder.encode(WatermarkExchange(news, self._is_ready()))
+        payload = _encoder.encode(WatermarkExchange(unsent, self._is_ready()))
         deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
         try:
             answer = await self._peers.call(peer, Method.FORMING, payload, deadline=deadline)
-            told = _decoder.decode(answer)
+            received = _decoder.decode(answer)
         except ClientError:  # an older version that does not support the request
-            told = WatermarkExchange((), ready=True)
+            received = WatermarkExchange((), ready=True)
         except (HoldfastError, msgspec.MsgspecError):
             if late:
                 self._responded.add(peer)
             return
-        for mark in (*news, *told.watermarks):
-            told_before.learn(mark)
-        if told.ready or late:
+        for mark in (*unsent, *received.watermarks):
+            peer_knows.learn(mark)
+        if received.ready or late:
             self._responded.add(peer)
-        self._learn(told.watermarks, peer)
+        self._learn(received.watermarks, peer)
 
-    def answer(self, peer: str, told: WatermarkExchange) -> WatermarkExchange:
+    def handle(self, peer: str, received: WatermarkExchange) -> WatermarkExchange:
         """Handles a peer's watermarks and returns this node's."""
         answer = WatermarkExchange(tuple(self._known), self._is_ready())
-        self._learn(told.watermarks, peer)
+        self._learn(received.watermarks, peer)
         return answer
 
     def _is_ready(self) -> bool:
@@ -237,10 +241,10 @@ class RollbackCheck:
             for drive in self._gate.local_drives()
         )
 
-    def _learn(self, told: Iterable[Watermark], teller: str) -> None:
-        for mark in told:
+    def _learn(self, received: Iterable[Watermark], sender: str) -> None:
+        for mark in received:
             slot = self._topology.slot_of(mark.drive) if self._topology is not None else None
-            if slot is not None and self._known.learn(mark) and slot.node != teller:
+            if slot is not None and self._known.learn(mark) and slot.node != sender:
                 self._responded.discard(slot.node)
 
     def _may_confirm(self, companions: frozenset[str]) -> bool:

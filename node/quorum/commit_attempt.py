@@ -200,8 +200,8 @@ class CommitAttempt:
         if known > self.view.n - self.quorum:
             return True
         # If no drive accepted it from this coordinator, no reader saw it, so none can have completed it.
-        nobody = known + len(self.uncertain) == self.asked
-        return nobody and not self.pending and not self.skipped
+        none_accepted = known + len(self.uncertain) == self.asked
+        return none_accepted and not self.pending and not self.skipped
 
     @property
     def bucket_gone(self) -> bool:
@@ -266,9 +266,9 @@ class CommitAttempt:
         results = self._fan_out.results
         while results:
             node = next(iter(results))
-            said, slots = results.pop(node), self._latest[node]
+            raw, slots = results.pop(node), self._latest[node]
             answer = (
-                messages.decode_replies(said) if isinstance(said, bytes) else messages.Replies(said)
+                messages.decode_replies(raw) if isinstance(raw, bytes) else messages.Replies(raw)
             )
             if answer.lock:
                 self._locks.append((node, answer.lock))
@@ -280,8 +280,8 @@ class CommitAttempt:
                         self._send(member, slots, b"", self._regardless_until)
             self.count(slots, answer.replies)
         if self._round is not None:
-            for node, said in self._locks:
-                self._round.on_reply(node, decode_lock(said))  # type: ignore[arg-type]
+            for node, raw in self._locks:
+                self._round.on_reply(node, decode_lock(raw))  # type: ignore[arg-type]
             self._locks.clear()
             for node in self._fan_out.errors:
                 self._round.on_error(node)
@@ -296,10 +296,10 @@ class CommitAttempt:
             self.accepted = len(self.yes) >= self.quorum
             return
         self.is_unanimous = False
-        said: dict[bytes, list[int]] = {}  # the drives of a node mostly reply identically
+        raw: dict[bytes, list[int]] = {}  # the drives of a node mostly reply identically
         for slot, data in zip(slots, replies, strict=False):
-            said.setdefault(data, []).append(slot)
-        for data, alike in said.items():
+            raw.setdefault(data, []).append(slot)
+        for data, alike in raw.items():
             reply = drive_ops.decode_reply(data)
             self._silent.difference_update(alike)
             if isinstance(reply, drive_ops.Committed):

@@ -316,10 +316,10 @@ class Coordinator:
             found: LookupResult = await self._lookup.find(view, key, fence=fence, deadline=deadline)
             record = found.record
             condition(_live_record(record))
-            judged = record.epoch if record is not None else ep.ZERO
+            checked = record.epoch if record is not None else ep.ZERO
             base = found.highest
             agreeing = sum(state.highest >= base for state in found.answers.values())
-            if base == judged or agreeing >= view.read_quorum:
+            if base == checked or agreeing >= view.read_quorum:
                 return base
             fence = base
         raise LockContended("too many concurrent writes to this key")
@@ -471,10 +471,10 @@ class Coordinator:
     ) -> None:
         """Releases the lock and, for a `decided` attempt, sends the commit notification."""
         deadline = max(deadline, self._clock.monotonic() + FINISH_TIMEOUT_S)
-        word = messages.Finish(release=locked.release)
+        notification = messages.Finish(release=locked.release)
         if decided is not None:
             record = decided.record
-            word = messages.Finish(
+            notification = messages.Finish(
                 decided.key,
                 record.epoch,
                 decided.missed,
@@ -482,8 +482,10 @@ class Coordinator:
                 set_index=view.index,
                 is_object=record.kind == Kind.OBJECT,
             )
-        if word.epoch or word.release:
-            self._cluster.finish(self._cluster.reach(view).not_dead, word, deadline=deadline)
+        if notification.epoch or notification.release:
+            self._cluster.finish(
+                self._cluster.reach(view).not_dead, notification, deadline=deadline
+            )
         self.locks.let_go(locked)
 
 

@@ -58,18 +58,18 @@ class LocalMember:
 
         `lock` is the lock server's reply, once it has arrived.
         """
-        said = b""
+        lock_reply = b""
         if ask.lock:
             answer = lock or self._locks.answer(ask.lock)
             if isinstance(answer, asyncio.Future):
                 return self._after_lock(answer, partial(self.prepare, ask, deadline=deadline))
-            said = encode_lock(answer)
+            lock_reply = encode_lock(answer)
             if type(answer) is not Granted:
-                return _completed(messages.Prepared(said))
+                return _completed(messages.Prepared(lock_reply))
         read = drive_ops.encode(drive_ops.Read(ask.key))
         return self._gate.together(
             [(drive, read) for drive in ask.drives],
-            lambda states: messages.encode(messages.Prepared(said, states)),
+            lambda states: messages.encode(messages.Prepared(lock_reply, states)),
             operation="Read",
             deadline=deadline,
         )
@@ -82,14 +82,14 @@ class LocalMember:
         With a lock request, the drives are contacted only if the lock is granted immediately. A commit never queues
         with its data; the coordinator sends it again.
         """
-        said = b""
+        lock_reply = b""
         if ask.lock:
             answer = lock or self._locks.answer(ask.lock)
             if isinstance(answer, asyncio.Future):
                 return self._after_lock(answer, partial(self.commit, ask, deadline=deadline))
-            said = encode_lock(answer)
+            lock_reply = encode_lock(answer)
             if type(answer) is not Granted:
-                return _completed(messages.Replies((), said))
+                return _completed(messages.Replies((), lock_reply))
         if self._decided_due:
             self._flush_notifications()  # the drives are woken anyway
         return self._gate.together(
@@ -97,18 +97,20 @@ class LocalMember:
                 (drive, drive_ops.encode(drive_ops.Commit(ask.key, ask.record, shard, ask.view)))
                 for drive, shard in ask.drives
             ],
-            lambda answers: messages.encode(messages.Replies(answers, said)),
+            lambda answers: messages.encode(messages.Replies(answers, lock_reply)),
             operation="Commit",
             deadline=deadline,
         )
 
     def _after_lock(
-        self, answer: asyncio.Future[LockReply], go_on: Callable[[LockReply], asyncio.Future[bytes]]
+        self,
+        answer: asyncio.Future[LockReply],
+        resume: Callable[[LockReply], asyncio.Future[bytes]],
     ) -> asyncio.Future[bytes]:
         """Continues after a deferred lock reply: the caller is queued, or the lock server is another process."""
 
         async def wait() -> bytes:
-            return await go_on(await answer)
+            return await resume(await answer)
 
         task = asyncio.get_running_loop().create_task(wait())
         self._waiting.add(task)
@@ -149,8 +151,8 @@ class LocalMember:
             found = [b""] * len(items)
             for which, answer in zip(places.values(), answers, strict=True):
                 reply = drive_ops.decode_reply(answer)
-                told = reply.replies if isinstance(reply, drive_ops.BatchReply) else repeat(answer)
-                for index, one in zip(which, told, strict=False):
+                batch = reply.replies if isinstance(reply, drive_ops.BatchReply) else repeat(answer)
+                for index, one in zip(which, batch, strict=False):
                     found[index] = one
             return made(tuple(found))
 

@@ -282,8 +282,10 @@ class Lookup:
         questions = [drive_ops.Read(key) for key in asked]
         slots = [slot for member in members for slot in member.slots]
         wanted = dict.fromkeys(slots, questions)
-        told = await call_slots(self._cluster, view, wanted, deadline=deadline, without=without)
-        for slot, answers in told.items():
+        responses = await call_slots(
+            self._cluster, view, wanted, deadline=deadline, without=without
+        )
+        for slot, answers in responses.items():
             for one, state in zip(asked.values(), answers, strict=True):
                 one.take([(slot, state)])
 
@@ -388,18 +390,22 @@ class Lookup:
         def enough() -> bool:
             while fan_out.results:
                 node = next(iter(fan_out.results))
-                said = fan_out.results.pop(node)
-                told = messages.decode_in_place(said).replies if isinstance(said, bytes) else said
+                raw = fan_out.results.pop(node)
+                responses = messages.decode_in_place(raw).replies if isinstance(raw, bytes) else raw
                 asked.take(
-                    zip(view.by_node[node].slots, map(drive_ops.decode_reply, told), strict=False)
+                    zip(
+                        view.by_node[node].slots,
+                        map(drive_ops.decode_reply, responses),
+                        strict=False,
+                    )
                 )
             return len(asked.states) >= wanted
 
         def or_only_quiet_left() -> bool:
             if enough():
                 return True
-            can_judge = len(asked.states) >= view.read_quorum
-            return can_judge and all(map(self._cluster.is_quiet, fan_out.pending))
+            has_quorum = len(asked.states) >= view.read_quorum
+            return has_quorum and all(map(self._cluster.is_quiet, fan_out.pending))
 
         done = enough if wait_for_slow or wanted <= view.read_quorum else or_only_quiet_left
         while not enough():
@@ -494,10 +500,10 @@ class Lookup:
         """Queries specific slots, so it waits for slow nodes. `wait_for_slow`: wait for unresponsive ones too."""
         wanted = dict.fromkeys(slots, (op,))
         without = None if wait_for_slow else self._cluster.is_unresponsive
-        told = await call_slots(
+        responses = await call_slots(
             self._cluster, asked.view, wanted, deadline=deadline, without=without
         )
-        asked.take((slot, reply) for slot, (reply,) in told.items())
+        asked.take((slot, reply) for slot, (reply,) in responses.items())
 
     async def _try_without_stragglers(
         self,

@@ -116,9 +116,9 @@ class SetView:
     def geometry_for(self, bucket: str) -> Geometry:
         return self.system_geometry if bucket == SYSTEM_BUCKET else self.geometry
 
-    def shard_at(self, slot: int, turned: int) -> int:
-        """Returns the shard number at `slot` for a record with rotation `turned`."""
-        return self.shards[turned % self.n][slot]
+    def shard_at(self, slot: int, rotation_index: int) -> int:
+        """Returns the shard number at `slot` for a record with rotation `rotation_index`."""
+        return self.shards[rotation_index % self.n][slot]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -378,11 +378,11 @@ class Cluster:
         )
 
     def finish(
-        self, members: Iterable[SetMember], word: messages.Finish, *, deadline: float
+        self, members: Iterable[SetMember], notification: messages.Finish, *, deadline: float
     ) -> None:
         """Sends the commit notification and lock release to each member, addressed to its own drives."""
         for member in members:
-            ask = msgspec.structs.replace(word, drives=member.drives)
+            ask = msgspec.structs.replace(notification, drives=member.drives)
             if member.node == self.me:
                 self.member.finish(ask, deadline=deadline)
             else:
@@ -403,8 +403,8 @@ class Cluster:
 @cache
 def _shards_by_rotation(drives_per_node: int, n: int) -> tuple[tuple[int, ...], ...]:
     return tuple(
-        tuple(shard_of_slot(slot, turned, drives_per_node, n) for slot in range(n))
-        for turned in range(n)
+        tuple(shard_of_slot(slot, rotation_index, drives_per_node, n) for slot in range(n))
+        for rotation_index in range(n)
     )
 
 

@@ -206,8 +206,8 @@ class KeyRepairer:
             for slot, op in plan.items():
                 wanted.setdefault(slot, []).append(op)
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        told = await call_slots(self._cluster, view, wanted, deadline=deadline)
-        answers = {slot: iter(replies) for slot, replies in told.items()}
+        responses = await call_slots(self._cluster, view, wanted, deadline=deadline)
+        answers = {slot: iter(replies) for slot, replies in responses.items()}
         done: dict[bytes, RepairResult] = {}
         for found, plan in plans:
             mine = {slot: next(answers[slot]) for slot in plan if slot in answers}
@@ -239,8 +239,10 @@ class KeyRepairer:
         for found, slots in fetched:
             for slot in slots:
                 wanted.setdefault(slot, []).append(drive_ops.Read(found.key, True))
-        told = await call_slots(self._cluster, view, wanted, deadline=deadline) if wanted else {}
-        answers = {slot: iter(replies) for slot, replies in told.items()}
+        responses = (
+            await call_slots(self._cluster, view, wanted, deadline=deadline) if wanted else {}
+        )
+        answers = {slot: iter(replies) for slot, replies in responses.items()}
         for found, slots in fetched:
             for slot in slots:
                 state = next(answers.get(slot, iter(())), None)
@@ -484,8 +486,10 @@ class KeyRepairer:
     ) -> dict[int, drive_ops.Reply]:
         """Sends one operation to each slot and returns the replies received. For `without`, see call_slots."""
         one_each = {slot: (op,) for slot, op in wanted.items()}
-        told = await call_slots(self._cluster, view, one_each, deadline=deadline, without=without)
-        return {slot: reply for slot, (reply,) in told.items()}
+        responses = await call_slots(
+            self._cluster, view, one_each, deadline=deadline, without=without
+        )
+        return {slot: reply for slot, (reply,) in responses.items()}
 
 
 def _has_files(record: Record | None) -> bool:

@@ -183,14 +183,14 @@ class RepairQueue:
         healed = await self._repairer.repair_all(
             lacks, self._throttle, self.pause, concurrency=REPAIR_CONCURRENCY, until=until
         )
-        mended: dict[int, list[drive_ops.DriveOp]] = {}
+        dequeues: dict[int, list[drive_ops.DriveOp]] = {}
         done = False
         for one in work:
             if one.entry.key in healed:
-                done |= await self._note(one, healed[one.entry.key], mended)
+                done |= await self._note(one, healed[one.entry.key], dequeues)
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         for view in self._cluster.views:
-            if forget := mended.get(view.index):
+            if forget := dequeues.get(view.index):
                 self._cluster.notify_slots(view, range(view.n), *forget, deadline=deadline)
         return done
 
@@ -198,7 +198,7 @@ class RepairQueue:
         self,
         work: DueRepair,
         outcome: RepairResult | HoldfastError,
-        mended: dict[int, list[drive_ops.DriveOp]],
+        dequeues: dict[int, list[drive_ops.DriveOp]],
     ) -> bool:
         """Counts one entry's outcome and collects the operation that dequeues it. Returns whether anything was done."""
         key = work.entry.key
@@ -219,7 +219,7 @@ class RepairQueue:
         if slots or not outcome.lacking:
             # Only these slots: another drive's entry may list slots that have not been checked yet.
             forget = drive_ops.Repaired(key, work.entry.epoch, slots)
-            mended.setdefault(work.view.index, []).append(forget)
+            dequeues.setdefault(work.view.index, []).append(forget)
         if outcome.lacking:
             self._backoff.note(key)
             if not outcome.lacking <= outcome.unreachable:

@@ -85,19 +85,21 @@ class DriveRebuilder:
             if view is None or not self._needs_rebuild(drive):
                 self.walks.pop(drive.drive_id, None)
                 continue
-            walk = self.walks.get(drive.drive_id)
-            if walk is None:
+            progress = self.walks.get(drive.drive_id)
+            if progress is None:
                 now = self._clock.monotonic()
-                walk = self.walks[drive.drive_id] = RebuildProgress(
+                progress = self.walks[drive.drive_id] = RebuildProgress(
                     drive.path, now, self._expected(view)
                 )
                 self._log.info("drive rebuild started", drive=drive.path)
             try:
-                await self._rebuild(view, drive.drive_id, walk, until)
+                await self._rebuild(view, drive.drive_id, progress, until)
             except HoldfastError as error:
-                if str(error) != walk.problem:
-                    self._log.warning("drive rebuild blocked", drive=walk.drive, error=str(error))
-                walk.problem = str(error)  # the next run resumes at the cursor
+                if str(error) != progress.problem:
+                    self._log.warning(
+                        "drive rebuild blocked", drive=progress.drive, error=str(error)
+                    )
+                progress.problem = str(error)  # the next run resumes at the cursor
 
     def _needs_rebuild(self, drive: LocalDrive) -> bool:
         return (
@@ -112,19 +114,19 @@ class DriveRebuilder:
         return max((d.usage.keys_estimate for d in drives if d.usage is not None), default=0)
 
     async def _rebuild(
-        self, view: SetView, drive_id: bytes, walk: RebuildProgress, until: float
+        self, view: SetView, drive_id: bytes, progress: RebuildProgress, until: float
     ) -> None:
         """Continues one drive's rebuild up to `until`. Raises QuorumLost if too few other drives take part."""
         slot = view.drive_of.index(drive_id)
         adopted = await self._adopt(view, slot)
-        walk.problem = ""
-        if not walk.ended:
-            walk.ended = await self._scan(view, slot, adopted.keys(), walk, until)
-        if walk.ended or _is_full(walk):
-            await self._try_again(view, slot, adopted.keys(), walk, until)
-        if walk.ended and not walk.lacking:
+        progress.problem = ""
+        if not progress.ended:
+            progress.ended = await self._scan(view, slot, adopted.keys(), progress, until)
+        if progress.ended or _is_full(progress):
+            await self._try_again(view, slot, adopted.keys(), progress, until)
+        if progress.ended and not progress.lacking:
             # Adopt again, to include what was fenced or collected during the scan.
-            await self._end(drive_id, walk, await self._adopt(view, slot))
+            await self._end(drive_id, progress, await self._adopt(view, slot))
 
     # ---- view, floors and bucket fences ----
     async def _adopt(self, view: SetView, slot: int) -> dict[int, drive_ops.Promised]:
@@ -149,8 +151,10 @@ class DriveRebuilder:
         ]
         for begin in range(0, len(wanted), REDUNDANCY_SCAN_PAGE):
             page = wanted[begin : begin + REDUNDANCY_SCAN_PAGE]
-            told = await call_slots(self._cluster, view, {slot: page}, deadline=self._deadline())
-            if [type(reply) for reply in told.get(slot, [])] != [drive_ops.Done] * len(page):
+            responses = await call_slots(
+                self._cluster, view, {slot: page}, deadline=self._deadline()
+            )
+            if [type(reply) for reply in responses.get(slot, [])] != [drive_ops.Done] * len(page):
                 raise QuorumLost("the replacement drive did not accept the bucket fences")
         return adopted
 
@@ -160,21 +164,21 @@ class DriveRebuilder:
         view: SetView,
         slot: int,
         adopted: Collection[int],
-        walk: RebuildProgress,
+        progress: RebuildProgress,
         until: float,
     ) -> bool:
         """Repairs keys from the cursor on. Returns whether the scan is complete."""
-        while self._clock.monotonic() < until and not self._pause.paused and not _is_full(walk):
-            keys, horizon = await self._page(view, adopted, walk.after)
-            brought = await self._repair_keys(view, slot, adopted, keys, walk, until)
-            walk.keys += brought
+        while self._clock.monotonic() < until and not self._pause.paused and not _is_full(progress):
+            keys, horizon = await self._page(view, adopted, progress.after)
+            brought = await self._repair_keys(view, slot, adopted, keys, progress, until)
+            progress.keys += brought
             if brought < len(keys):
                 # The next run resumes after the last key that was tried.
-                walk.after = keys[brought - 1] if brought else walk.after
+                progress.after = keys[brought - 1] if brought else progress.after
                 return False
             if horizon is None:
                 return True
-            walk.after = horizon
+            progress.after = horizon
         return False
 
     async def _page(
@@ -208,7 +212,7 @@ class DriveRebuilder:
         slot: int,
         adopted: Collection[int],
         keys: Sequence[bytes],
-        walk: RebuildProgress,
+        progress: RebuildProgress,
         until: float,
         *,
         bare: bool = False,
@@ -226,9 +230,9 @@ class DriveRebuilder:
         )
         for key, outcome in healed.items():
             if reason := _why_not(outcome):
-                walk.lacking[key] = reason
+                progress.lacking[key] = reason
             else:
-                walk.lacking.pop(key, None)
+                progress.lacking.pop(key, None)
         return next((at for at, key in enumerate(keys) if key not in healed), len(keys))
 
     async def _try_again(
@@ -236,12 +240,12 @@ class DriveRebuilder:
         view: SetView,
         slot: int,
         adopted: Collection[int],
-        walk: RebuildProgress,
+        progress: RebuildProgress,
         until: float,
     ) -> None:
-        if not walk.lacking or self._pause.paused:
+        if not progress.lacking or self._pause.paused:
             return
-        keys = sorted(walk.lacking)
+        keys = sorted(progress.lacking)
         if survivors.are_too_few(self._cluster, view):
             dropped = 0
             for begin in range(0, len(keys), REDUNDANCY_SCAN_PAGE):
@@ -252,30 +256,30 @@ class DriveRebuilder:
                     "unreadable in-doubt writes discarded after drive loss",
                     writes=dropped,
                 )
-        tried = await self._repair_keys(view, slot, adopted, keys, walk, until, bare=True)
-        if walk.lacking and tried == len(keys):
-            key, reason = next(iter(walk.lacking.items()))
+        tried = await self._repair_keys(view, slot, adopted, keys, progress, until, bare=True)
+        if progress.lacking and tried == len(keys):
+            key, reason = next(iter(progress.lacking.items()))
             name = key.decode(errors="replace").replace("\0", "/")
             raise QuorumLost(
-                f"{len(walk.lacking)} keys cannot be rebuilt, for example {name}: {reason}"
+                f"{len(progress.lacking)} keys cannot be rebuilt, for example {name}: {reason}"
             )
 
     async def _end(
-        self, drive_id: bytes, walk: RebuildProgress, adopted: Mapping[int, drive_ops.Promised]
+        self, drive_id: bytes, progress: RebuildProgress, adopted: Mapping[int, drive_ops.Promised]
     ) -> None:
         floor = max((promised.floor for promised in adopted.values()), default=ep.ZERO)
         await self._gate.ask(drive_id, drive_ops.Filled(floor), deadline=self._deadline())
         del self.walks[drive_id]
         self._filled.add(drive_id)
-        self._log.info("drive rebuild finished", drive=walk.drive, keys=walk.keys)
+        self._log.info("drive rebuild finished", drive=progress.drive, keys=progress.keys)
 
     def _deadline(self) -> float:
         return self._clock.monotonic() + REPAIR_DEADLINE_S
 
 
-def _is_full(walk: RebuildProgress) -> bool:
+def _is_full(progress: RebuildProgress) -> bool:
     """Returns whether so many keys failed that they must be retried before the scan continues."""
-    return len(walk.lacking) >= MAX_REBUILD_RETRY_KEYS
+    return len(progress.lacking) >= MAX_REBUILD_RETRY_KEYS
 
 
 def _why_not(outcome: RepairResult | HoldfastError) -> str:

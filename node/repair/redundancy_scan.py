@@ -158,14 +158,14 @@ class RedundancyScanner:
     # ---- running a scan ----
     async def take(self, *, deadline: float) -> RedundancyReport:
         """Runs a separate, complete scan now. Raises QuorumLost or DeadlineExceeded."""
-        walk = self._begin()
-        while not await self._step(walk):
+        scan = self._begin()
+        while not await self._step(scan):
             if self._clock.monotonic() >= deadline:
                 raise DeadlineExceeded(
-                    f"the redundancy scan timed out after {walk.keys} objects; run it in the background"
+                    f"the redundancy scan timed out after {scan.keys} objects; run it in the background"
                 )
-        self.last = walk.census
-        return walk.census
+        self.last = scan.census
+        return scan.census
 
     def request(self) -> None:
         """Requests a background scan. One that is already running satisfies the request."""
@@ -181,19 +181,19 @@ class RedundancyScanner:
             if not self._wanted:
                 return None
             self.walk = self._begin()
-        walk = self.walk
+        scan = self.walk
         while self._clock.monotonic() < until:
             began = self._clock.monotonic()
             try:
-                ended = await self._step(walk)
+                ended = await self._step(scan)
             except HoldfastError as error:
                 self.problem = str(error)  # the next run retries this page
                 raise
             self.problem = ""
             if ended:
                 self.walk, self._wanted = None, False
-                self.last = walk.census
-                return walk.census
+                self.last = scan.census
+                return scan.census
             await self._throttle.delay(self._clock.monotonic() - began)
         return None
 
@@ -214,28 +214,28 @@ class RedundancyScanner:
         return sum(most.values())
 
     # ---- one page -------------------------------------------------------------------------------
-    async def _step(self, walk: ScanProgress) -> bool:
+    async def _step(self, scan: ScanProgress) -> bool:
         """Scans one page. Returns whether it was the last page of the last set."""
-        view, census = self._cluster.current(walk.views[walk.at]), walk.census.sets[walk.at]
-        pages = await self._pages(view, walk.after)
+        view, census = self._cluster.current(scan.views[scan.at]), scan.census.sets[scan.at]
+        pages = await self._pages(view, scan.after)
         horizon = min(
             (p.entries[-1].key for p in pages.values() if p.more and p.entries), default=None
         )
         for seen in await self._examine(view, pages, horizon):
-            walk.keys += 1
-            if (_missed(view, seen) or seen.silent) and len(walk.doubts) < MAX_RECHECKED_KEYS:
-                walk.doubts.append(seen)
+            scan.keys += 1
+            if (_missed(view, seen) or seen.silent) and len(scan.doubts) < MAX_RECHECKED_KEYS:
+                scan.doubts.append(seen)
             else:
-                _count(view, walk, seen)
+                _count(view, scan, seen)
         census.silent.update(_names(view, set(range(view.n)) - pages.keys()))
         if horizon is not None:
-            walk.after = horizon
+            scan.after = horizon
             return False
-        await self._recheck(view, walk)
-        walk.at += 1
-        walk.after, walk.set_began = b"", self._clock.monotonic()
-        walk.census.finished_s = self._clock.now()
-        return walk.at == len(walk.census.sets)
+        await self._recheck(view, scan)
+        scan.at += 1
+        scan.after, scan.set_began = b"", self._clock.monotonic()
+        scan.census.finished_s = self._clock.now()
+        return scan.at == len(scan.census.sets)
 
     async def _pages(self, view: SetView, after: bytes) -> dict[int, drive_ops.RawPage]:
         """Returns a page from each drive, retrying late ones. Raises QuorumLost.
@@ -340,15 +340,15 @@ class RedundancyScanner:
         return lost, late
 
     # ---- rechecking ----
-    async def _recheck(self, view: SetView, walk: ScanProgress) -> None:
+    async def _recheck(self, view: SetView, scan: ScanProgress) -> None:
         """Rechecks and counts the keys that appeared degraded."""
-        doubts, walk.doubts = walk.doubts, []
-        wait_s = walk.set_began + RECHECK_DELAY_S - self._clock.monotonic()
+        doubts, scan.doubts = scan.doubts, []
+        wait_s = scan.set_began + RECHECK_DELAY_S - self._clock.monotonic()
         if doubts and wait_s > 0:
             await self._clock.sleep(wait_s)
         for begin in range(0, len(doubts), REDUNDANCY_SCAN_PAGE):
             for seen in await self._again(view, doubts[begin : begin + REDUNDANCY_SCAN_PAGE]):
-                _count(view, walk, seen)
+                _count(view, scan, seen)
 
     async def _again(self, view: SetView, doubts: list[_ScannedKey]) -> list[_ScannedKey]:
         reads = [drive_ops.Read(seen.key) for seen in doubts]
@@ -365,7 +365,7 @@ class RedundancyScanner:
             states = {
                 slot: state for slot, state in replies.items() if isinstance(state, drive_ops.State)
             }
-            rotten = {slot for slot, reply in replies.items() if _is_lost(reply)}
+            corrupt = {slot for slot, reply in replies.items() if _is_lost(reply)}
             newest = {slot: s.entries[-1] for slot, s in states.items() if s.entries}
             epoch = max((entry.epoch for entry in newest.values()), default=b"")
             record = _record(next((e.record for e in newest.values() if e.epoch == epoch), b""))
@@ -375,7 +375,7 @@ class RedundancyScanner:
                 continue  # otherwise it was deleted and collected meanwhile
             holders = frozenset(s for s, e in newest.items() if e.epoch == epoch and not e.bare)
             floored = frozenset(slot for slot, s in states.items() if epoch <= s.floor)
-            silent = frozenset(range(view.n)) - states.keys() - rotten
+            silent = frozenset(range(view.n)) - states.keys() - corrupt
             found.append(_ScannedKey(seen.key, record.kind, epoch, holders, floored, silent))
             for slot in holders:
                 checks = ((seen.key, check) for check in _files_of(record))
@@ -434,8 +434,8 @@ def _missed(view: SetView, seen: _ScannedKey) -> frozenset[int]:
     return frozenset(range(view.n)) - there
 
 
-def _count(view: SetView, walk: ScanProgress, seen: _ScannedKey) -> None:
-    census = walk.census.sets[walk.at]
+def _count(view: SetView, scan: ScanProgress, seen: _ScannedKey) -> None:
+    census = scan.census.sets[scan.at]
     missed = _missed(view, seen)
     census.silent.update(_names(view, seen.silent))
     if seen.kind == Kind.TOMBSTONE:
@@ -447,8 +447,8 @@ def _count(view: SetView, walk: ScanProgress, seen: _ScannedKey) -> None:
         census.unasked[len(seen.holders)] += bool(seen.silent) and not missed
         bucket = seen.key.partition(b"\0")[0].decode(errors="replace")
         census.unreadable += view.n - len(missed) < view.geometry_for(bucket).k
-    if missed and len(walk.census.lacking) < MAX_DEGRADED_KEYS:
-        walk.census.lacking.append(
+    if missed and len(scan.census.lacking) < MAX_DEGRADED_KEYS:
+        scan.census.lacking.append(
             DegradedKey(
                 set_index=view.index,
                 key=seen.key,

@@ -102,34 +102,34 @@ class TombstoneCollector:
             raise problem
 
     async def _set(self, view: SetView, *, waits: bool) -> int:
-        turn = self._progress.setdefault(view.index, _SetProgress())
-        page = await self._candidates(view, turn)
+        progress = self._progress.setdefault(view.index, _SetProgress())
+        page = await self._candidates(view, progress)
         if page is None:
             return 0
         if waits or len(self._cluster.online(view)) < view.n:
             return page.depth
-        turn.after = page.next_after
-        turn.walks += not page.next_after
-        await self._drop_due(view, turn)
-        mine = self._mine(view, turn, page)
+        progress.after = page.next_after
+        progress.walks += not page.next_after
+        await self._drop_due(view, progress)
+        mine = self._mine(view, progress, page)
         if mine:
             ripe_at = self._clock.monotonic() + COLLECT_GRACE_S
-            turn.ripe.update(dict.fromkeys(await self._collectable(view, mine), ripe_at))
+            progress.ripe.update(dict.fromkeys(await self._collectable(view, mine), ripe_at))
         return page.depth
 
     def _mine(
-        self, view: SetView, turn: _SetProgress, page: drive_ops.TombstonePage
+        self, view: SetView, progress: _SetProgress, page: drive_ops.TombstonePage
     ) -> list[Tombstone]:
         names = [member.node for member in view.members]
         stray_s = self._clock.now() - COLLECT_STRAY_S
         mine = [
             (key, epoch)
             for key, epoch, since_s in page.entries
-            if (key, epoch) not in turn.ripe
+            if (key, epoch) not in progress.ripe
             and not self._hides_more(view, key)
             and (since_s < stray_s or rank_of(key, self._cluster.me, names) == 0)
         ]
-        return mine[: max(COLLECT_WAITING - len(turn.ripe), 0)]
+        return mine[: max(COLLECT_WAITING - len(progress.ripe), 0)]
 
     def _hides_more(self, view: SetView, key: bytes) -> bool:
         """Returns whether a tombstone may be masking a copy in the key's previous erasure set."""
@@ -140,7 +140,7 @@ class TombstoneCollector:
         return bucket == SYSTEM_BUCKET or self._cluster.view(bucket, name).index == view.index
 
     async def _candidates(
-        self, view: SetView, turn: _SetProgress
+        self, view: SetView, progress: _SetProgress
     ) -> drive_ops.TombstonePage | None:
         """Returns a page of tombstones from one local drive. Collectable ones are on all or nearly all drives."""
         drives = [
@@ -151,8 +151,8 @@ class TombstoneCollector:
         if not drives:
             return None
         reply = await self._gate.ask(
-            drives[turn.walks % len(drives)],
-            drive_ops.Tombstones(turn.after, COLLECT_PAGE, self._clock.now() - COLLECT_AFTER_S),
+            drives[progress.walks % len(drives)],
+            drive_ops.Tombstones(progress.after, COLLECT_PAGE, self._clock.now() - COLLECT_AFTER_S),
             deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
         )
         return reply if isinstance(reply, drive_ops.TombstonePage) else None
@@ -195,15 +195,15 @@ class TombstoneCollector:
             deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
         )
 
-    async def _drop_due(self, view: SetView, turn: _SetProgress) -> None:
+    async def _drop_due(self, view: SetView, progress: _SetProgress) -> None:
         now = self._clock.monotonic()
-        due = [tombstone for tombstone, ripe_at in turn.ripe.items() if ripe_at <= now][
+        due = [tombstone for tombstone, ripe_at in progress.ripe.items() if ripe_at <= now][
             :COLLECT_PAGE
         ]
         if not due:
             return
         for tombstone in due:
-            del turn.ripe[tombstone]  # if a drive keeps it, it becomes a candidate again
+            del progress.ripe[tombstone]  # if a drive keeps it, it becomes a candidate again
         op = drive_ops.Collect(*due[0], tuple(due[1:]))
         answers = await self._repairer.ask(
             view, dict.fromkeys(range(view.n), op), now + REPAIR_DEADLINE_S

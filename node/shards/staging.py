@@ -93,8 +93,8 @@ class Sink:
         """Returns the slots whose shards are durable."""
         replies = list(map(drive_ops.decode_reply, await self.finish()))
         self._note(enumerate(replies))
-        told = zip(self.rows, replies, strict=True)
-        return tuple(row.slot for row, reply in told if isinstance(reply, drive_ops.Done))
+        by_row = zip(self.rows, replies, strict=True)
+        return tuple(row.slot for row, reply in by_row if isinstance(reply, drive_ops.Done))
 
     def _note(self, replies: Iterable[tuple[int, drive_ops.Reply]]) -> None:
         for index, reply in replies:

@@ -172,13 +172,13 @@ class StripeReader:
         whole = verified(came, data_id=self._part.data_id, block=frames.stripe)
         good |= whole
         missing = [s for s in stream.shards if s not in came and s not in self._bad]
-        rotten = [s for s in came if s not in whole]
+        corrupt = [s for s in came if s not in whole]
         if missing:
             self._fail(missing, "missing")
             self._silent.update(missing)
-        if rotten:
-            self._corrupt.update(rotten)
-            self._fail(rotten, "rotten")
+        if corrupt:
+            self._corrupt.update(corrupt)
+            self._fail(corrupt, "rotten")
 
     def _fail(self, shards: Iterable[int], reason: str) -> None:
         for shard in shards:

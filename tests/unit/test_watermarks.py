@@ -131,7 +131,7 @@ class World:
             raise ClientError("no question of forming")
         assert asked.marks is not None
         told = msgspec.msgpack.decode(payload, type=WatermarkExchange)
-        return msgspec.msgpack.encode(asked.marks.answer(asking.name, told))
+        return msgspec.msgpack.encode(asked.marks.handle(asking.name, told))
 
     def power_off(self, *names: str) -> None:
         for name in names:
