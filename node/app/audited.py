@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Protocol
 
+from node.app.machine import App
 from node.config.settings import Settings
 from node.errors import ConfigError, Unavailable
 from node.http.asgi import Receive, Scope, Send
@@ -44,7 +45,7 @@ def make_log(settings: Settings, post: Any, clock: Clock, metrics: Metrics) -> A
         send,
         refuses=settings.audit_when_full == "refuse",
         clock=clock,
-        observer=metrics,
+        observer=metrics.audit,
         log=get_logger("holdfast.audit"),
     )
 
@@ -67,15 +68,13 @@ class Lines(Protocol):
 class Audited:
     """An ASGI application whose requests are noted; it has whatever else `app` has."""
 
-    def __init__(self, app: Any, log: Lines, clock: Clock, settings: Settings) -> None:
+    def __init__(self, app: App, log: Lines, clock: Clock, settings: Settings) -> None:
         self._app = app
         self._log = log
         self._clock = clock
         self._settings = settings
+        self.refuses = getattr(app, "refuses", None)  # lets the HTTP server reject an upload early
         self._free: frozenset[str] = getattr(app, "own_paths", frozenset())  # health and metrics
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._app, name)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":

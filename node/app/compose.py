@@ -9,56 +9,50 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from importlib.metadata import version
-from typing import Any
 
 from erasure.codec import backend_name
 from node.app.audited import Audited, Lines, make_log
+from node.app.builders.apis import build_console, build_minio_admin, build_s3
 from node.app.certificate import Trust
 from node.app.engine import Engine
 from node.app.jobs import jobs
-from node.app.later import Later, NotReady
-from node.app.machine import Machine, WebServer, of_this_system
+from node.app.machine import App, Machine, WebServer, of_this_system
+from node.app.peer_sync import sync_with_peers
 from node.app.workers.overheard import Overheard
 from node.app.workers.supervisor import NOBODY, Crew
 from node.app.workers.workplace import Workplace
 from node.cluster.bootstrap import Bootstrap
 from node.cluster.drive_access import ClusterDriveAccess, Handshake
 from node.cluster.membership import Membership, Status
-from node.cluster.pools import CAPACITY, FREE, LEVEL, LISTED, REVISION
+from node.cluster.pools import LEVEL, LISTED
 from node.cluster.topology import build_topology
 from node.config.settings import Settings
 from node.config.volumes import digest_of
-from node.console.loading import LateConsole
+from node.console.loading import LazyConsole
 from node.drives.boot import DriveProbe
 from node.drives.format import Format, FormatError
 from node.drives.gate import DriveGate, DriveService, DriveState, LocalDrive
-from node.errors import CannotListen, HoldfastError
+from node.errors import CannotListen, HoldfastError, Unavailable
 from node.guard.guard import Guard
 from node.guard.memory import divide
-from node.iam_api.api import QueryApi
-from node.iam_api.local_client import LocalIamClient
 from node.identity.openid import TokenVerifier
-from node.identity.openid_login import CodeFlow
 from node.limits import (
     DRAIN_S,
     DRIVE_BULK_GROUPS,
-    GIB,
-    HANDSHAKE_ASK_S,
     LAST_WORDS_S,
     RECENT_REQUESTS,
 )
-from node.minio_admin.dispatch import MinioAdminDispatcher
 from node.observe.alerts import Alerts
 from node.observe.health import Health, Snapshot
 from node.observe.history import History
 from node.observe.log import get_logger, request_id
 from node.observe.metrics import Metrics
 from node.observe.recent import Ring, TracedRequest
-from node.peer_api.inbound import Inbound, PeerContext
+from node.peer_api.inbound import Handler, Inbound, PeerContext
 from node.quorum.epoch_cache import EpochCache
 from node.rpc.auth import ClusterKeys, IncarnationTable
 from node.rpc.client import LinkFailure, Peers
@@ -66,15 +60,12 @@ from node.rpc.link import Identity as LinkIdentity
 from node.rpc.methods import Method
 from node.runtime.drive_client import DriveSettings
 from node.runtime.ports import HeartbeatSender
-from node.runtime.scheduling import aligned_delay
 from node.runtime.shutdown import ShutdownRequest
-from node.s3.app import create_app
-from node.status.facts import Facts
+from node.s3.app import S3App
 from node.status.health import snapshot
+from node.status.reports import StatusExchange
 
 CONSOLE_LOAD_S = 30.0  # after the start, where nobody asked for a page before
-REVISION_LOOK_S = 0.2  # how often a node looks whether a peer knows a newer shape of the cluster
-HANDSHAKE_INTERVAL_S = 5.0  # how often a node compares itself with its peers
 _ENGINE_METHODS = (
     Method.PREPARE,
     Method.COMMIT,
@@ -88,6 +79,10 @@ _ENGINE_METHODS = (
 )
 
 _CALM = frozenset({DriveState.ONLINE, DriveState.STARTING, DriveState.UNFORMATTED})
+
+
+class NotReady(Unavailable):
+    """The node is waiting for cluster bootstrap. The health page and the log give the cause."""
 
 
 class Superseded(HoldfastError):
@@ -127,9 +122,9 @@ class Node:
         self.rng = machine.rng
         self.cpu = machine.cpu
         self.metrics = Metrics(clock=self.clock)
-        self.metrics.build_info(version("holdfast"), backend_name())
+        self.metrics.process.build_info(version("holdfast"), backend_name())
         self.log = get_logger("holdfast.node")
-        self.guard = Guard(self.clock, self.rng, self.metrics, enabled=settings.guarded)
+        self.guard = Guard(self.clock, self.rng, self.metrics.guard, enabled=settings.guarded)
         self.engine: Engine | None = None
         self.number = number
         self.incarnation = incarnation or max(int(self.clock.now() * 1000), above + 1)
@@ -157,7 +152,7 @@ class Node:
             list(zip(settings.local_paths, services, strict=True)),
             self.guard,
             self.clock,
-            self.metrics,
+            self.metrics.drives,
             max(1, DRIVE_BULK_GROUPS // settings.workers) if number else DRIVE_BULK_GROUPS,
         )
         self.crew: Crew | None = None
@@ -171,8 +166,8 @@ class Node:
             self.tell_of_bucket = crew.tell_of_bucket
             self.tell_of_identities = crew.tell_of_identities
             pulse = Overheard(pulse, crew.heard)
-        self.metrics.memory(self._used_bytes, settings.memory_limit_bytes)
-        self.metrics.workers_serving(int(self.crew is None))
+        self.metrics.process.memory(self._used_bytes, settings.memory_limit_bytes)
+        self.metrics.process.workers_serving(int(self.crew is None))
         self.peers = Peers(
             me=me,
             peers=others,
@@ -189,7 +184,7 @@ class Node:
             pulse=pulse,
             links=self.peers,
             clock=self.clock,
-            observer=self.metrics,
+            observer=self.metrics.guard,
             roster=roster,
         )
         self.guard.ask_before_opening(lambda target: self.membership.may_open(target, self.guard))
@@ -206,7 +201,7 @@ class Node:
             settings.node,
             self.gate,
             self.forming,
-            lambda: self.engine and self.engine.rollback_check,
+            lambda: self.engine.rollback_check if self.engine else None,
         )
         self.inbound = Inbound(
             me=me,
@@ -221,14 +216,14 @@ class Node:
             on_life=self.membership.heard,
         )
         self.health = Health(self._snapshot)
-        self.facts: Facts = Facts(self)
+        self.facts: StatusExchange = StatusExchange(self)
         self.trace: Ring[TracedRequest] = Ring(RECENT_REQUESTS)
         self.history = History(self.metrics, self.clock)
         self.alerts = Alerts(settings.node, self.metrics, self.clock)
         self.issuers = TokenVerifier(machine.fetch, self.guard, self.clock)
-        self._madmin = LateConsole(self._make_madmin, self.cpu)
+        self._madmin = LazyConsole(partial(build_minio_admin, self), self.cpu)
         self.s3 = self._s3_app()
-        self.console = LateConsole(self.make_console, self.cpu)
+        self.console = LazyConsole(self.make_console, self.cpu)
         self.audit = self._audit_log()
         on_beat = self.membership.receive if self.crew is None else self._on_beat
         self.peer_server = machine.peer_server(self.inbound.accept, on_beat)
@@ -275,13 +270,13 @@ class Node:
         self._spawn(self._bring_up())
         self._spawn(self._load_console())
         if self.peers.peers:
-            self._spawn(self._shake_hands())
+            self._spawn(sync_with_peers(self, self.crew))
         if self.trust is not None:
             self._spawn(self.trust.run())
         if self.audit is not None:
             self._spawn(self.audit.run())
 
-    async def _listen(self, app: Any, host: str, port: int) -> None:
+    async def _listen(self, app: App, host: str, port: int) -> None:
         server = self.machine.web_server(self.audited(app), host, port)
         await server.start()
         self.servers.append(server)
@@ -289,36 +284,11 @@ class Node:
     def _audit_log(self) -> Lines | None:
         return make_log(self.settings, self.machine.post, self.clock, self.metrics)
 
-    def audited(self, app: Any) -> Any:
+    def audited(self, app: App) -> App:
         """The same, with a line in the audit log for each request, where there is such a log."""
         if self.audit is None:
             return app
         return Audited(app, self.audit, self.clock, self.settings)
-
-    def _store(self) -> Any:
-        return Later(lambda: self.engine and self.engine.started and self.engine.migration.store)
-
-    def _migrations(self) -> Any:
-        engine = self.engine
-        if engine is None or not engine.started:
-            return None
-        from node.migration.admin import Migrations  # with the console's models
-
-        there = engine.migration
-        return Migrations(
-            engine.objects,
-            there.job_store,
-            there.sources,
-            self.s3.services,
-            engine.pools.below,
-            self.clock,
-            create_key=there.create_key,
-            wake=there.worker.wake,
-        )
-
-    def _identity(self, awaited: Callable[[], str] = str) -> Any:
-        """`awaited`: what the node waits for, where those who ask may know."""
-        return Later(lambda: self.engine and self.engine.started and self.engine.identity, awaited)
 
     async def _load_console(self) -> None:
         await self.clock.sleep(CONSOLE_LOAD_S)
@@ -328,92 +298,18 @@ class Node:
         except (OSError, ImportError) as error:  # the program is gone from under us: S3 goes on
             self.log.error("the console cannot be loaded", reason=str(error))
 
-    def make_console(self) -> Any:
-        # Late, with all that they need: see node.console.loading.
-        from node.console.app import create_console
-        from node.status.cluster_view import ClusterView
+    def ready_engine(self, *, explain: bool = False) -> Engine:
+        """Returns the started engine or raises NotReady. `explain` names the cause, which only operators may see."""
+        if self.engine is None or not self.engine.started:
+            cause = snapshot(self).hindrance if explain else ""
+            raise NotReady(f"the node is {cause or 'waiting for its cluster'}")
+        return self.engine
 
-        return create_console(
-            self._store(),
-            self._identity(lambda: snapshot(self).hindrance),
-            self.s3.inside,
-            LocalIamClient(
-                self._identity(),
-                self.issuers,
-                self.clock,
-                self.settings.trusted_proxies,
-                self._logins(),
-            ),
-            Later(lambda: self.engine and self.engine.started and self.engine.data_path.documents),
-            ClusterView(self, self.facts),
-            Later(self._migrations),
-            self.metrics,
-            self.clock,
-            self.rng,
-            self.settings,
-            self.guard,
-            log=get_logger("holdfast.console"),
-        )
+    def make_console(self) -> App:
+        return build_console(self, self.s3)
 
-    def _logins(self) -> CodeFlow:
-        logins, machine = self.settings.openid_logins, self.machine
-        return CodeFlow(logins, self.issuers, machine.request, self.guard, self.clock, self.rng)
-
-    def _make_madmin(self) -> Any:
-        # Late for the same reason: it tells of the cluster in the console's terms.
-        from node.minio_admin.api import MinioAdminApi
-        from node.minio_admin.body_encryption import BodyCipher
-        from node.minio_admin.rolling_restart import RollingRestart
-        from node.minio_admin.types import Services
-        from node.status.cluster_view import ClusterView
-
-        view, log = ClusterView(self, self.facts), get_logger("holdfast.madmin")
-        proxies = self.settings.trusted_proxies
-        services = Services(
-            store=self._store(),
-            judge=LocalIamClient(self._identity(), self.issuers, self.clock, proxies),
-            view=view,
-            restarts=RollingRestart(view, self.clock, log),
-            clock=self.clock,
-            region=self.settings.region,
-        )
-        return MinioAdminApi(
-            services,
-            self._identity(),
-            BodyCipher(self.cpu, self.rng),
-            self.guard,
-            self.metrics,
-            self.clock,
-            self.rng,
-            log=log,
-        )
-
-    def _s3_app(self) -> Any:
-        app = create_app(
-            self._store(),
-            self._identity(),
-            self.metrics,
-            self.clock,
-            self.rng,
-            self.settings,
-            self.health,
-            self.guard,
-            log=get_logger("holdfast.s3"),
-            trace=self.trace,
-            request_bytes=self.memory.request_bytes,
-        )
-        app.query = QueryApi(
-            self._identity(),
-            self.issuers,
-            self.guard,
-            self.metrics,
-            self.clock,
-            self.rng,
-            trusted_proxies=self.settings.trusted_proxies,
-            log=get_logger("holdfast.query"),
-        )
-        app.madmin = MinioAdminDispatcher(self._madmin)
-        return app
+    def _s3_app(self) -> S3App:
+        return build_s3(self, self._madmin)
 
     async def _bring_up(self) -> None:
         cluster = await self.forming.run()
@@ -508,47 +404,6 @@ class Node:
         if self.engine is not None:
             self.engine.adopt(build_topology(self.settings, cluster), drives)
 
-    async def _shake_hands(self) -> None:
-        """Compares this node with each peer now and then; a difference keeps it unready and is named.
-
-        A peer whose heartbeats tell of a newer shape of the cluster is asked at once.
-        """
-        met: dict[str, float] = {}
-        while True:
-            now, alive = self.clock.monotonic(), self.membership.alive()
-            due = [
-                p for p in alive if now - met.get(p, -HANDSHAKE_INTERVAL_S) >= HANDSHAKE_INTERVAL_S
-            ]
-            due += [peer for peer in alive if peer not in due and self._is_ahead(peer)][:1]
-            met.update(dict.fromkeys(due, now))
-            if due:
-                await self._shake_all_hands(due, now + HANDSHAKE_ASK_S)
-            cluster = self.forming.cluster
-            if cluster is not None:
-                if self.forming.stored_revision < cluster.revision:
-                    await self.forming.store()
-                revision = self.forming.stored_revision
-                if self.crew is not None:
-                    revision = min(revision, self.crew.goes_by()[0])
-                self.membership.publish(REVISION, revision)
-            if due or not self.membership.published(CAPACITY):
-                usages = [drive.usage for drive in self.gate.local_drives() if drive.usage]
-                total_bytes = sum(usage.total_bytes for usage in usages)
-                self.membership.publish(CAPACITY, total_bytes // GIB)
-                self.membership.publish(FREE, sum(usage.free_bytes for usage in usages) // GIB)
-            await self.clock.sleep(aligned_delay(self.clock.monotonic(), REVISION_LOOK_S))
-
-    async def _shake_all_hands(self, peers: list[str], deadline: float) -> None:
-        """Together and briefly: one that is frozen must not keep news of the others from this node."""
-        handshakes = [self.handshake.shake_hands(p, self.peers, deadline=deadline) for p in peers]
-        for result in await asyncio.gather(*handshakes, return_exceptions=True):
-            if isinstance(result, BaseException) and not isinstance(result, HoldfastError):
-                raise result
-
-    def _is_ahead(self, peer: str) -> bool:
-        heard = self.forming.known_revision
-        return self.membership.published_by(peer, REVISION) > heard
-
     def on_member(self, peer: str, old: Status, new: Status) -> None:
         say = self.log.info if new is Status.UP else self.log.warning
         say("a peer's state changed", peer=peer, before=str(old), now=str(new))
@@ -587,7 +442,7 @@ class Node:
             self._failed.set_exception(Superseded(trouble.current))
 
     # ---- inbound calls --------------------------------------------------------------------------
-    def _handlers(self) -> dict[Method, Any]:
+    def _handlers(self) -> dict[Method, Handler]:
         async def forming(context: PeerContext, payload: bytes) -> bytes:
             return await self.handshake.handle(context.peer, payload, deadline=context.deadline)
 
@@ -608,8 +463,10 @@ class Node:
             raise NotReady("the node is not ready yet")
         return self.engine
 
-    async def _upload(self, context: PeerContext, header: bytes, data: Any) -> bytes:
+    async def _upload(
+        self, context: PeerContext, header: bytes, data: AsyncIterator[bytes]
+    ) -> bytes:
         return await self._ready().storage.upload(context, header, data)
 
-    def _download(self, context: PeerContext, header: bytes) -> Any:
+    def _download(self, context: PeerContext, header: bytes) -> AsyncIterator[bytes | memoryview]:
         return self._ready().storage.download(context, header)

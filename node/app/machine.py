@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
 from node.config.tls import TlsFiles
 from node.drives.gate import DriveService
+from node.http.asgi import Receive, Scope, Send
 from node.http.server import HttpServer
 from node.runtime.arena import Arena
 from node.runtime.drive_client import DriveProcess, DriveSettings
@@ -61,6 +62,7 @@ class WebServer(Protocol):
 # `accept(kind, stream)` runs for each stream, `beat(bytes)` answers a heartbeat.
 Accept = Callable[[str, WireStream], Awaitable[None]]
 Beat = Callable[[bytes], bytes]
+App = Callable[[Scope, Receive, Send], Awaitable[None]]  # an ASGI application
 
 
 async def nothing_known(_path: str) -> bool | None:
@@ -79,7 +81,7 @@ class Machine:
     pulse: HeartbeatSender
     drive: Callable[[str, Arena, DriveSettings], DriveService]
     peer_server: Callable[[Accept, Beat], PeerServer]
-    web_server: Callable[[Any, str, int], WebServer]
+    web_server: Callable[[App, str, int], WebServer]
     arena: Callable[[int], Arena] = Arena  # of so many bytes
     may_be_taken: Callable[
         [str], bool

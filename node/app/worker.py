@@ -17,7 +17,6 @@ import contextlib
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import Any
 
 from locks.messages import Reply, Request
 from locks.messages import decode as decode_message
@@ -58,6 +57,7 @@ from node.observe.log import recent
 from node.observe.shares import Giver
 from node.rpc.errors import PeerRefused
 from node.runtime.scheduling import aligned_delay
+from node.s3.app import S3App
 from node.s3.authorization.principals import PrincipalIdBackfill
 
 WORKER_REPORT_S = 0.5  # and they what they did
@@ -159,7 +159,7 @@ class Worker(Node):
         self.told_identities = max(self.told_identities, announced(payload))
         if self.engine is None or not self.engine.started:
             return b""  # it has yet to read them
-        return await self.engine.identity.handle_spread(payload)
+        return await self.engine.identity.handle_announcement(payload)
 
     def _on_bucket(self, payload: bytes) -> bytes:
         return (
@@ -244,7 +244,7 @@ class Worker(Node):
     def _audit_log(self) -> Lines | None:
         return None if self.settings.audit is None else NodesAudit(self)
 
-    def _s3_app(self) -> Any:
+    def _s3_app(self) -> S3App:
         """Clients find the whole S3 port here; what the node says of itself its own process answers."""
         app = super()._s3_app()
         app.relay = Relay(self.ask)
@@ -346,7 +346,7 @@ class _ReadCopies(DriveCopies):
 
 def _jobs(worker: Worker, engine: Engine, _conversion: PrincipalIdBackfill) -> Iterable[Job]:
     async def judge() -> None:
-        engine.cluster.latencies.evaluate(worker.metrics)
+        engine.cluster.latencies.evaluate(worker.metrics.quorum)
 
     return (job("gauges", GAUGES_PAUSE_S, judge), *jobs_of_clients(engine))
 

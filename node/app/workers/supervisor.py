@@ -20,6 +20,7 @@ from locks.messages import Release
 from locks.messages import encode as encode_lock
 from node.app.audited import Lines
 from node.app.builders.data_path import DataPath
+from node.app.machine import App
 from node.app.workers import letters
 from node.app.workers.channel import Answer, Line
 from node.app.workers.letters import Subject
@@ -66,7 +67,7 @@ class Host(parts.Node, Protocol):
     s3: S3App
     audit: Lines | None
 
-    def audited(self, app: Any) -> Any: ...
+    def audited(self, app: App) -> App: ...
 
     @property
     def engine(self) -> Engine | None: ...
@@ -161,7 +162,7 @@ class Crew:
                 return
             lived_s = self._clock.monotonic() - began
             pause_s = WORKER_AGAIN_S if lived_s > WORKER_AGAIN_MOST_S else pause_s
-            self._node.metrics.worker_ended()
+            self._node.metrics.process.worker_ended()
             self._log.warning(
                 "a worker ended, another one takes its place",
                 worker=hand.place,
@@ -376,7 +377,7 @@ class Crew:
         return b""
 
     def _gauge(self) -> None:
-        self._node.metrics.workers_serving(sum(hand.serving for hand in self._hands))
+        self._node.metrics.process.workers_serving(sum(hand.serving for hand in self._hands))
 
     # ---- what the node says for all ------------------------------------------------------------------
     @property

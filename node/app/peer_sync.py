@@ -1,0 +1,57 @@
+"""Periodically compares this node's topology with its peers' and publishes its revision and capacity."""
+
+from __future__ import annotations
+
+import asyncio
+
+from node.app.host import Host
+from node.app.workers.supervisor import Crew
+from node.cluster.pools import CAPACITY, FREE, REVISION
+from node.errors import HoldfastError
+from node.limits import GIB, HANDSHAKE_ASK_S
+from node.runtime.scheduling import aligned_delay
+
+REVISION_LOOK_S = 0.2  # how often a node looks whether a peer knows a newer shape of the cluster
+HANDSHAKE_INTERVAL_S = 5.0  # how often a node compares itself with its peers
+
+
+async def sync_with_peers(node: Host, crew: Crew | None) -> None:
+    """Compares this node with each peer now and then; a difference keeps it unready and is named.
+
+    A peer whose heartbeats tell of a newer shape of the cluster is asked at once.
+    """
+    met: dict[str, float] = {}
+    while True:
+        now, alive = node.clock.monotonic(), node.membership.alive()
+        due = [p for p in alive if now - met.get(p, -HANDSHAKE_INTERVAL_S) >= HANDSHAKE_INTERVAL_S]
+        due += [peer for peer in alive if peer not in due and _is_ahead(node, peer)][:1]
+        met.update(dict.fromkeys(due, now))
+        if due:
+            await _handshake_all(node, due, now + HANDSHAKE_ASK_S)
+        cluster = node.forming.cluster
+        if cluster is not None:
+            if node.forming.stored_revision < cluster.revision:
+                await node.forming.store()
+            revision = node.forming.stored_revision
+            if crew is not None:
+                revision = min(revision, crew.goes_by()[0])
+            node.membership.publish(REVISION, revision)
+        if due or not node.membership.published(CAPACITY):
+            usages = [drive.usage for drive in node.gate.local_drives() if drive.usage]
+            total_bytes = sum(usage.total_bytes for usage in usages)
+            node.membership.publish(CAPACITY, total_bytes // GIB)
+            node.membership.publish(FREE, sum(usage.free_bytes for usage in usages) // GIB)
+        await node.clock.sleep(aligned_delay(node.clock.monotonic(), REVISION_LOOK_S))
+
+
+async def _handshake_all(node: Host, peers: list[str], deadline: float) -> None:
+    """Together and briefly: one that is frozen must not keep news of the others from this node."""
+    handshakes = [node.handshake.shake_hands(p, node.peers, deadline=deadline) for p in peers]
+    for result in await asyncio.gather(*handshakes, return_exceptions=True):
+        if isinstance(result, BaseException) and not isinstance(result, HoldfastError):
+            raise result
+
+
+def _is_ahead(node: Host, peer: str) -> bool:
+    heard = node.forming.known_revision
+    return node.membership.published_by(peer, REVISION) > heard
