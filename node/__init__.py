@@ -1,0 +1,1 @@
+"""The Holdfast storage node: APIs, quorum protocol, storage engine, repair, console and command line."""

@@ -1,52 +1,55 @@
-"""The node's error root. What a caller must tell apart has a class of its own; errors carry data."""
+"""The node's exception hierarchy. Each condition that a caller must distinguish has its own class.
+
+Class names are sent to peers and clients, and a class's docstring is the default message of its error.
+"""
 
 from __future__ import annotations
 
 
 class HoldfastError(Exception):
-    """Root of everything the node raises on purpose."""
+    """Base class of all errors that the node raises deliberately."""
 
 
-# ---- guard: why a call did not happen or did not end -------------------------------------------------
+# ---- temporary failures ----
 class Unavailable(HoldfastError):
-    """The cluster cannot do this now, and may later: 503 with Retry-After. Never 'not found', never 'denied'."""
+    """The cluster is temporarily unable to do this; retry later."""
 
     retry_after_s: int = 1
     drives_full: bool = (
-        False  # for want of room: a repetition fails as well until something is deleted
+        False  # the cause is a lack of free space, so retries fail until data is deleted
     )
 
 
 class DeadlineExceeded(Unavailable):
-    """A wait reached its bound."""
+    """The operation timed out."""
 
 
 class Shed(Unavailable):
-    """Refused by a bulkhead or a byte budget before anything was done: SlowDown."""
+    """The request was rejected before it started, because a concurrency or memory limit was reached."""
 
 
 class TargetDown(Unavailable):
-    """The target's breaker is open, or the target is declared dead. Nothing was sent."""
+    """The target is offline or its circuit breaker is open. Nothing was sent."""
 
 
 class TargetFailed(Unavailable):
-    """The target answered with sickness, or the connection to it broke. The effect is unknown."""
+    """The target reported a failure, or the connection to it broke. The request may have taken effect."""
 
 
 class QuorumLost(Unavailable):
-    """Too few drives or nodes answered for this operation. Nothing was acknowledged."""
+    """Too few drives or nodes responded for this operation. Nothing was acknowledged."""
 
 
 class OutcomeUnknown(Unavailable):
-    """A write was sent and its outcome could not be learned in time; it may be visible or not."""
+    """A write was sent, but its outcome could not be determined in time. It may or may not be visible."""
 
 
 class LockContended(Unavailable):
-    """The lock stayed taken through all retries: SlowDown."""
+    """The lock was still held by another request after all retries."""
 
 
 class PlacementChanged(Unavailable):
-    """Objects move to other drives, and this node has not heard of it yet. It is asking."""
+    """Objects are moving to other drives, and this node is still fetching the new placement."""
 
 
 class Undecided(Unavailable):
@@ -57,9 +60,9 @@ class VaultUnavailable(Unavailable):
     """Vault is sealed or unreachable, or it refuses the node's token. Clients see the message."""
 
 
-# ---- what clients asked for -------------------------------------------------------------------------
+# ---- client errors ----
 class ClientError(HoldfastError):
-    """A request that is wrong or that meets a state of its own: mapped to an S3 error code by name."""
+    """The request is invalid, or conflicts with the state of the resource."""
 
     code: str = "InvalidRequest"
 
@@ -69,7 +72,7 @@ class ClientError(HoldfastError):
 
 
 class CodedError(ClientError):
-    """Any S3 error by its code, for API layers and bodies."""
+    """A client error with an S3 error code that has no class of its own."""
 
     def __init__(self, code: str, message: str = "", **data: str) -> None:
         super().__init__(message or code, **data)
@@ -98,7 +101,7 @@ class Deleted(NoSuchKey):
     """The specified key does not exist."""
 
     def __init__(self, key: str, version_id: str) -> None:
-        """The current version is a delete marker."""
+        """Reports that the current version is a delete marker."""
         super().__init__(key=key, **{"x-amz-delete-marker": "true", "x-amz-version-id": version_id})
 
 
@@ -108,7 +111,7 @@ class IsDeleteMarker(ClientError):
     code = "MethodNotAllowed"
 
     def __init__(self, version_id: str) -> None:
-        """The version that was asked for by its id is a delete marker."""
+        """Reports that the requested version is a delete marker."""
         super().__init__(**{"x-amz-delete-marker": "true", "x-amz-version-id": version_id})
 
 
@@ -119,7 +122,7 @@ class NoSuchUpload(ClientError):
 
 
 class BucketAlreadyExists(ClientError):
-    """The bucket exists and is yours."""
+    """The bucket already exists and you own it."""
 
     code = "BucketAlreadyOwnedByYou"
 
@@ -186,17 +189,17 @@ class DataCorrupt(ClientError):
     code = "DataCorrupt"
 
 
-# ---- the machine ------------------------------------------------------------------------------------
+# ---- configuration and hardware ----
 class ConfigError(HoldfastError):
-    """A wrong configuration: the message says what to do."""
+    """The configuration is invalid. The message includes the remedy."""
 
 
 class CannotListen(ConfigError):
-    """An address that cannot be had now; perhaps a former process still has it."""
+    """A listen address is unavailable, possibly because a previous process still uses it."""
 
 
 class DriveFailed(TargetFailed):
-    """A drive answered with a fault. `fault` is a node.protocol.drive_ops.DriveFault."""
+    """A drive reported a fault. `fault` is a `node.protocol.drive_ops.DriveFault`."""
 
     def __init__(self, fault: str, detail: str = "") -> None:
         super().__init__(f"{fault}: {detail}" if detail else fault)

@@ -11,8 +11,8 @@ from rich.text import Text
 from node.cli.screen import table
 
 _BAD = frozenset({"offline", "condemned", "hung", "foreign", "wrong", "corrupt"})
-# Display names of the admin API's node and drive states.
-_STATES = {"up": "online", "dead": "offline", "filling": "rebuilding", "forgotten": "rolled back"}
+# Display names of the admin API's node states.
+_STATES = {"up": "online", "dead": "offline"}
 
 
 def print_status(answer: dict[str, Any], console: Console) -> None:

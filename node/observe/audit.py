@@ -1,10 +1,10 @@
-"""What a request did, for the audit log: who, from where, what, result. Never a secret.
+"""Builds the audit record of a request: caller, client address, action and result.
 
-Where the log is on, node.app.audited gives each request a `Deed`, and the API layers write into it what only they know.
-No query string, header or body gets here as a whole, for signatures and secrets are in them.
+If the audit log is enabled, each request gets an `AuditRecord`, which the API layers fill in. Query strings,
+headers and bodies are never copied whole, because they contain signatures and secrets.
 
-A client chooses much of a line, and a syslog server splits a long message into several. So a line is printable ASCII
-and has at most AUDIT_LINE_BYTES; `shortened` names each field that had to be shortened, with its original length.
+Clients control much of a record, and syslog servers split long messages. A line is therefore printable ASCII of at
+most AUDIT_LINE_BYTES. Its field `shortened` lists each truncated field with its original length.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import msgspec
 from node.limits import AUDIT_LINE_BYTES
 
 AUDIT_PATH_CHARACTERS = 3200  # a bucket name and the longest key, fully percent-encoded
-AUDIT_FIELD_CHARACTERS = 1024  # of every other text in a line
+AUDIT_FIELD_CHARACTERS = 1024  # limit of every other text field
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -30,18 +30,18 @@ _ON_WHOM = (
 
 
 class Deed(msgspec.Struct, omit_defaults=True):
-    """One line of the log. `key`: the access key's id. `status` 0: the client was gone before there was one."""
+    """One line of the audit log. `key` is the access key ID. `status` is 0 if the client disconnected first."""
 
     time: str
     node: str
     client: str
     method: str
-    path: str  # as it was sent, without the query
+    path: str  # as sent, without the query string
     agent: str = ""
     id: str = ""
-    who: str = ""  # an ARN; nothing for anonymous callers and those that were not proved
+    who: str = ""  # an ARN; empty for anonymous and unauthenticated callers
     key: str = ""
-    claimed: bool = False  # `key` is what the request says, and was not proved
+    claimed: bool = False  # `key` was taken from the request and not authenticated
     action: str = ""
     on: dict[str, str] = {}
     status: int = 0
@@ -55,13 +55,13 @@ present: contextvars.ContextVar[Deed | None] = contextvars.ContextVar("deed", de
 
 
 def by(arn: str, access_key: str) -> None:
-    """Who was proved to send the present request."""
+    """Records the authenticated caller of the current request."""
     if (deed := present.get()) is not None:
         deed.who, deed.key = arn, access_key
 
 
 def does(action: str, given: Mapping[str, object] | None = None) -> None:
-    """What it asks for, as policies name it, and on whom."""
+    """Records the policy action of the current request, and the parameters that name its target."""
     if (deed := present.get()) is not None:
         deed.action = action
         if given:
@@ -69,27 +69,27 @@ def does(action: str, given: Mapping[str, object] | None = None) -> None:
 
 
 def ended(request_id: str, status: int, *, error: str = "", sent_bytes: int = 0) -> None:
-    """How it was answered."""
+    """Records the result of the current request."""
     if (deed := present.get()) is not None:
         deed.id, deed.status, deed.error, deed.sent_bytes = request_id, status, error, sent_bytes
 
 
 def is_one(deed: Deed) -> bool:
-    """Whether an API layer had to do with it, however it ended: pages of health and metrics get no line."""
+    """Returns whether an API layer handled the request. Health checks and metrics scrapes are not logged."""
     return bool(deed.id or deed.who or deed.action)
 
 
 def line_of(deed: Deed) -> bytes:
-    """JSON, with the end of the line."""
+    """Encodes a record as a line of JSON."""
     with contextlib.suppress(UnicodeEncodeError):  # a lone surrogate
         line = msgspec.json.encode(deed)
         if len(line) <= AUDIT_FIELD_CHARACTERS and line.isascii() and b"\x7f" not in line:
-            return line + b"\n"  # nearly every line, without the cost of `_bounded`
+            return line + b"\n"  # fast path for nearly every line
     return _bounded(msgspec.to_builtins(deed)) + b"\n"
 
 
 def within_limit(line: bytes) -> bytes:
-    """Bounds a line of an outbox, where an older version may have left one of any length."""
+    """Truncates a line from an outbox, where an older version may have left one of any length."""
     if len(line) <= AUDIT_LINE_BYTES and b"\x7f" not in line:
         return line
     try:
@@ -115,6 +115,7 @@ def _bounded(record: dict[str, Any]) -> bytes:
             return line
         sizes = {name: len(json.dumps(text[: kept[name]])) for name, text in texts.items()}
         if sum(sizes.values()) - sizes.get("path", 0) > AUDIT_FIELD_CHARACTERS:
-            sizes.pop("path", None)  # the object's name matters most, so the others give way first
+            # The object name matters most, so other fields are truncated first.
+            sizes.pop("path", None)
         longest = max(sizes, key=sizes.__getitem__)
         kept[longest] = min(kept[longest], len(texts[longest])) * 3 // 4

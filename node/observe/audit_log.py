@@ -1,9 +1,9 @@
-"""The audit log of one node: lines gather for a moment, are synced to disk together, and go where they shall.
+"""Writes a node's audit log to a file, syslog or a webhook. Lines are buffered briefly and synced in batches.
 
-Theory of operation. A file is written to directly. For syslog and webhooks, segments in a folder are the outbox: the
-oldest is sent until it is taken, then deleted, so a line may come twice and is lost only with the disk, or with a
-power-off within AUDIT_SYNC_S of its request. Both the outbox and what waits in memory have a bound; beyond it lines are
-dropped and counted, or requests refused, as HOLDFAST_AUDIT_WHEN_FULL says.
+For syslog and webhooks, segment files in a directory form an outbox. The oldest segment is sent until the receiver
+accepts it, and then deleted. A line may therefore arrive twice, and is lost only if the disk fails or the power
+fails within AUDIT_SYNC_S of its request. When the outbox and the memory buffer are full, HOLDFAST_AUDIT_WHEN_FULL
+selects between dropping lines and rejecting requests.
 """
 
 from __future__ import annotations
@@ -23,17 +23,17 @@ from node.observe.audit import within_limit
 from node.observe.log import Log
 from node.runtime.ports import Clock
 
-AUDIT_SYNC_S = 0.2  # lines are synced together after so long
-AUDIT_OUTBOX_BYTES = 256 * MIB  # on disk, while syslog or the webhook takes none
+AUDIT_SYNC_S = 0.2  # interval between syncs
+AUDIT_OUTBOX_BYTES = 256 * MIB  # disk space for undelivered lines
 AUDIT_SEND_S = 30.0
-AUDIT_REST_S = 0.5  # after a look; each failure doubles it,
-AUDIT_REST_MOST_S = 60.0  # up to this
-AUDIT_LAST_S = 2.0  # for what waits when the node stops
+AUDIT_REST_S = 0.5  # poll interval, doubled after each failure
+AUDIT_REST_MOST_S = 60.0
+AUDIT_LAST_S = 2.0  # for flushing buffered lines at shutdown
 _SUFFIX = ".jsonl"
 _PRIORITY = 13 * 8 + 6  # log audit, informational
 
 T = TypeVar("T")
-Send = Callable[[bytes], Awaitable[None]]  # Unavailable where the lines were not taken
+Send = Callable[[bytes], Awaitable[None]]  # raises Unavailable if the lines were not accepted
 
 
 class Observer(Protocol):
@@ -41,9 +41,9 @@ class Observer(Protocol):
     def audit_waiting(self, size_bytes: int) -> None: ...
 
 
-# ---- where lines lie ------------------------------------------------------------------------------------
+# ---- storage ----
 class PlainFile:
-    """The log itself. Whoever rotates it renames it: the next lines make a new one."""
+    """An audit log file. To rotate it, rename it; the next write creates a new file."""
 
     waiting_bytes = 0
 
@@ -51,12 +51,12 @@ class PlainFile:
         self._path = path
 
     def append(self, data: bytes) -> None:
-        """OSError where it is not on disk."""
+        """Appends and syncs `data`. Raises OSError on failure."""
         _append(self._path, data)
 
 
 class Outbox:
-    """Segments in the order of their names, for one thread; deleted is what was taken."""
+    """A durable queue of undelivered lines, stored as numbered segment files. Not thread-safe."""
 
     def __init__(self, folder: Path, most_bytes: int = AUDIT_OUTBOX_BYTES) -> None:
         self._folder = folder
@@ -64,15 +64,15 @@ class Outbox:
         folder.mkdir(parents=True, exist_ok=True)
         there = self.segments()
         self.waiting_bytes = sum(path.stat().st_size for path in there)
-        # A segment that a power-off cut is left as it is: lines go on in a new one.
+        # Always start a new segment, because a power failure may have truncated the last one.
         self._number = 1 + max((int(path.stem) for path in there), default=0)
-        self._written = 0  # into that one
+        self._written = 0  # bytes in the current segment
 
     def segments(self) -> list[Path]:
         return sorted(path for path in self._folder.glob(f"*{_SUFFIX}") if path.stem.isdigit())
 
     def append(self, data: bytes) -> None:
-        """OSError where it is not on disk, or there is no room."""
+        """Appends and syncs `data`. Raises OSError on failure or if the outbox is full."""
         if self.waiting_bytes + len(data) > self._most_bytes:
             raise OSError("the outbox is full")
         if self._written >= AUDIT_BATCH_BYTES:
@@ -82,7 +82,7 @@ class Outbox:
         self.waiting_bytes += len(data)
 
     def take(self) -> bytes:
-        """What is whole in the oldest segment, which is written to no more; nothing where there is none."""
+        """Closes the oldest segment and returns its complete lines, or b"" if there is no segment."""
         oldest = next(iter(self.segments()), None)
         if oldest is None:
             return b""
@@ -92,7 +92,7 @@ class Outbox:
         return data[: data.rfind(b"\n") + 1] or b"\n"
 
     def forget(self) -> None:
-        """The oldest was taken."""
+        """Deletes the oldest segment after its delivery."""
         oldest = self.segments()[0]
         self.waiting_bytes -= oldest.stat().st_size
         oldest.unlink()
@@ -106,7 +106,7 @@ class Outbox:
 
 
 def _append(path: Path, data: bytes) -> None:
-    """All of it, synced, or nothing."""
+    """Appends and syncs all of `data`, or leaves the file unchanged."""
     is_new = not path.exists()
     descriptor = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
     try:
@@ -129,18 +129,18 @@ def _append(path: Path, data: bytes) -> None:
             os.close(folder)
 
 
-# ---- where they go ---------------------------------------------------------------------------------------
+# ---- delivery ----
 def to_webhook(address: str, post: Callable[[str, bytes], Awaitable[int]]) -> Send:
     async def send(lines: bytes) -> None:
         status = await post(address, lines)
         if not 200 <= status < 300:
-            raise Unavailable(f"answered {status}")
+            raise Unavailable(f"returned {status}")
 
     return send
 
 
 def to_syslog(address: str) -> Send:
-    """By TCP, each line a message of RFC 5424 with its length in front (RFC 6587)."""
+    """Returns a sender that writes RFC 5424 messages over TCP, with octet-counting framing (RFC 6587)."""
     parts = urlsplit(address)
     host, port, name = parts.hostname or "", parts.port or 601, socket.gethostname()
 
@@ -163,9 +163,9 @@ def to_syslog(address: str) -> Send:
     return send
 
 
-# ---- the log -----------------------------------------------------------------------------------------------
+# ---- audit log ----
 class AuditLog:
-    """`refuses`: requests are refused while it is `full`, rather than answered without a line."""
+    """Buffers, stores and delivers audit lines. If `refuses` is set, requests are rejected while the log is `full`."""
 
     def __init__(
         self,
@@ -187,7 +187,8 @@ class AuditLog:
         self._size_bytes = 0
         self._problem = ""
         self._storing: asyncio.Future[None] | None = None
-        self._thread = ThreadPoolExecutor(1, "audit")  # a disk that hangs keeps nobody else waiting
+        # A dedicated thread, so that a hung disk blocks nothing else.
+        self._thread = ThreadPoolExecutor(1, "audit")
 
     @property
     def full(self) -> bool:
@@ -201,17 +202,17 @@ class AuditLog:
         self._size_bytes += len(line)
 
     async def run(self) -> None:
-        """Until it is cancelled."""
+        """Stores and delivers lines until cancelled."""
         await asyncio.gather(self._store_for_ever(), self._deliver_for_ever())
 
     async def stop(self) -> None:
-        """What waits goes to disk, if that does not take long."""
+        """Flushes buffered lines to disk, within a short timeout."""
         try:
             async with asyncio.timeout(AUDIT_LAST_S):
-                await self._store()  # what was under way,
-                await self._store()  # and what came since
+                await self._store()  # the write in progress
+                await self._store()  # lines added since it began
         except TimeoutError:
-            self._log.warning("the last lines of the audit log are not on disk")
+            self._log.warning("audit log flush timed out; last lines not on disk")
         self._thread.shutdown(wait=False)
 
     async def _store_for_ever(self) -> None:
@@ -220,7 +221,7 @@ class AuditLog:
             await self._store()
 
     async def _store(self) -> None:
-        """Goes on by itself where it is cancelled, so that no line is stored twice."""
+        """Writes the buffered lines. The write is shielded from cancellation, so that no line is stored twice."""
         if self._storing is None or self._storing.done():
             self._storing = asyncio.ensure_future(self._store_now())
         await asyncio.shield(self._storing)
@@ -235,7 +236,7 @@ class AuditLog:
             await self._in_thread(lambda: self._place.append(data))
         except OSError as error:
             self._lines = lines + self._lines
-            self._tell(f"its lines cannot be stored: {error}")
+            self._tell(f"cannot store lines: {error}")
             return
         self._size_bytes -= len(data)
         if self._send is None:
@@ -255,7 +256,7 @@ class AuditLog:
                         await send(data)
                     await self._in_thread(place.forget)
             except (Unavailable, TimeoutError, OSError) as error:
-                self._tell(f"nobody takes its lines: {error or 'no answer in time'}")
+                self._tell(f"cannot deliver lines: {error or 'timed out'}")
                 rest_s = min(2 * rest_s, AUDIT_REST_MOST_S)
             else:
                 self._tell("")
@@ -268,9 +269,9 @@ class AuditLog:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
     def _tell(self, problem: str) -> None:
-        """Each new problem once, and that it has ended."""
+        """Logs the start and the end of a problem, once each."""
         if problem and not self._problem:
-            self._log.warning("the audit log waits", reason=problem)
+            self._log.warning("audit log blocked", reason=problem)
         elif self._problem and not problem:
-            self._log.info("the audit log goes on")
+            self._log.info("audit log resumed")
         self._problem = problem

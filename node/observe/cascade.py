@@ -1,11 +1,8 @@
-"""Recognises failures that pull others along: events of two kinds within a window are one pattern.
+"""Detects cascading failures: one kind of failure that follows another within a time window.
 
-Theory of operation. Only the last moment of each kind of event is kept, so memory is constant. An
-event that may be the effect of another kind, and comes within the pattern's window after the last event
-of that kind, makes the pattern ACTIVE. It is counted then, once: further effects only prolong it. A window
-without another effect clears it by itself, and the next recognition counts anew.
-
-Pure: the time comes in as a value, seconds of a monotonic clock.
+Only the latest time of each kind of event is kept, so memory use is constant. A pattern becomes active, and is
+counted once, when its effect follows its cause within the window. Further effects extend it, and it clears after a
+window without one. Callers pass the time, in seconds of a monotonic clock.
 """
 
 from __future__ import annotations
@@ -24,7 +21,7 @@ class Event(enum.StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pattern:
-    """`effect` at most `window_s` after `cause`."""
+    """A cascade in which `effect` occurs at most `window_s` after `cause`."""
 
     cause: Event
     effect: Event
@@ -32,7 +29,7 @@ class Pattern:
 
     @property
     def name(self) -> str:
-        """The metric's label."""
+        """The value of the metric label `pattern`."""
         return f"{self.cause}_to_{self.effect}"
 
 
@@ -46,7 +43,7 @@ PATTERNS: tuple[Pattern, ...] = (
 
 
 class Correlator:
-    """`note` every event; `active` says what is going on."""
+    """Matches failure events against the cascade patterns."""
 
     def __init__(self, patterns: tuple[Pattern, ...] = PATTERNS) -> None:
         self._patterns = patterns
@@ -54,7 +51,7 @@ class Correlator:
         self._until: dict[str, float] = {}
 
     def note(self, event: Event, now: float) -> tuple[str, ...]:
-        """-> the patterns that this event made active: to be counted."""
+        """Records an event and returns the patterns that it activated."""
         began = []
         for pattern in self._patterns:
             if pattern.effect is not event:

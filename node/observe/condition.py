@@ -1,19 +1,16 @@
-"""How well a drive or a peer does, and whether it is about to fail: from latencies and errors that are measured anyway.
+"""Rates the condition of drives and peers, and predicts their failure, from latencies and errors.
 
-Theory of operation. Like is compared with like: the drives of a node, or its peers. Every WINDOW_S each member's
-latency becomes its distance, in doublings, from the median of the group, so that load which slows all of them says
-nothing. What is usual for a member is learned slowly; `excess` is how many doublings it is above that now.
+A node's drives form one group and its peers another. Every WINDOW_S, each member's latency is expressed as its
+distance from the group's median, in doublings, so that load which slows all members has no effect. Each member's
+baseline is learned slowly; `excess` is the number of doublings above it. Three values are derived:
 
-Three sums follow, and each has a plain meaning:
+- `level`: the excess of the last minute, which is how slow the member is now.
+- `drift`: a CUSUM of the excess beyond ALLOWANCE. It ignores brief spikes but detects a lasting slowdown. Twice as
+  slow for four hours, or eight times as slow for 48 minutes, raises the alarm.
+- `errors`: failures and flaps, with a half-life of one hour.
 
-    level    the excess of the last minute: how slow it is now
-    drift    a CUSUM: the excess beyond ALLOWANCE, added up and never below 0. A short hiccup does not get far, a small
-             excess that stays does: twice as slow for four hours, or eight times for 48 minutes, is an alarm
-    errors   failures and flaps, forgotten by half every hour
-
-The step is taken from level and errors (how to treat it now), the prediction from drift and errors (replace it soon).
-
-Pure: times are values, seconds of a monotonic clock.
+`level` and `errors` determine whether requests avoid the member; `drift` and `errors` determine the failure
+prediction. Callers pass the time, in seconds of a monotonic clock.
 """
 
 from __future__ import annotations
@@ -24,21 +21,21 @@ import statistics
 from dataclasses import dataclass
 
 WINDOW_S = 15.0
-ALLOWANCE = 0.5  # doublings that are nobody's fault
-HIGHEST = 3.0  # one window adds no more than this to the drift
+ALLOWANCE = 0.5  # doublings that count as noise
+HIGHEST = 3.0  # the most that one window adds to the drift
 DRIFT_ALARM = 480.0
 ERROR_ALARM = 6.0
 ERRORS_HALVED_S = 3600.0
-SETTLING = 40  # windows until what is usual is known
-MEMORY = 1 / 5760  # of the usual: a day of windows
+SETTLING = 40  # windows needed to learn the baseline
+MEMORY = 1 / 5760  # learning rate of the baseline: one day of windows
 RECENT = 0.35  # weight of the newest window in the level
 AVOID_READS_AT, AVOID_WRITES_AT = 2.0, 3.3  # doublings: 4 and 10 times as slow as usual
-LEAVE_AT = 0.6  # of these: a step is left later than it was taken
+LEAVE_AT = 0.6  # hysteresis: a step is left at this fraction of its threshold
 FASTEST_S = 1e-5
 
 
 class Step(enum.IntEnum):
-    """How it is treated; the values are those of the metric."""
+    """How strongly requests avoid a drive or peer. The values are exported as a metric."""
 
     PREFERRED = 0
     AVOIDED_FOR_READS = 1
@@ -48,23 +45,23 @@ class Step(enum.IntEnum):
 
 @dataclass(slots=True)
 class Member:
-    """What is known of one drive or peer."""
+    """The latency and error statistics of one drive or peer."""
 
-    total: float = 0.0  # of this window: sum of log2(seconds), and how many
+    total: float = 0.0  # sum of log2(seconds) in the current window
     count: int = 0
     usual: float | None = None
     windows: int = 0
     level: float = 0.0
     drift: float = 0.0
     errors: float = 0.0
-    out: bool | None = None  # None: nobody has said it yet
-    warned: bool = False  # it says itself that it will fail
+    out: bool | None = None  # None until first reported
+    warned: bool = False  # SMART predicts a failure
     step: Step = Step.PREFERRED
     failing: bool = False
 
     @property
     def score(self) -> float:
-        """1 is as good as ever, 0 as bad as can be."""
+        """The health from 0 (worst) to 1 (normal)."""
         worst = max(
             self.level / AVOID_WRITES_AT, self.drift / DRIFT_ALARM, self.errors / ERROR_ALARM
         )
@@ -72,18 +69,18 @@ class Member:
 
     @property
     def reason(self) -> str:
-        """In words, the strongest."""
+        """The most significant cause of a poor score, as text."""
         if self.warned:
-            return "its SMART status says so"
+            return "SMART predicts a failure"
         if self.errors / ERROR_ALARM >= max(self.level / AVOID_WRITES_AT, self.drift / DRIFT_ALARM):
-            return f"{self.errors:.0f} errors lately"
+            return f"{self.errors:.0f} recent errors"
         if self.level >= 1.0:
             return f"{2**self.level:.0f} times as slow as usual"
         return "slower than usual for hours"
 
 
 class Group:
-    """Drives of one node, or its peers. Alone or in pairs they are compared with their own past only."""
+    """The drives or the peers of one node. With fewer than three members, each is compared only with its own past."""
 
     def __init__(self) -> None:
         self.members: dict[str, Member] = {}
@@ -96,7 +93,7 @@ class Group:
         return found
 
     def took(self, name: str, seconds: float, now: float) -> None:
-        """A measured latency."""
+        """Records a measured latency."""
         member = self.member(name)
         member.total += math.log2(max(seconds, FASTEST_S))
         member.count += 1
@@ -107,13 +104,13 @@ class Group:
             self.close_window()
 
     def failed(self, name: str, weight: float = 1.0) -> None:
-        """An error, a hang, a rotten block, a flap."""
+        """Records an error, such as a hang or a corrupt block."""
         member = self.member(name)
         member.errors += weight
         _judge(member)
 
     def set_out(self, name: str, out: bool) -> None:
-        """Whether it is in use at all, which others decide. Its coming and going counts as an error."""
+        """Records whether the member is out of service. Each transition to out of service counts as an error."""
         member = self.member(name)
         if out and member.out is False:
             member.errors += 1.0
@@ -121,23 +118,25 @@ class Group:
         _judge(member)
 
     def set_warned(self, name: str, warned: bool) -> None:
-        """What the drive says of itself."""
+        """Records whether SMART predicts that the drive will fail."""
         member = self.member(name)
         member.warned = warned
         _judge(member)
 
     def notices(self) -> list[str]:
-        """What people should know, but for what is out: that is said elsewhere."""
+        """Returns warnings about failing and avoided members. Members that are out of service are reported
+        elsewhere.
+        """
         said = []
         for name, member in self.members.items():
             if member.failing:
                 said.append(f"{name} is likely to fail soon: {member.reason}")
             elif Step.PREFERRED < member.step < Step.OUT:
-                said.append(f"{name} is asked after the others: {member.reason}")
+                said.append(f"{name} is being avoided: {member.reason}")
         return said
 
     def close_window(self) -> None:
-        """Called by took(); a trace may call it itself."""
+        """Updates the statistics at the end of a window. Public so that recorded traces can be replayed."""
         measured = {n: m.total / m.count for n, m in self.members.items() if m.count}
         middle = statistics.median(measured.values()) if len(measured) > 2 else 0.0
         forgotten = 0.5 ** (WINDOW_S / ERRORS_HALVED_S)
@@ -157,10 +156,10 @@ def _learn(member: Member, distance: float) -> None:
     if member.windows <= SETTLING:
         member.usual += excess / member.windows
         return
-    member.usual += MEMORY * min(max(excess, -1.0), 1.0)  # an outlier teaches little
+    member.usual += MEMORY * min(max(excess, -1.0), 1.0)  # clamped to limit the effect of outliers
     member.level += RECENT * (excess - member.level)
     member.drift = max(0.0, member.drift + min(excess, HIGHEST) - ALLOWANCE)
-    member.drift = min(member.drift, 2 * DRIFT_ALARM)  # so that it is left in time
+    member.drift = min(member.drift, 2 * DRIFT_ALARM)  # capped so that the alarm can clear
 
 
 def _judge(member: Member) -> None:

@@ -1,11 +1,9 @@
-"""Metric families whose children are plain cells: an observation is an addition, without lock or lookup.
+"""Lock-free counters, gauges and histograms for prometheus_client, in which an observation is a plain addition.
 
-The event loop's thread alone writes; a scrape on the same thread reads. prometheus_client does the
-exposition. Its own children take a lock for each number, which is too dear for what is observed many
-times within one request, and they read the clock, which a simulation must not.
+Only the event loop's thread writes and scrapes them. The library's own types take a lock for each update, which is
+too slow for the request path, and they read the clock, which a simulation must not do.
 
-A family holds at most limits.METRIC_CHILDREN children, whatever its callers hand in as labels; what
-comes beyond is gathered under one child whose labels all say "other".
+A family has at most METRIC_CHILDREN label combinations. Further ones are merged under the label value "other".
 """
 
 from __future__ import annotations
@@ -29,9 +27,15 @@ from node.limits import METRIC_CHILDREN
 C = TypeVar("C")
 OTHER = "other"
 
+# Histogram buckets in seconds. 2, 3, 5 and 10 are included because timeouts and alert thresholds use them.
+CALL_BOUNDS_S = (
+    0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 3.0, 5.0, 10.0,
+)  # fmt: skip
+REQUEST_BOUNDS_S = (*CALL_BOUNDS_S[1:], 30.0, 60.0, 300.0)
+
 
 class Number:
-    """One counter or gauge: add to `value`, or set it."""
+    """The value of one counter or gauge."""
 
     __slots__ = ("value",)
 
@@ -40,7 +44,7 @@ class Number:
 
 
 class Spread:
-    """One histogram. `bounds` ascend; the last count is of everything above them."""
+    """The buckets of one histogram. `bounds` ascend, and the last count is the overflow bucket."""
 
     __slots__ = ("bounds", "counts", "sum")
 
@@ -55,7 +59,7 @@ class Spread:
             self.sum += value
 
     def cumulated(self) -> list[tuple[str, float]]:
-        """(upper bound, observations up to it), the last bound +Inf."""
+        """Returns (upper bound, cumulative count) for each bucket, ending with +Inf."""
         rows, total = [], 0
         for bound, count in zip(
             (*map(floatToGoString, self.bounds), "+Inf"), self.counts, strict=True
@@ -66,24 +70,32 @@ class Spread:
 
 
 class Family(Collector, Generic[C]):
-    """All children of one name. `cell` looks one up; hot paths keep what it returns."""
+    """All series of one metric name. `known` lists the values of a single label to export as 0 from the start.
+
+    `cell` looks up or creates a series; hot paths cache the result.
+    """
 
     def __init__(
         self,
         registry: CollectorRegistry,
         name: str,
         documentation: str,
-        labels: Sequence[str],
-        make: Callable[[], C],
+        labels: Sequence[str] = (),
+        *,
+        known: Iterable[str] = (),
     ) -> None:
         self.name = name
         self.documentation = documentation
         self.labels = tuple(labels)
-        self._make = make
         self._cells: dict[tuple[str, ...], C] = {}
         if not self.labels:
             self.cell()
+        for value in known:
+            self.cell(value)
         registry.register(self)
+
+    def _make(self) -> C:
+        raise NotImplementedError
 
     def cell(self, *values: str) -> C:
         found = self._cells.get(values)
@@ -94,10 +106,6 @@ class Family(Collector, Generic[C]):
             found = self._cells.setdefault(values, self._make())
         return found
 
-    def drop(self, *values: str) -> None:
-        """Export this child no more."""
-        self._cells.pop(values, None)
-
     def cells(self) -> Iterable[tuple[tuple[str, ...], C]]:
         return tuple(self._cells.items())
 
@@ -106,12 +114,10 @@ class Family(Collector, Generic[C]):
 
 
 class Counters(Family[Number]):
-    """`name` without `_total`, which the exposition adds."""
+    """A family of counters. The exposition appends `_total` to the name."""
 
-    def __init__(
-        self, registry: CollectorRegistry, name: str, documentation: str, labels: Sequence[str] = ()
-    ) -> None:
-        super().__init__(registry, name, documentation, labels, Number)
+    def _make(self) -> Number:
+        return Number()
 
     def describe(self) -> Iterable[Metric]:
         yield CounterMetricFamily(self.name, self.documentation, labels=self.labels)
@@ -124,10 +130,8 @@ class Counters(Family[Number]):
 
 
 class Gauges(Family[Number]):
-    def __init__(
-        self, registry: CollectorRegistry, name: str, documentation: str, labels: Sequence[str] = ()
-    ) -> None:
-        super().__init__(registry, name, documentation, labels, Number)
+    def _make(self) -> Number:
+        return Number()
 
     def describe(self) -> Iterable[Metric]:
         yield GaugeMetricFamily(self.name, self.documentation, labels=self.labels)
@@ -140,7 +144,7 @@ class Gauges(Family[Number]):
 
 
 class Computed(Collector):
-    """A gauge whose values are asked for at each scrape: `read` gives (label values, value)."""
+    """A gauge that calls `read` at each scrape to get its (label values, value) pairs."""
 
     def __init__(
         self,
@@ -174,10 +178,15 @@ class Histograms(Family[Spread]):
         documentation: str,
         bounds: Sequence[float],
         labels: Sequence[str] = (),
+        *,
+        known: Iterable[str] = (),
     ) -> None:
         assert list(bounds) == sorted(set(bounds)), (name, bounds)
-        fixed = tuple(bounds)
-        super().__init__(registry, name, documentation, labels, lambda: Spread(fixed))
+        self._bounds = tuple(bounds)
+        super().__init__(registry, name, documentation, labels, known=known)
+
+    def _make(self) -> Spread:
+        return Spread(self._bounds)
 
     def describe(self) -> Iterable[Metric]:
         yield HistogramMetricFamily(self.name, self.documentation, labels=self.labels)

@@ -1,12 +1,9 @@
-"""Decides what a node says of itself and of the cluster, from a snapshot of what it knows anyway.
+"""Evaluates the health endpoints (liveness, readiness and cluster health) from a snapshot of local state.
 
-No peer is asked: a load balancer's question must not wait for a machine without power. `ready` means
-that reads can be served here, `ready_write` that this node reaches a write quorum of every set and of the
-lock servers; `cluster` and `cluster_read` judge the cluster as seen from here, `cluster` with maintenance
-as it would be without this node.
+No peer is contacted, because a load balancer's probe must not wait for an offline machine.
 
-Quorums of a set of n drives with k data shards: writes need W = max(k, n // 2 + 1) drives, reads of records
-n - n // 2 and reads of data k; locks need more than half of the nodes.
+In an erasure set of n drives with k data shards, writes need max(k, n // 2 + 1) drives, reads of records n - n // 2
+and reads of data k. Locks need more than half of the nodes.
 """
 
 from __future__ import annotations
@@ -20,7 +17,7 @@ Answer = tuple[bool, dict[str, Any]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetShape:
-    """One erasure set: `k` data shards; `drives`: how many of its drives each node has."""
+    """The layout of an erasure set with `k` data shards. `drives` maps each node to its number of drives in the set."""
 
     index: int
     k: int
@@ -32,7 +29,7 @@ class SetShape:
 
     @property
     def read_quorum(self) -> int:
-        """Drives that a read needs, record and data."""
+        """The number of drives needed to read both the record and the data."""
         return max(self.k, self.n - self.n // 2)
 
     @property
@@ -41,18 +38,17 @@ class SetShape:
 
     @property
     def margin_wanted(self) -> int:
-        """Shards beyond k that survive the loss of any one node."""
+        """The number of spare shards needed to tolerate the loss of any one node."""
         return max(self.drives.values())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Snapshot:
-    """What one node knows. `alive`: the nodes that can be asked now, this one among them.
+    """One node's view of the cluster. `alive` holds the reachable nodes, including this one.
 
-    `offline`: (node, set) -> drives that do not work or are still being rebuilt, and so count for no quorum; nodes
-    out of reach need no entry. `hindrance`:
-    why this node can serve nothing yet or any more ("forming", "stopping", a mismatch of topologies),
-    "" for nothing. `identity_ready`: the identities are known, so requests can be authorised.
+    `offline` maps (node, set) to the number of failed or rebuilding drives, which count for no quorum; unreachable
+    nodes need no entry. `not_ready_reason` is set while this node cannot serve, as during bootstrap, shutdown or a
+    topology mismatch. `identity_ready` means that identities are loaded, so requests can be authorized.
     """
 
     me: str
@@ -60,8 +56,8 @@ class Snapshot:
     alive: frozenset[str]
     sets: tuple[SetShape, ...]
     offline: Mapping[tuple[str, int], int] = field(default_factory=dict)
-    lock_servers: int | None = None  # those that grant; None: every node that is alive
-    lock_nodes: tuple[str, ...] | None = None  # whose majority grants a lock; None: all of them
+    lock_servers: int | None = None  # servers that grant locks; None means every online node
+    lock_nodes: tuple[str, ...] | None = None  # nodes whose majority grants a lock; None means all
     identity_ready: bool = True
     hindrance: str = ""
 
@@ -71,7 +67,9 @@ class Snapshot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetHealth:
-    """Tolerances: drives the set can lose and still work; negative: so many are missing."""
+    """The state of an erasure set. A tolerance is the number of drives it can still lose, or negative without
+    quorum.
+    """
 
     index: int
     online: int
@@ -80,7 +78,7 @@ class SetHealth:
 
 
 def set_health(snapshot: Snapshot, *, without: Collection[str] = ()) -> tuple[SetHealth, ...]:
-    """Every set as this node sees it, the nodes in `without` taken away."""
+    """Returns the health of every erasure set, as if the nodes in `without` were offline."""
     return tuple(_set_health(snapshot, shape, without) for shape in snapshot.sets)
 
 
@@ -99,47 +97,47 @@ def _set_health(snapshot: Snapshot, shape: SetShape, without: Collection[str]) -
 
 
 def lock_tolerance(snapshot: Snapshot, *, without: Collection[str] = ()) -> int:
-    """Lock servers that may be lost before no lock can be taken; negative: so many are missing."""
+    """Returns how many more lock servers may fail. The result is negative if the quorum is lost."""
     servers = snapshot.nodes if snapshot.lock_nodes is None else snapshot.lock_nodes
     serving = len(snapshot.alive.difference(without).intersection(servers))
     if snapshot.lock_servers is not None:
-        # Those that are taken away are among the ones that grant, for all that is known.
+        # Assume that the excluded nodes are among those that grant locks.
         serving = min(serving, snapshot.lock_servers - len(set(without).intersection(servers)))
     return serving - (len(servers) // 2 + 1)
 
 
 def live(snapshot: Snapshot) -> Answer:
-    """This process answers, that is all: restarting it cures nothing that the other answers complain of."""
+    """Always succeeds, because a restart would fix none of the problems that the other checks report."""
     return True, {"status": "live", "node": snapshot.me}
 
 
 def ready(snapshot: Snapshot) -> Answer:
-    """Reads can be served here."""
+    """Checks that this node can serve reads."""
     reasons = _own_reasons(snapshot) + _read_reasons(snapshot)
     return not reasons, _details("ready", snapshot, reasons)
 
 
 def ready_write(snapshot: Snapshot) -> Answer:
-    """Writes can be served here."""
+    """Checks that this node reaches a write quorum of every erasure set and of the lock servers."""
     reasons = _own_reasons(snapshot) + _write_reasons(snapshot, ())
     return not reasons, _details("ready", snapshot, reasons)
 
 
 def cluster(snapshot: Snapshot, maintenance: bool) -> Answer:
-    """Every set has its write quorum; with `maintenance`: it would have it without this node."""
+    """Checks that every erasure set has a write quorum; with `maintenance`, that it would without this node."""
     without = (snapshot.me,) if maintenance else ()
     reasons = _forming_reasons(snapshot) + _write_reasons(snapshot, without)
     return not reasons, _details("healthy", snapshot, reasons, without)
 
 
 def cluster_read(snapshot: Snapshot) -> Answer:
-    """Every set can be read."""
+    """Checks that every erasure set has a read quorum."""
     reasons = _forming_reasons(snapshot) + _read_reasons(snapshot)
     return not reasons, _details("healthy", snapshot, reasons)
 
 
 class Health:
-    """The answers of one node (node.s3.ports.Health), each from a snapshot taken at that moment."""
+    """Implements `node.s3.ports.Health`, with a new snapshot for each check."""
 
     def __init__(self, snapshot: Callable[[], Snapshot]) -> None:
         self._snapshot = snapshot
@@ -162,19 +160,19 @@ class Health:
 
 # ---- reasons -------------------------------------------------------------------------------------------
 def _forming_reasons(snapshot: Snapshot) -> list[str]:
-    return [] if snapshot.sets else [snapshot.hindrance or "the cluster is not formed yet"]
+    return [] if snapshot.sets else [snapshot.hindrance or "the cluster is not initialized yet"]
 
 
 def _own_reasons(snapshot: Snapshot) -> list[str]:
     reasons = [snapshot.hindrance] if snapshot.hindrance else _forming_reasons(snapshot)
     if not snapshot.identity_ready:
-        reasons.append("the identities are not known yet")
+        reasons.append("identities are not loaded yet")
     return reasons
 
 
 def _read_reasons(snapshot: Snapshot) -> list[str]:
     return [
-        f"set {health.index} misses {-health.read_tolerance} drives for reads"
+        f"set {health.index} needs {-health.read_tolerance} more drives for reads"
         for health in set_health(snapshot)
         if health.read_tolerance < 0
     ]
@@ -182,7 +180,7 @@ def _read_reasons(snapshot: Snapshot) -> list[str]:
 
 def _write_reasons(snapshot: Snapshot, without: Collection[str]) -> list[str]:
     reasons = [
-        f"set {health.index} misses {-health.write_tolerance} drives for writes"
+        f"set {health.index} needs {-health.write_tolerance} more drives for writes"
         for health in set_health(snapshot, without=without)
         if health.write_tolerance < 0
     ]

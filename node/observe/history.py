@@ -1,8 +1,7 @@
-"""What this node did in the last hours, in its memory: for charts that need no Prometheus.
+"""Keeps the last hours of a node's request and sync statistics in memory, for the console's charts.
 
-Steps begin at multiples of their length on the wall clock, so that those of several nodes lie beside each other. The
-last minutes have fine steps, the hours before coarser ones. Nothing is filled in: a time in which the node did not run
-has no step.
+Intervals start at multiples of their length on the wall clock, so that those of different nodes line up. Recent
+minutes have a finer resolution than earlier hours. Periods in which the node was not running have no entry.
 """
 
 from __future__ import annotations
@@ -14,30 +13,29 @@ from typing import NamedTuple
 import msgspec
 
 from node.limits import HISTORY_COARSE_S, HISTORY_FINE_S, HISTORY_HOURS, HISTORY_MINUTES
-from node.observe.catalog import CALL_BOUNDS_S, REQUEST_BOUNDS_S
-from node.observe.families import Histograms
+from node.observe.families import CALL_BOUNDS_S, REQUEST_BOUNDS_S, Histograms
 from node.observe.metrics import Metrics
 from node.runtime.ports import Clock
 
 
 class Step(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """What happened in `seconds` from `at_s` (wall clock) on. Nodes send it to each other: fields are only appended.
+    """The activity in `seconds` from the wall clock time `at_s`. Sent between nodes, so fields are only appended.
 
-    `answers` and `syncs` count by REQUEST_BOUNDS_S and CALL_BOUNDS_S, and last what took longer.
+    `answers` and `syncs` are histograms over REQUEST_BOUNDS_S and CALL_BOUNDS_S, each with a final overflow bucket.
     """
 
     at_s: int
     seconds: float
     requests: int
-    failed: int  # answered with 5xx
+    failed: int  # 5xx responses
     received_bytes: int
     sent_bytes: int
-    answers: tuple[int, ...]  # times to the first byte of the answer
+    answers: tuple[int, ...]  # time to first byte
     syncs: tuple[int, ...]
 
 
 class HistoryPage(msgspec.Struct, array_like=True, frozen=True):
-    """`now_s`: the wall clock that the steps are of."""
+    """A node's history at one resolution. `now_s` is the current time on that node's wall clock."""
 
     now_s: float
     step_s: int
@@ -45,7 +43,7 @@ class HistoryPage(msgspec.Struct, array_like=True, frozen=True):
 
 
 class _Totals(NamedTuple):
-    """Since the start."""
+    """Counter values since the node started."""
 
     requests: int
     failed: int
@@ -56,14 +54,14 @@ class _Totals(NamedTuple):
 
 
 def _totals(metrics: Metrics) -> _Totals:
-    requests = [(status, cell.value) for (_, status), cell in metrics.requests.cells()]
+    requests = [(status, cell.value) for (_, status), cell in metrics.requests.completed.cells()]
     return _Totals(
         int(sum(count for _, count in requests)),
         int(sum(count for status, count in requests if status.startswith("5"))),
-        int(metrics.received_bytes.cell().value),
-        int(metrics.sent_bytes.cell().value),
-        _counts(metrics.first_byte_seconds, len(REQUEST_BOUNDS_S)),
-        _counts(metrics.drive_sync_seconds, len(CALL_BOUNDS_S)),
+        int(metrics.requests.received_bytes.cell().value),
+        int(metrics.requests.sent_bytes.cell().value),
+        _counts(metrics.requests.first_byte_seconds, len(REQUEST_BOUNDS_S)),
+        _counts(metrics.drives.sync_seconds, len(CALL_BOUNDS_S)),
     )
 
 
@@ -77,12 +75,12 @@ def _grown(before: tuple[int, ...], after: tuple[int, ...]) -> tuple[int, ...]:
 
 
 class _Track:
-    """The last steps of one length."""
+    """The most recent intervals at one resolution."""
 
     def __init__(self, step_s: int, kept: int) -> None:
         self.step_s = step_s
         self.steps: deque[Step] = deque(maxlen=kept)
-        self._number: int | None = None  # of the step under way
+        self._number: int | None = None  # index of the current interval
         self._began = 0.0
         self._before: _Totals | None = None
 
@@ -121,7 +119,7 @@ class History:
         self._coarse = _Track(HISTORY_COARSE_S, HISTORY_HOURS * 3600 // HISTORY_COARSE_S)
 
     def run_once(self) -> None:
-        """To be called several times in a fine step."""
+        """Closes finished intervals. Call it several times per fine interval."""
         now, now_s = self._clock.monotonic(), self._clock.now()
         for track in (self._fine, self._coarse):
             track.run_once(now, now_s, lambda: _totals(self._metrics))

@@ -1,8 +1,7 @@
-"""Structured logs: one JSON object a line, with timestamp, level, logger, event, node and request_id.
+"""Structured logging: one JSON object per line, with timestamp, level, logger, event, node and request_id.
 
-Lines are written to a stream (standard error) with one write each; a stream that fails is ignored, for a
-full disk under a log must not stop a storage node. Secrets never get here by their names: keys that name
-one are replaced, at any depth.
+Each line is written to the stream in one call. Write errors are ignored, because a full log disk must not stop a
+storage node. The values of keys that name a secret are hidden at any depth.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ import structlog
 from node.limits import LOG_VALUE_CHARACTERS, MIB, RECENT_LOG_LINES
 from node.observe.recent import Lines
 
-RECENT_LOG_BYTES = 2 * MIB  # and no more than this
+RECENT_LOG_BYTES = 2 * MIB  # size limit of the in-memory log
 
 LEVELS: dict[str, int] = {
     "debug": logging.DEBUG,
@@ -37,11 +36,11 @@ _DEEP = 6
 Event = MutableMapping[str, Any]
 
 
-# The request that the present task works for, "" outside of one; tasks started by it inherit it.
+# ID of the current request, or "" outside of one. Tasks that the request starts inherit it.
 request_id: contextvars.ContextVar[str] = contextvars.ContextVar("request_id", default="")
 
 
-# What this process logged last, also where its stream fails.
+# This process's latest log lines, which are kept even if the stream fails.
 recent = Lines(RECENT_LOG_LINES, RECENT_LOG_BYTES)
 
 
@@ -60,14 +59,14 @@ class Log(Protocol):
 
 
 def get_logger(name: str) -> Log:
-    """A structlog logger whose lines carry `logger: name`."""
+    """Returns a structlog logger whose lines carry `logger: name`."""
     return cast(Log, structlog.get_logger(name))
 
 
 def configure(level: str = "info", stream: TextIO | None = None, *, node: str = "") -> None:
-    """Set up this process's logs. `level`: debug, info, warning or error; `node`: the name in each line."""
+    """Sets up logging for this process. `node` is the node name that each line carries."""
     if level not in LEVELS:
-        raise ValueError(f"log level {level!r}: one of {', '.join(LEVELS)}")
+        raise ValueError(f"log level {level!r} must be one of {', '.join(LEVELS)}")
     out = stream if stream is not None else sys.stderr
 
     def name_source(lines: Any, __: str, event: Event) -> Event:
@@ -119,7 +118,7 @@ def _hidden_below(value: Any, depth: int) -> Any:
         return [_hidden_below(v, depth - 1) for v in value]
     if value is None or isinstance(value, bool | int | float):
         return value
-    # All else by its repr: a dataclass written out field by field would show what its repr hides.
+    # Use repr for other objects: serializing a dataclass field by field would expose what its repr hides.
     text = value if isinstance(value, str) else repr(value)
     half = LOG_VALUE_CHARACTERS // 2
     return text if len(text) <= 2 * half else f"{text[:half]} ... {text[-half:]}"
@@ -135,7 +134,7 @@ def _render(_: Any, __: str, event: Event) -> str:
 
 
 def _plain_keys(value: Any) -> Any:
-    """JSON's object keys are strings."""
+    """Converts all dictionary keys to strings, as JSON requires."""
     if isinstance(value, dict):
         return {str(k): _plain_keys(v) for k, v in value.items()}
     if isinstance(value, list):
@@ -144,7 +143,7 @@ def _plain_keys(value: Any) -> Any:
 
 
 class _Lines:
-    """What structlog hands finished lines to."""
+    """The structlog sink, which writes each line to the stream and to `recent`."""
 
     def __init__(self, stream: TextIO, name: str = "holdfast") -> None:
         self._stream = stream
@@ -156,13 +155,13 @@ class _Lines:
             self._stream.write(message + "\n")
             self._stream.flush()
         except (OSError, ValueError):
-            pass  # nobody can be told
+            pass  # there is nowhere to report this
 
     log = debug = info = warning = warn = error = critical = exception = fatal = msg
 
 
 class _Bridge(logging.Handler):
-    """Libraries log through the standard library: their warnings come out as lines like ours."""
+    """Forwards the standard library log records of other libraries to structlog."""
 
     def emit(self, record: logging.LogRecord) -> None:
         extra: dict[str, Any] = {}
@@ -178,5 +177,5 @@ def _adopt_standard_logging(level: int) -> None:
     for handler in [h for h in root.handlers if isinstance(h, _Bridge)]:
         root.removeHandler(handler)
     root.addHandler(_Bridge())
-    # Libraries are heard from warnings on: below that they narrate each connection and each request.
+    # Below WARNING, libraries log every connection and request.
     root.setLevel(max(level, logging.WARNING))

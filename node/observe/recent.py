@@ -1,4 +1,4 @@
-"""The last log lines and requests of a node, in memory: for whoever looks into a fault without a shell on it."""
+"""Ring buffers of a node's recent log lines and requests, for troubleshooting without shell access."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 
 class TracedRequest(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """`finished_s`: wall clock. `status` 0: the client was gone before there was one. `code`: of the error."""
+    """A completed request. `status` is 0 if the client disconnected first, and `code` is the S3 error code."""
 
     finished_s: float
     request_id: str
@@ -28,12 +28,12 @@ class TracedRequest(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
     @property
     def failed(self) -> bool:
-        """Refused or broken off; 304 is an answer like any other, though it has a code."""
+        """Whether the request was rejected or aborted. A 304 has an error code but is not a failure."""
         return self.status >= 400 or self.status == 0 or (self.status < 300 and bool(self.code))
 
 
 class Ring(Generic[T]):
-    """The last `count` things that were added; the first one of all has the number 1."""
+    """A ring buffer of the last `count` items, which are numbered from 1."""
 
     def __init__(self, count: int) -> None:
         self._kept: deque[T] = deque(maxlen=count)
@@ -46,9 +46,9 @@ class Ring(Generic[T]):
     def page(
         self, after: int | None, wanted: Callable[[T], bool], limit: int
     ) -> tuple[tuple[T, ...], int]:
-        """At most `limit` that are wanted, the oldest first, and the number to go on behind.
+        """Returns up to `limit` matching items, oldest first, and the cursor for the next page.
 
-        `after` None: the newest ones; else those that came next after that number and are still here.
+        Returns the newest items if `after` is None, and otherwise the retained items that follow that cursor.
         """
         kept = self._kept
         if after is None:
@@ -67,12 +67,13 @@ class Ring(Generic[T]):
 
 
 class Lines(Ring[bytes]):
-    """Log lines as they were written; together no more than `size_bytes`. Any thread may add some."""
+    """A thread-safe ring buffer of log lines, limited to `size_bytes` in total."""
 
     def __init__(self, count: int, size_bytes: int) -> None:
         super().__init__(count)
         self._room_bytes = size_bytes
-        self._lock = threading.RLock()  # a finalizer may log while this very thread adds a line
+        # reentrant: a finalizer may log while this thread adds a line.
+        self._lock = threading.RLock()
 
     def add(self, item: bytes) -> None:
         with self._lock:

@@ -38,7 +38,7 @@ class Giver:
     """At the process that gives its share away."""
 
     def __init__(self, metrics: Metrics) -> None:
-        families = [each for each in vars(metrics).values() if _name(each) not in _WATCHED]
+        families = [each for each in metrics.families() if each.name not in _WATCHED]
         self._counters = [each for each in families if isinstance(each, Counters)]
         self._histograms = [each for each in families if isinstance(each, Histograms)]
         self._gauges = [g for g in families if isinstance(g, Gauges) and g.name in _SUMMED]
@@ -71,7 +71,7 @@ class Taker:
 
     def __init__(self, metrics: Metrics) -> None:
         self._metrics = metrics
-        families = [each for each in vars(metrics).values() if _name(each)]
+        families = metrics.families()
         self._plain = {f.name: f for f in families if isinstance(f, Counters | Gauges)}
         self._histograms = {f.name: f for f in families if isinstance(f, Histograms)}
         self._levels: dict[Cell, float] = {}
@@ -79,9 +79,9 @@ class Taker:
     def add(self, share: Share) -> None:
         for (name, values), more in share.numbers:
             self._plain[name].cell(*values).value += more
-            if name == self._metrics.requests.name:
+            if name == self._metrics.requests.completed.name:
                 operation, status = values
-                self._metrics.answered_elsewhere(operation, status, int(more))
+                self._metrics.requests.completed_by_worker(operation, status, int(more))
         for (name, values), counts, total in share.spreads:
             spread = self._histograms[name].cell(*values)
             spread.counts = [a + b for a, b in zip(spread.counts, counts, strict=True)]
@@ -97,7 +97,3 @@ class Taker:
         name, values = cell
         self._plain[name].cell(*values).value += level - self._levels.get(cell, 0.0)
         self._levels[cell] = level
-
-
-def _name(each: object) -> str:
-    return each.name if isinstance(each, Counters | Gauges | Histograms) else ""

@@ -1,0 +1,107 @@
+"""Metrics of this node's drives: state, latency and free space."""
+
+from __future__ import annotations
+
+from prometheus_client import CollectorRegistry
+
+from node.observe.cascade import Event
+from node.observe.condition import Group
+from node.observe.families import (
+    CALL_BOUNDS_S,
+    Counters,
+    Gauges,
+    Histograms,
+    Spread,
+)
+from node.observe.metrics.failures import CascadeMetrics
+from node.observe.metrics.integrity import IntegrityMetrics
+from node.runtime.ports import Clock
+
+_CHECK_BOUNDS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 1.5, 2.0, 2.5, 3.0, 5.0, 10.0)
+
+
+class DriveMetrics:
+    """Records what the drive gate reports. The label `drive` is the drive's path."""
+
+    def __init__(
+        self,
+        r: CollectorRegistry,
+        clock: Clock | None,
+        cascades: CascadeMetrics,
+        condition: Group,
+        integrity: IntegrityMetrics,
+    ) -> None:
+        self._clock = clock
+        self._cascades = cascades
+        self._condition = condition
+        self._integrity = integrity
+        self._cells: dict[tuple[str, str], Spread] = {}
+        self.checks = Histograms(
+            r,
+            "rustfs_disk_state_check_duration_seconds",
+            "Duration of drive state checks. A check that times out counts as 3 s.",
+            _CHECK_BOUNDS_S,
+        )
+        self._check_timeouts = Counters(
+            r,
+            "rustfs_disk_state_check_timeouts",
+            "Drive state checks that timed out or were rejected.",
+            ["set"],
+        )
+        self._states = Gauges(
+            r,
+            "holdfast_drive_state",
+            "0 online, 1 starting, 2 unformatted, 3 foreign, 4 wrong, 5 corrupt, 6 condemned, 7 hung, 8 offline.",
+            ["drive"],
+        )
+        self._seconds = Histograms(
+            r,
+            "holdfast_drive_operation_duration_seconds",
+            "Duration of drive operations. Small operations are sampled.",
+            CALL_BOUNDS_S,
+            ["drive", "operation"],
+        )
+        self._total = Gauges(r, "holdfast_drive_total_bytes", "File system size.", ["drive"])
+        self._free = Gauges(r, "holdfast_drive_free_bytes", "File system free space.", ["drive"])
+        self._reserve = Gauges(
+            r, "holdfast_drive_reserve_bytes", "Space reserved for deletes and repair.", ["drive"]
+        )
+        self.sync_seconds = Histograms(
+            r,
+            "holdfast_drive_sync_duration_seconds",
+            "Duration of catalog syncs, sampled by drive state checks.",
+            CALL_BOUNDS_S,
+            ["drive"],
+        )
+
+    def disk_check(self, seconds: float) -> None:
+        self.checks.cell().observe(seconds)
+
+    def disk_check_known(self, set_drive: str) -> None:
+        """Starts exporting the drive's timeout counter, at 0."""
+        self._check_timeouts.cell(set_drive)
+
+    def disk_check_timeout(self, set_drive: str) -> None:
+        self._check_timeouts.cell(set_drive).value += 1.0
+        self._cascades.note(Event.DRIVE_CHECK_TIMEOUT)
+
+    def drive_state(self, drive: str, state: int) -> None:
+        self._states.cell(drive).value = float(state)
+        self._integrity.corrupt_blocks.cell(drive)
+        self._condition.set_out(drive, state != 0)
+
+    def drive_operation(self, drive: str, operation: str, seconds: float) -> None:
+        cell = self._cells.get((drive, operation))
+        if cell is None:
+            cell = self._cells[drive, operation] = self._seconds.cell(drive, operation)
+        cell.observe(seconds)
+
+    def drive_usage(self, drive: str, total: int, free: int, reserve: int) -> None:
+        self._total.cell(drive).value = float(total)
+        self._free.cell(drive).value = float(free)
+        self._reserve.cell(drive).value = float(reserve)
+
+    def drive_sync(self, drive: str, s: float) -> None:
+        self.sync_seconds.cell(drive).observe(s)
+        if self._clock is not None:
+            self._condition.took(drive, s, self._clock.monotonic())

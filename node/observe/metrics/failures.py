@@ -1,0 +1,78 @@
+"""Metrics that are derived from other observations: cascading failures, and the condition of drives and peers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from prometheus_client import CollectorRegistry
+
+from node.observe.cascade import PATTERNS, Correlator, Event
+from node.observe.condition import Group, Member, Step
+from node.observe.families import (
+    Computed,
+    Counters,
+)
+from node.runtime.ports import Clock
+
+
+class CascadeMetrics:
+    """Feeds failure events to the cascade correlator and exports the patterns that it recognizes."""
+
+    def __init__(self, r: CollectorRegistry, clock: Clock | None) -> None:
+        self._clock = clock
+        self._correlator = Correlator()
+        self._count = Counters(
+            r,
+            "holdfast_cascades",
+            "Detected cascading failures.",
+            ["pattern"],
+            known=[pattern.name for pattern in PATTERNS],
+        )
+        text = "1 while a cascading failure is in progress."
+        Computed(r, "holdfast_cascade_active", text, ["pattern"], self._active_values)
+
+    def note(self, event: Event) -> None:
+        if self._clock is not None:
+            for pattern in self._correlator.note(event, self._clock.monotonic()):
+                self._count.cell(pattern).value += 1.0
+
+    def active(self) -> tuple[str, ...]:
+        return () if self._clock is None else self._correlator.active(self._clock.monotonic())
+
+    def _active_values(self) -> Iterable[tuple[tuple[str, ...], float]]:
+        if self._clock is not None:
+            active = self.active()
+            for pattern in PATTERNS:
+                yield (pattern.name,), float(pattern.name in active)
+
+
+class ConditionMetrics:
+    """Tracks and exports the condition of this node's drives and peers."""
+
+    def __init__(self, r: CollectorRegistry) -> None:
+        self.drives, self.peers = Group(), Group()
+        self._export(r, "score", "Health from 0 (worst) to 1 (normal).", lambda m: m.score)
+        steps = "0 preferred, 1 avoided for reads, 2 avoided for writes, 3 out of service."
+        self._export(r, "step", steps, lambda m: m.step)
+        self._export(
+            r, "failing", "1 if latencies or errors predict a failure.", lambda m: m.failing
+        )
+
+    def peers_from(self, step: Step) -> list[str]:
+        """Returns the peers whose condition is `step` or worse."""
+        return [name for name, peer in self.peers.members.items() if peer.step >= step]
+
+    def drive_step(self, drive: str) -> Step:
+        """Returns the condition of the local drive with the path `drive`."""
+        member = self.drives.members.get(drive)
+        return Step.PREFERRED if member is None else member.step
+
+    def _export(
+        self, r: CollectorRegistry, name: str, text: str, read: Callable[[Member], float]
+    ) -> None:
+        def values() -> Iterable[tuple[tuple[str, ...], float]]:
+            for kind, group in (("drive", self.drives), ("peer", self.peers)):
+                for member_name, member in group.members.items():
+                    yield (kind, member_name), float(read(member))
+
+        Computed(r, f"holdfast_condition_{name}", text, ["kind", "name"], values)

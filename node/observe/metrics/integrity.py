@@ -1,0 +1,64 @@
+"""Metrics of the corruption that reads and scrubs find."""
+
+from __future__ import annotations
+
+from prometheus_client import CollectorRegistry
+
+from node.observe.condition import Group
+from node.observe.families import (
+    Counters,
+    Gauges,
+)
+
+
+class IntegrityMetrics:
+    """Records what the object reader and the scrubber report."""
+
+    def __init__(self, r: CollectorRegistry, condition: Group) -> None:
+        self._condition = condition
+        self._replaced = Counters(
+            r, "holdfast_replaced_shards", "Shards that a read replaced with others.", ["reason"]
+        )
+        self.corrupt_blocks = Counters(
+            r, "holdfast_rotten_blocks", "Corrupt blocks, by drive or peer.", ["drive"]
+        )
+        self._corrupt_reads = Counters(
+            r,
+            "holdfast_corrupt_reads",
+            "Reads that failed because the object's data or key is corrupt and cannot be reconstructed.",
+        )
+        self._scrubbed = Counters(r, "holdfast_scrubbed_bytes", "Bytes scrubbed.", ["drive"])
+        self._faults = Counters(
+            r,
+            "holdfast_scrub_faults",
+            "Scrub errors queued for repair: row, inline, rotten (corrupt file), missing (file).",
+            ["reason"],
+            known=("row", "inline", "rotten", "missing"),
+        )
+        self._last_scrub = Gauges(
+            r,
+            "holdfast_scrub_last_pass_timestamp_seconds",
+            "When the drive's last full scrub ended, or when the drive was added.",
+            ["drive"],
+        )
+
+    def shard_replaced(self, reason: str) -> None:
+        self._replaced.cell(reason).value += 1.0
+
+    def corrupt_read(self) -> None:
+        self._corrupt_reads.cell().value += 1.0
+
+    def rotten_block(self, drive: str) -> None:
+        """Counts a corrupt block. `drive` is a local drive's path, or the peer that has the drive."""
+        self.corrupt_blocks.cell(drive).value += 1.0
+        if drive in self._condition.members:
+            self._condition.failed(drive)
+
+    def scrubbed(self, drive: str, timestamp_s: float) -> None:
+        self._last_scrub.cell(drive).value = timestamp_s
+
+    def scrub_read(self, drive: str, size_bytes: int) -> None:
+        self._scrubbed.cell(drive).value += size_bytes
+
+    def scrub_fault(self, reason: str) -> None:
+        self._faults.cell(reason).value += 1.0

@@ -1,0 +1,71 @@
+"""Metrics of the distributed locks."""
+
+from __future__ import annotations
+
+from prometheus_client import CollectorRegistry
+
+from node.observe.cascade import Event
+from node.observe.families import (
+    CALL_BOUNDS_S,
+    Counters,
+    Gauges,
+    Histograms,
+)
+from node.observe.metrics.failures import CascadeMetrics
+
+LOCK_CLASSES = ("iam", "config", "object", "bucket")
+
+
+class LockMetrics:
+    """Implements `locks.ports.LockObserver`, and exports the state of this node's lock server."""
+
+    def __init__(self, r: CollectorRegistry, cascades: CascadeMetrics) -> None:
+        self._cascades = cascades
+        self._retries = Counters(
+            r,
+            "rustfs_config_lock_retries",
+            "Lock retries, by resource class.",
+            ["operation"],
+            known=LOCK_CLASSES,
+        )
+        self._timeouts = Counters(
+            r,
+            "rustfs_config_lock_timeouts",
+            "Lock acquisitions that failed after all retries, by resource class.",
+            ["operation"],
+            known=LOCK_CLASSES,
+        )
+        self._seconds = Histograms(
+            r, "holdfast_lock_wait_seconds", "Time to acquire a lock.", CALL_BOUNDS_S, ["class"]
+        )
+        self._lost = Counters(
+            r, "holdfast_locks_lost", "Leases lost while held.", ["class"], known=LOCK_CLASSES
+        )
+        self._held = Gauges(r, "holdfast_locks_held", "Locks granted or queued on this node.")
+        self._broken = Counters(
+            r,
+            "holdfast_locks_broken",
+            "Locks revoked from an unresponsive, offline or expired holder, or released by force.",
+        )
+
+    def on_retry(self, resource_class: str) -> None:
+        self._retries.cell(resource_class).value += 1.0
+
+    def on_timeout(self, resource_class: str) -> None:
+        self.lock_timeout(resource_class)
+
+    def lock_timeout(self, operation: str) -> None:
+        self._timeouts.cell(operation).value += 1.0
+        self._cascades.note(Event.LOCK_TIMEOUT)
+
+    def on_acquired(self, resource_class: str, seconds: float) -> None:
+        self._seconds.cell(resource_class).observe(seconds)
+
+    def on_lost(self, resource_class: str) -> None:
+        self._lost.cell(resource_class).value += 1.0
+
+    def locks_held(self, n: int) -> None:
+        self._held.cell().value = float(n)
+
+    def locks_broken(self, total: int) -> None:
+        self._broken.cell().value = float(total)

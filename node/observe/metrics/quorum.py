@@ -1,0 +1,100 @@
+"""Metrics of erasure sets, write redundancy and peer response times."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from prometheus_client import CollectorRegistry
+
+from node.observe.families import (
+    Counters,
+    Gauges,
+    Histograms,
+)
+
+_MARGIN_BOUNDS = (0.0, 1.0, 2.0, 3.0, 4.0, 5.0, 6.0, 7.0, 8.0, 12.0, 16.0)
+
+
+class QuorumMetrics:
+    """Records what quorum reads and writes report. The margin of a write is its number of spare shards."""
+
+    def __init__(self, r: CollectorRegistry) -> None:
+        self._margin_wanted: dict[int, int] = {}
+        self._online = Gauges(r, "holdfast_set_drives_online", "Online drives.", ["set"])
+        self._read_tolerance = Gauges(
+            r,
+            "holdfast_set_read_tolerance",
+            "Further drive failures that reads tolerate. Reads fail below 0.",
+            ["set"],
+        )
+        self._write_tolerance = Gauges(
+            r,
+            "holdfast_set_write_tolerance",
+            "Further drive failures that writes tolerate. Writes fail below 0.",
+            ["set"],
+        )
+        self._margins = Histograms(
+            r,
+            "holdfast_stripe_margin",
+            "Spare shards of acknowledged writes, beyond the number needed to read.",
+            _MARGIN_BOUNDS,
+            ["set"],
+        )
+        self._thin_writes = Counters(
+            r,
+            "holdfast_thin_writes",
+            "Writes acknowledged with too few spare shards to lose a node (on a single node: a drive).",
+            ["set"],
+        )
+        self._response_times = Gauges(
+            r, "holdfast_answer_seconds", "Recent median response time.", ["peer", "class"]
+        )
+        self._late_after = Gauges(
+            r,
+            "holdfast_late_after_seconds",
+            "Time after which a request is hedged or no longer waited for.",
+            ["class"],
+        )
+        self._slow = Gauges(r, "holdfast_peer_slow", "1 if the peer is avoided as slow.", ["peer"])
+        self._hedges = Counters(
+            r, "holdfast_hedges", "Hedged requests.", ["class"], known=["lookup"]
+        )
+        self._stragglers = Counters(
+            r, "holdfast_stragglers", "Requests that a quorum call did not wait for.", ["class"]
+        )
+
+    def set_health(
+        self, set_index: int, online: int, read_tolerance: int, write_tolerance: int
+    ) -> None:
+        name = str(set_index)
+        self._online.cell(name).value = float(online)
+        self._read_tolerance.cell(name).value = float(read_tolerance)
+        self._write_tolerance.cell(name).value = float(write_tolerance)
+
+    def margin_wanted(self, wanted: Mapping[int, int]) -> None:
+        """Sets, per erasure set, the number of spare shards below which a write counts as thin."""
+        self._margin_wanted = dict(wanted)
+        for set_index in wanted:
+            self._thin_writes.cell(str(set_index))
+
+    def stripe_margin(self, set_index: int, margin: int) -> None:
+        name = str(set_index)
+        self._margins.cell(name).observe(float(margin))
+        thin = self._thin_writes.cell(name)
+        if margin < self._margin_wanted.get(set_index, 1):
+            thin.value += 1.0
+
+    def hedge(self, cls: str) -> None:
+        self._hedges.cell(cls).value += 1.0
+
+    def straggler(self, cls: str) -> None:
+        self._stragglers.cell(cls).value += 1.0
+
+    def answer_time(self, peer: str, cls: str, seconds: float) -> None:
+        self._response_times.cell(peer, cls).value = seconds
+
+    def late_after(self, cls: str, seconds: float) -> None:
+        self._late_after.cell(cls).value = seconds
+
+    def peer_slow(self, peer: str, is_slow: bool) -> None:
+        self._slow.cell(peer).value = float(is_slow)

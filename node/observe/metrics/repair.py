@@ -1,0 +1,84 @@
+"""Metrics of the repair queue, in-doubt writes and tombstone collection."""
+
+from __future__ import annotations
+
+from prometheus_client import CollectorRegistry
+
+from node.observe.families import (
+    Counters,
+    Gauges,
+)
+
+
+class RepairMetrics:
+    """Records what the jobs in `node.repair` report."""
+
+    def __init__(self, r: CollectorRegistry) -> None:
+        self._depth = Gauges(r, "holdfast_repair_queue_depth", "Entries in the repair queue.")
+        self._oldest = Gauges(
+            r, "holdfast_repair_oldest_seconds", "Age of the oldest entry in the repair queue."
+        )
+        self.repaired_shards = Counters(r, "holdfast_repaired_shards", "Shards restored by repair.")
+        self._scan_failures = Counters(
+            r, "holdfast_census_failures", "Repairs after which shards were still missing."
+        )
+        self._recommitted = Counters(
+            r,
+            "holdfast_recommitted_versions",
+            "Versions below a drive's floor that repair committed again.",
+        )
+        self._in_doubt = Gauges(r, "holdfast_undecided_writes", "Unresolved in-doubt writes.")
+        self._in_doubt_oldest = Gauges(
+            r, "holdfast_undecided_oldest_seconds", "Age of the oldest in-doubt write."
+        )
+        self._resolved = Counters(
+            r,
+            "holdfast_settled_writes",
+            "Resolved in-doubt writes: forward (completed), back (aborted) or superseded.",
+            ["direction"],
+            known=("forward", "back", "superseded"),
+        )
+        self._resolve_failures = Counters(
+            r, "holdfast_settle_failures", "Failed attempts to resolve an in-doubt write."
+        )
+        self._tombstones = Gauges(
+            r, "holdfast_tombstones", "Tombstones on the local drive that has the most."
+        )
+        self._collected = Counters(
+            r, "holdfast_collected_tombstones", "Tombstones this node removed from all drives."
+        )
+        self._not_collected = Counters(
+            r, "holdfast_collect_lacking", "Tombstones kept because a drive was missing them."
+        )
+
+    def repair_queue(self, depth: int, oldest_s: float) -> None:
+        self._depth.cell().value = float(depth)
+        self._oldest.cell().value = oldest_s
+
+    def repaired(self, n: int) -> None:
+        self.repaired_shards.cell().value += n
+
+    def census_failures(self, n: int) -> None:
+        self._scan_failures.cell().value += n
+
+    def recommitted(self) -> None:
+        self._recommitted.cell().value += 1.0
+
+    def undecided(self, n: int, oldest_s: float) -> None:
+        self._in_doubt.cell().value = float(n)
+        self._in_doubt_oldest.cell().value = oldest_s
+
+    def settled(self, direction: str) -> None:
+        self._resolved.cell(direction).value += 1.0
+
+    def resolve_failed(self) -> None:
+        self._resolve_failures.cell().value += 1.0
+
+    def tombstones(self, n: int) -> None:
+        self._tombstones.cell().value = float(n)
+
+    def collected(self, n: int) -> None:
+        self._collected.cell().value += n
+
+    def collect_lacking(self, n: int) -> None:
+        self._not_collected.cell().value += n
