@@ -84,7 +84,7 @@ class Migrations:
         self._clock = clock
 
     # ---- before it begins -----------------------------------------------------------------------
-    async def buckets_there(self, target: str) -> tuple[str, ...]:
+    async def source_buckets(self, target: str) -> tuple[str, ...]:
         source = self._sources.named(target)
         names: list[str] = []
         token = ""

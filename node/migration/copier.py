@@ -293,7 +293,7 @@ class Copier:
 
 
 def _replica(one: SourceVersion) -> Replica:
-    return Replica(one.place, one.mtime_ns, exact=True)
+    return Replica(one.sort_key, one.mtime_ns, exact=True)
 
 
 def _is_plain(etag: str) -> bool:

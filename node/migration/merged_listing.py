@@ -233,12 +233,12 @@ def _record_of(one: SourceVersion, system: dict[str, str]) -> Record:
         base=ep.ZERO,
         kind=Kind.MARKER if one.is_marker else Kind.OBJECT,
         mtime_ns=one.mtime_ns,
-        version_id="" if one.is_null else one.place,
+        version_id="" if one.is_null else one.sort_key,
         size=one.size,
         etag=one.etag,
         headers={CLASS_HEADER: REDUCED} if one.storage_class == REDUCED else {},
         system=system
-        | ({NULL_SORT_KEY: one.place.removesuffix(NULL_SUFFIX)} if one.is_null else {}),
+        | ({NULL_SORT_KEY: one.sort_key.removesuffix(NULL_SUFFIX)} if one.is_null else {}),
     )
 
 

@@ -32,7 +32,7 @@ def record_of(one: SourceVersion, headers: Mapping[str, str], tags: dict[str, st
         base=ep.ZERO,
         kind=Kind.OBJECT,
         mtime_ns=one.mtime_ns,
-        version_id="" if one.is_null else one.place,
+        version_id="" if one.is_null else one.sort_key,
         size=one.size,
         etag=one.etag,
         headers=stored,

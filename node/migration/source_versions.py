@@ -28,7 +28,7 @@ _NO_MARK = "0" * 32
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SourceVersion:
-    """A version or delete marker. `version` "": the bucket never had versions. `place`: here, once it is known."""
+    """A version or delete marker. `version` "": the bucket never had versions. `sort_key`: here, once it is known."""
 
     key: str
     version: str
@@ -38,12 +38,12 @@ class SourceVersion:
     is_marker: bool = False
     is_latest: bool = False
     storage_class: str = ""
-    place: str = ""
+    sort_key: str = ""
 
     @property
     def mark(self) -> str:
         """What tells it from the other versions of its key."""
-        return mark_in(self.place)
+        return mark_in(self.sort_key)
 
     @property
     def is_null(self) -> bool:
@@ -59,8 +59,8 @@ def with_sort_keys(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, ..
     """Returns all versions of one key, the newest first, each with its place. They come in the listing's order."""
     known = list(versions)
     if all(is_own_id(one.version) for one in known):
-        found = [replace(one, place=one.version) for one in known]
-        return tuple(sorted(found, key=lambda one: one.place))
+        found = [replace(one, sort_key=one.version) for one in known]
+        return tuple(sorted(found, key=lambda one: one.sort_key))
     result: list[SourceVersion] = []
     moment = 0
     for one in reversed(_newest_first(known)):
@@ -69,10 +69,12 @@ def with_sort_keys(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, ..
             one.version
         ):  # beside a null version, or beside versions that were migrated there
             moment = max(moment, time_of(one.version))
-            place = one.version
+            sort_key = one.version
         else:
-            place = f"{LAST - moment:016x}{_NO_MARK if one.is_null else source_mark(one.version)}"
-        result.append(replace(one, place=place + (NULL_SUFFIX if one.is_null else "")))
+            sort_key = (
+                f"{LAST - moment:016x}{_NO_MARK if one.is_null else source_mark(one.version)}"
+            )
+        result.append(replace(one, sort_key=sort_key + (NULL_SUFFIX if one.is_null else "")))
     return tuple(reversed(result))
 
 

@@ -11,9 +11,9 @@ from node.protocol import record as records
 from node.protocol.record import Kind, Record
 
 
-def time_of(place: str) -> int:
+def time_of(sort_key: str) -> int:
     """Returns the logical timestamp, in microseconds, that a version id or sort key begins with."""
-    return (1 << 64) - 1 - int(place[:16], 16)
+    return (1 << 64) - 1 - int(sort_key[:16], 16)
 
 
 VERSION_PREFIX = records.VERSION_PREFIX
@@ -66,9 +66,9 @@ def source_mark(source_id: str) -> str:
         return hashlib.blake2b(source_id.encode(), digest_size=16).hexdigest()
 
 
-def mark_in(place: str) -> str:
+def mark_in(sort_key: str) -> str:
     """Returns the mark: the part of a sort key that distinguishes a version from the others of its key."""
-    return place[16:48]
+    return sort_key[16:48]
 
 
 def has_id(record: Record, version_id: str) -> bool:

@@ -266,7 +266,7 @@ class FakeMigrations:
             bucket=bucket, source=f"minio/{bucket}", begun_s=0.0, state="working", task="copy"
         )
 
-    async def buckets_there(self, target: str) -> tuple[str, ...]:
+    async def source_buckets(self, target: str) -> tuple[str, ...]:
         return ("docs", "photos")
 
     async def plan(

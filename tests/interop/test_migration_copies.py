@@ -187,7 +187,7 @@ def test_copies_by_ebd8a24_answer_to_their_old_ids_and_are_repaired_in_place(
     data = {}
     for one in versions:
         data[one] = there.get_object(**name, VersionId=one.version)["Body"].read()
-        system = replica_annotations(Replica(one.place, one.mtime_ns, exact=True)) | {
+        system = replica_annotations(Replica(one.sort_key, one.mtime_ns, exact=True)) | {
             "origin": one.etag
         }
         body, new = BytesBody(data[one]), NewObject(system=system)
@@ -201,7 +201,7 @@ def test_copies_by_ebd8a24_answer_to_their_old_ids_and_are_repaired_in_place(
     assert (report.copied, report.failed) == (3, 0), report.named
     for one in versions:
         expected = comparer.described(there, "earlier", "k", one.version) | {
-            "version id": one.place,  # clients may have stored this one since
+            "version id": one.sort_key,  # clients may have stored this one since
             "ObjectLockMode": "COMPLIANCE",
             "ObjectLockRetainUntilDate": retention["RetainUntilDate"],
         }
@@ -223,7 +223,7 @@ def test_a_bucket_without_versioning_keeps_the_newest_version(
     new, old = operator.do(migration.sources.named("old", "flat", versioned=True).key("k"))
 
     def store(one: Any, data: bytes) -> None:
-        system = replica_annotations(Replica(one.place, one.mtime_ns, exact=True))
+        system = replica_annotations(Replica(one.sort_key, one.mtime_ns, exact=True))
         described = NewObject(system=system | migration.importer.identity(one))
         body = BytesBody(data)
         operator.do(migration.importer.put("flat", "k", body, described, deadline=operator.by()))

@@ -406,7 +406,7 @@ def test_pools_that_come_take_cold_objects_along() -> None:
 
 def test_rules_name_the_class_of_a_transition() -> None:
     (rule,) = rules_of(RULES)
-    assert [(each.storage_class, each.is_old) for each in rule.transitions] == [
+    assert [(each.storage_class, each.is_noncurrent) for each in rule.transitions] == [
         ("COLD", False),
         ("COLD", True),
     ]

@@ -93,5 +93,5 @@ def test_versions_keep_the_order_of_the_source(listed: str, newest_first: str) -
         )
         for word in listed.split()
     ]
-    found = sorted(with_sort_keys(versions), key=lambda one: one.place)
+    found = sorted(with_sort_keys(versions), key=lambda one: one.sort_key)
     assert [one.version for one in found] == newest_first.split()
