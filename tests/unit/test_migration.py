@@ -352,7 +352,7 @@ def test_versions_of_one_moment_keep_their_order_whoever_places_them() -> None:
     ]
     found = with_sort_keys(listed)
     assert [one.version for one in found] == ids
-    assert [one.place for one in found] == sorted({one.place for one in found})
-    assert found == with_sort_keys(listed) and found[1].place.endswith(
+    assert [one.sort_key for one in found] == sorted({one.sort_key for one in found})
+    assert found == with_sort_keys(listed) and found[1].sort_key.endswith(
         "00000001000040008000000000000000"
     )
