@@ -119,7 +119,7 @@ class Fetcher:
 
     def begin(self, bucket: str, wanted: FetchRequest) -> asyncio.Future[None]:
         """Shed where too many are under way."""
-        name = (bucket, wanted.one.key, wanted.one.place)
+        name = (bucket, wanted.one.key, wanted.one.sort_key)
         coming = self._in_flight.get(name)
         if coming is None:
             if len(self._in_flight) >= MIGRATION_FETCHES:
@@ -142,7 +142,7 @@ def _with_successor(
     coming = (*wanted.first, wanted.one) if wanted else ()
     for one, state, _ in diff.states():
         if state is VersionState.MISSING and one not in coming:
-            if any(sort_key_of(local.record) > one.place for local in diff.local):
+            if any(sort_key_of(local.record) > one.sort_key for local in diff.local):
                 return FetchRequest(source, one, coming)
             break
     return wanted
@@ -154,7 +154,7 @@ def _fetch_request(source: Source, diff: KeyDiff, version: str) -> FetchRequest 
     if not version:
         return FetchRequest(source, missing[0]) if missing and not diff.local else None
     for one in missing:
-        if version in ((NULL,) if one.is_null else (one.place, one.version)):
+        if version in ((NULL,) if one.is_null else (one.sort_key, one.version)):
             first = () if diff.local or one is missing[0] else (missing[0],)
             return FetchRequest(source, one, first)
     return None

@@ -1,0 +1,1 @@
+"""Background jobs on objects: lifecycle, cold storage, replication, notifications, inventory, rebalancing, rewrap."""

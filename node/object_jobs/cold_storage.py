@@ -1,13 +1,13 @@
-"""Data that lies at other endpoints: brought there for lifecycle rules, read from there, copied back for a while.
+"""Transitions object data to cold storage at remote targets, and sweeps those targets for unreferenced objects.
 
-Theory of operation. A document names the object there before its first byte is sent. Only when the upload is verified
-(node.object_jobs.cold_transfer) is the version's record written anew: from then on drives let go
-of its shards, as of any data that nobody refers to. What ends a node before that leaves the version as it was, and an
-object there that no record names. The same is left by who deletes or overwrites the version later. So the node in
-charge goes through the documents once for each day: what no record names any more is deleted there, and then its
-document. Before that it writes the version anew, so that no record of a dark drive can name it later. Whoever cannot be
-sure keeps both. What is younger than COLD_GRACE_S may be under way, by whatever clock: those that differ by more than
-minutes cannot sign for the endpoint. The documents also count what lies there.
+A document names the remote object before its first byte is sent. The version's record is rewritten only after the
+upload is verified (node.object_jobs.cold_transfer), and the drives then free its shards. A crash before that point
+leaves the version unchanged and an unreferenced remote object, as does a later delete or overwrite.
+
+The node in charge scans the documents daily, counts the cold data, and deletes each unreferenced remote object and
+then its document. It first rewrites the version, so that no record on an offline drive can refer to the object
+later. If in doubt, it keeps both. An object younger than COLD_GRACE_S may still be uploading. Clock skew is no risk
+here, because a node whose clock is off by more than minutes cannot sign requests for the target.
 """
 
 from __future__ import annotations
@@ -45,9 +45,9 @@ from node.quorum.sets import SYSTEM_BUCKET, Cluster
 from node.remote_s3.client import AmbiguousRefusal, Endpoints
 from node.runtime.ports import Rng
 
-MAX_COLD_BYTES = 5 * GIB  # larger objects stay: no endpoint takes more in one piece
-COLD_DEADLINE_S = 30.0  # of one document or one record
-COLD_INTERVAL_S = 300.0  # how often a node looks whether it is time to go through what lies there
+MAX_COLD_BYTES = 5 * GIB  # the limit of a single PUT; larger objects stay local
+COLD_DEADLINE_S = 30.0  # per document or record
+COLD_INTERVAL_S = 300.0  # between checks of the targets
 COLD_RUN_S = 40.0
 COLD_REFUSALS = 8  # consecutive objects that a target refuses before transitions to it pause
 
@@ -57,7 +57,7 @@ _RECOUNT_DELAY_FACTOR = 10  # an extra sweep waits this many times as long as th
 
 
 class _ColdObject(msgspec.Struct, frozen=True):
-    """An object there, and the version that it was made for."""
+    """The document that links a remote object to the version that it was uploaded for."""
 
     bucket: str
     key: str
@@ -68,15 +68,13 @@ class _ColdObject(msgspec.Struct, frozen=True):
 
 
 class _Sweep(msgspec.Struct, frozen=True):
-    """`after`: where the node in charge is among the documents; "": between two days."""
+    """The stored progress of the daily sweep. `after` is its cursor, or "" between sweeps."""
 
     day: int = 0
     after: str = ""
     objects: int = 0
     size_bytes: int = 0
-    last_objects: int = msgspec.field(
-        default=0, name="told_objects"
-    )  # by the last one that came to its end
+    last_objects: int = msgspec.field(default=0, name="told_objects")  # last full sweep
     last_bytes: int = msgspec.field(default=0, name="told_bytes")
 
 
@@ -97,7 +95,7 @@ class _Failures:
 
 
 class ColdStorage:
-    """This node's part of the work. `classes`: TARGET/BUCKET by the name of the storage class."""
+    """The cold storage job. `classes` maps each storage class to its TARGET/BUCKET."""
 
     def __init__(
         self,
@@ -135,7 +133,7 @@ class ColdStorage:
     def _deadline(self) -> float:
         return self._clock.monotonic() + COLD_DEADLINE_S
 
-    # ---- there ----------------------------------------------------------------------------------
+    # ---- transitions ----------------------------------------------------------------------------
     async def move(self, bucket: str, key: str, version: str, storage_class: str) -> bool:
         """Returns whether the data was moved. Small and very large objects, and cold ones, stay as they are.
 
@@ -177,7 +175,7 @@ class ColdStorage:
 
         def leave(now: Record) -> Record:
             if _data_of(now) != _data_of(record) or self._clock.now() > begun_s + COLD_GRACE_S / 2:
-                raise PreconditionFailed()  # written again meanwhile, or soon taken for left over
+                raise PreconditionFailed()  # overwritten, or too close to being swept
             return cold.transitioned(now, storage_class, place)
 
         await self._objects.cold.reword(bucket, key, version, leave, deadline=self._deadline())
@@ -199,7 +197,7 @@ class ColdStorage:
 
         return open_local
 
-    # ---- what lies there ------------------------------------------------------------------------
+    # ---- sweeping the targets -------------------------------------------------------------------
     async def run_once(self) -> None:
         """The node in charge checks the targets every few minutes, and sweeps them at least once a day."""
         now = self._clock.monotonic()
@@ -215,7 +213,7 @@ class ColdStorage:
             self._next_run_at = min(self._next_run_at, now + JOB_RETRY_INTERVAL_S)
         problem = problem or self._sweep_problem
         if problem and problem != self.status.problem:
-            self._log.warning("data at other endpoints waits", reason=problem)
+            self._log.warning("cold storage failing", reason=problem)
         self.status.problem = problem
 
     async def _check_targets(self) -> str:
@@ -283,7 +281,7 @@ class ColdStorage:
             if record is not None and place is not None and place.name == remote_name:
                 size = there.size
                 await self._maintain_restored_copy(there, place, record)
-            elif self._clock.now() >= there.begun_s + COLD_GRACE_S:  # else it may be under way
+            elif self._clock.now() >= there.begun_s + COLD_GRACE_S:  # else still uploading
                 await self._rewrite_record(there, remote_name)
                 await self._delete(there.target, remote_name)
                 await self._documents.delete(
@@ -294,10 +292,7 @@ class ColdStorage:
         return size
 
     async def _rewrite_record(self, there: _ColdObject, name: str) -> None:
-        """Drives that are dark may have a record that names it, and would be believed when they return.
-
-        What is written after that one ends it, as it does with any write that nobody knows the outcome of.
-        """
+        """Rewrites the version to supersede any record on an offline drive that still refers to the object `name`."""
 
         def same(now: Record) -> Record:
             place = cold.location_of(now)
@@ -305,13 +300,13 @@ class ColdStorage:
                 raise PreconditionFailed()
             return now
 
-        with suppress(NoSuchVersion, NoSuchBucket):  # to delete it was to write, too
+        with suppress(NoSuchVersion, NoSuchBucket):  # a delete supersedes it too
             await self._objects.cold.reword(
                 there.bucket, there.key, there.version, same, deadline=self._deadline()
             )
 
     async def _delete(self, target: str, name: str) -> None:
-        """Again is harmless."""
+        """Deletes a remote object if it exists."""
         try:
             await self._transfer.bucket(target).call("DELETE", name)
         except CodedError as error:
@@ -343,7 +338,7 @@ class ColdStorage:
             await self._objects.cold.reword(*name, expire, deadline=self._deadline())
 
     async def _ensure_intact(self, there: _ColdObject, place: ColdLocation, record: Record) -> None:
-        """Verifies the object at the target. If it is damaged or missing, uploads the restored copy in its place."""
+        """Verifies the remote object. If it is corrupt or missing, uploads the restored copy again."""
         try:
             await self._transfer.verify(record, place)
         except (DataCorrupt, ColdObjectMissing) as error:
@@ -377,7 +372,7 @@ class ColdStorage:
 
 
 def _can_transition(record: Record) -> bool:
-    """Small objects travel with their records, which costs less than a request."""
+    """Inline objects are not transitioned: keeping them in their records costs less than a request."""
     is_here = cold.location_of(record) is None and not record.inline
     return record.kind == Kind.OBJECT and is_here and 0 < record.size <= MAX_COLD_BYTES
 

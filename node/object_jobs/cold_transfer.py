@@ -1,9 +1,8 @@
-"""Uploads cold data to its target, proves that it arrived intact, and reads it from there.
+"""Uploads object data to cold storage, verifies that it arrived intact, and reads it back.
 
-An upload is signed with the SHA-256 of its body, so the target refuses data that was altered on the way. Not every
-target checks that digest, so its acknowledgement proves nothing. The proof is an ETag that equals the MD5 of the data:
-the MD5 is never sent, so the target can only have computed it. If the ETag is anything else, as under SSE-KMS, the
-whole object is read back and compared with its block checksums.
+An upload is signed with the SHA-256 of its body, but not every target checks that digest. The upload is therefore
+verified by an ETag that equals the MD5 of the data: the MD5 is never sent, so the target must have computed it. If
+the ETag is anything else, as under SSE-KMS, the whole object is read back and compared with its block checksums.
 """
 
 from __future__ import annotations
@@ -29,11 +28,11 @@ Open = Callable[[], Awaitable[ObjectReader]]
 
 
 class ColdObjectMissing(TargetFailed):
-    """The target has no such object. Clients are never told "not found": the object exists in this cluster."""
+    """The target has no such object. Clients never get a 404 for this, because the object exists in this cluster."""
 
 
 class ColdReads:
-    """node.objects.cold.ColdData."""
+    """Implements `ColdData`: reads a byte range of a cold object from its target."""
 
     def __init__(self, endpoints: Endpoints) -> None:
         self._endpoints = endpoints
@@ -100,7 +99,7 @@ class ColdTransfer:
     async def upload(
         self, open_local: Open, record: Record, place: ColdLocation, digests: Digests
     ) -> None:
-        """Returns only when the target is proven to hold the data. Raises CodedError if it refuses or alters it."""
+        """Uploads the data and verifies it. Raises CodedError if the target rejects or alters it."""
         there = self.bucket(place.target)
         headers = {
             "content-type": "application/octet-stream",
@@ -120,7 +119,9 @@ class ColdTransfer:
             try:
                 await self.verify(record, place)
             except DataCorrupt:
-                raise CodedError("BadDigest", "returned other data than was uploaded") from None
+                raise CodedError(
+                    "BadDigest", "returned data that differs from the upload"
+                ) from None
 
     async def verify(self, record: Record, place: ColdLocation) -> None:
         """Reads the whole object from the target. Raises DataCorrupt or Missing."""

@@ -1,13 +1,12 @@
-"""Delivery: events go from the outboxes of all nodes to where they belong, in the order of each key's writes.
+"""Delivers queued events from the outboxes of all nodes to their targets, in write order for each key.
 
-Theory of operation. One node at a time, the first of those alive, reads all outboxes again and again. An event is sent
-at the second look that finds it: what was acknowledged before its write began is then known, too, whichever node
-took it. The events of a key go one after another, those of different keys beside each other. What was delivered leaves
-its document after that, so an event may come again after a crash or a change of the node in charge, never not at all.
-One that takes long, as a large object does, goes on while the next ones are looked for.
+The node in charge (the first online node) polls all outboxes. It sends an event on the second poll that finds it,
+because by then it has also seen every event that was acknowledged before that write began, on any node. Events of
+one key are sent sequentially and different keys concurrently; polling continues during slow deliveries. An event is
+removed from its document after delivery, so delivery is at least once across crashes and failovers.
 
-Who cannot answer is left alone as a whole, for growing pauses; who refuses an event is asked again about its key.
-An event that could not be delivered for EVENTS_KEEP_S is dropped, counted and logged.
+An unreachable target is retried with exponential backoff. If a target rejects an event, only that key backs off. An
+event that is undelivered after EVENTS_KEEP_S is dropped, counted and logged.
 """
 
 from __future__ import annotations
@@ -28,63 +27,63 @@ from node.observe.log import Log
 from node.protocol import epoch as ep
 from node.quorum.sets import SYSTEM_BUCKET, Cluster
 
-EVENTS_IDLE_INTERVAL_S = 60.0  # the same at a node that has no webhooks
+EVENTS_IDLE_INTERVAL_S = 60.0  # between polls on a node without targets
 EVENTS_RUN_S = 20.0
-EVENTS_DEADLINE_S = 10.0  # of one document
-EVENTS_BACKOFF_S = 1.0  # after the first failure; each further one doubles it
+EVENTS_DEADLINE_S = 10.0  # per document
+EVENTS_BACKOFF_S = 1.0  # doubles with each further failure
 
 Name = tuple[str, str, str, str]
-Lane = tuple[str, ...]  # a target, or a target and the bucket and key of its events
+Lane = tuple[str, ...]  # (target,) or (target, bucket, key)
 
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """`affects_target`: it is the target's, not this event's."""
+    """A failed delivery. `affects_target` means that the target is failing, not just this event."""
 
     text: str
     affects_target: bool
 
 
 class EventSender(Protocol):
-    """Who brings an event to its target. Both methods raise nothing but HoldfastError."""
+    """Sends events to one kind of target. Its methods raise only HoldfastError."""
 
     @property
     def targets(self) -> Sized:
-        """Those that this node knows."""
+        """The targets configured on this node."""
         ...
 
     async def deliver(self, event: Event) -> Failure | None:
-        """May come again with what it brought before."""
+        """Sends the event and returns None on success. May be called again for the same event."""
         ...
 
     async def give_up(self, event: Event) -> None:
-        """It is not going to be tried again."""
+        """Handles an event that is dropped and will not be retried."""
         ...
 
 
 class Observer(Protocol):
     def events_waiting(self, n: int) -> None:
-        """In all outboxes, as the node in charge sees them; 0 at the others."""
+        """Reports the number of events in all outboxes, or 0 unless this node is in charge."""
         ...
 
     def event_sent(self, outcome: str) -> None:
-        """`outcome`: delivered, failed or dropped."""
+        """Counts an attempt. `outcome` is delivered, failed or dropped."""
         ...
 
     def oldest_event(self, seconds: float) -> None:
-        """The age of the oldest that waits; 0 where none does."""
+        """Reports the age of the oldest queued event, or 0."""
         ...
 
 
 @dataclass(slots=True)
 class _Backoff:
-    """The growing pauses of a webhook or a key that fails."""
+    """The exponential backoff of a failing target or key."""
 
     until: float = 0.0
     failures: int = 0
 
     def failed(self, now: float) -> None:
-        if now >= self.until:  # those that fail together count once
+        if now >= self.until:  # concurrent failures count once
             self.failures += 1
             self.until = now + min(
                 EVENTS_BACKOFF_S * 2 ** min(self.failures - 1, 20), MAX_EVENTS_BACKOFF_S
@@ -93,15 +92,13 @@ class _Backoff:
 
 @dataclass(frozen=True, slots=True)
 class _OutboxDocument:
-    """A document of an outbox as it was read."""
-
     version: int
     events: tuple[Event, ...]
 
 
 @dataclass(slots=True)
 class DeliveryStatus:
-    """Of this node, while it is in charge. `waiting`: by target."""
+    """The queued events by target and the current failure, while this node is in charge."""
 
     waiting: Counter[str] = field(default_factory=Counter)
     problem: str = ""
@@ -109,11 +106,11 @@ class DeliveryStatus:
 
 @dataclass(slots=True)
 class _DeliveryState:
-    """What one look leaves for the next."""
+    """The state that is kept between polls."""
 
     held: dict[str, _OutboxDocument] = field(default_factory=dict)
     seen: frozenset[Name] = frozenset()
-    done: set[Name] = field(default_factory=set)  # and still in a document
+    done: set[Name] = field(default_factory=set)  # delivered, but still in a document
     backoffs: dict[Lane, _Backoff] = field(default_factory=dict)
     problems: dict[str, str] = field(default_factory=dict)  # the last failure of each target
     busy: set[Lane] = field(default_factory=set)
@@ -121,7 +118,7 @@ class _DeliveryState:
 
 
 class Delivery:
-    """This node's share of the work, for one kind of outbox."""
+    """The delivery job for one kind of outbox: notifications or replication."""
 
     def __init__(
         self,
@@ -149,7 +146,7 @@ class Delivery:
         return self._cluster.is_leader()
 
     def is_due(self) -> bool:
-        """Whether this node is to look now. Where another one is, what was under way here ends."""
+        """Returns whether this node should poll now. Cancels its deliveries if another node is in charge."""
         if not self.is_leader():
             self.stop()
             self._observer.events_waiting(0)
@@ -158,22 +155,22 @@ class Delivery:
         return self._clock.monotonic() >= self._next_run_at
 
     async def run_once(self) -> None:
-        """One look, and EVENTS_RUN_S of sending at the most."""
+        """Polls the outboxes once and waits at most EVENTS_RUN_S for the deliveries."""
         if not self.is_due():
             return
         now = self._clock.monotonic()
         if (
             not self._sender.targets
-        ):  # it looks now and then, to tell of events that wait for others'
+        ):  # still poll occasionally, to report events for unknown targets
             self._next_run_at = now + EVENTS_IDLE_INTERVAL_S
         try:
             await self._work()
-        except* HoldfastError as errors:  # documents are read beside each other
+        except* HoldfastError as errors:  # documents are read concurrently
             reason = errors.exceptions[0]
-            self._note(f"the outboxes cannot be read or cleared now: {reason}")
+            self._note(f"cannot read or update the outboxes: {reason}")
 
     def stop(self) -> None:
-        """What is under way ends, and comes again with whoever is in charge next."""
+        """Cancels the deliveries in progress. The next node in charge repeats them."""
         for worker in self._state.workers:
             worker.cancel()
         self._state = _DeliveryState()
@@ -181,7 +178,7 @@ class Delivery:
 
     def _note(self, problem: str) -> None:
         if problem and problem != self.status.problem:
-            self._log.warning("events wait", reason=problem)
+            self._log.warning("event delivery failing", reason=problem)
         self.status.problem = problem
 
     def _note_targets(self) -> None:
@@ -222,7 +219,7 @@ class Delivery:
         state.workers |= workers
         for one in workers:
             one.add_done_callback(state.workers.discard)
-        if workers:  # those of earlier turns go on meanwhile
+        if workers:  # workers of earlier runs continue meanwhile
             await asyncio.wait(workers, timeout=EVENTS_RUN_S)
         await self._clear()
         self._count()
@@ -242,12 +239,12 @@ class Delivery:
 
     # ---- the outboxes ----------------------------------------------------------------------------
     async def held(self) -> list[Event]:
-        """All that wait, asked of any node. What was delivered a moment ago may be among them."""
+        """Returns all queued events, possibly with some that were just delivered. Works on any node."""
         found = await self._read_outboxes()
         return [event for held in found.values() for event in held.events]
 
     async def _read_outboxes(self) -> dict[str, _OutboxDocument]:
-        """All documents of all nodes. Those that are as they were are not read again."""
+        """Returns the outbox documents of all nodes, reading only those that changed."""
         found: dict[str, int] = {}
         after: bytes | None = b""
         while after is not None:
@@ -278,7 +275,7 @@ class Delivery:
         return looked
 
     async def _clear(self) -> None:
-        """Takes what was delivered out of the documents. One that got more events meanwhile has its next turn."""
+        """Removes delivered events from the documents. A document that changed meanwhile waits for the next run."""
         done = self._state.done
         for name, held in list(self._state.held.items()):
             left = tuple(event for event in held.events if event.name not in done)
@@ -301,7 +298,7 @@ class Delivery:
 
     # ---- sending ---------------------------------------------------------------------------------
     def _lanes(self, events: list[Event], before: frozenset[Name]) -> dict[Lane, list[Event]]:
-        """What may be sent now, in order: up to the last event of a key that the look before found, too."""
+        """Returns each key's sendable events in order, up to the last one that the previous poll also found."""
         lanes: dict[Lane, list[Event]] = defaultdict(list)
         for event in sorted(events, key=lambda event: (event.order, event.record)):
             if event.name not in self._state.done and event.name[:3] not in self._state.busy:
@@ -320,10 +317,10 @@ class Delivery:
         target = lane[:1]
         for event in events:
             if event.name in state.done:
-                continue  # it was there twice
+                continue  # a duplicate
             now = self._clock.monotonic()
             if self._clock.now() - event.time_s > EVENTS_KEEP_S:
-                self._log.warning("an event is dropped", target=event.target, bucket=event.bucket)
+                self._log.warning("event dropped", target=event.target, bucket=event.bucket)
                 await self._sender.give_up(event)
                 self._end(state, event, "dropped")
                 continue

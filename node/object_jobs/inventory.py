@@ -1,16 +1,14 @@
-"""Inventories: what is in a bucket, written down as objects of another one, each day or each week.
+"""Writes daily and weekly S3 Inventory reports to their destination buckets.
 
-Theory of operation. The node in charge works at one report after the other, in steps of one data file:
+The node in charge works on one report at a time, one data file per step:
+1. Claim: record the file's key in the report's document, with a conditional write.
+2. Write the rows of as many versions as fit into the file or the job run.
+3. Record the file and the cursor in the document, with a conditional write.
 
-    claim       the report's document says which file is being written     (conditional on what was read)
-    write       rows of as many versions as fit into the file or into the turn
-    record      the document names the file, and behind which version the next one goes on    (conditional)
-
-When all is listed, the manifests are written out of the document alone. So nothing is kept in memory between two
-steps, a power-off costs the file it hit, and whoever goes on removes that. Of two nodes that think they are in charge
-one fails to record, and removes its own file. A step that is done again does the same again.
-
-A report is a rolling snapshot, as at AWS: each row was true when its page was read.
+The manifests are built from the document alone. No state is kept in memory between steps, so a crash loses one
+file, which the next step deletes. If two nodes both act as the node in charge, one fails to record its file and
+deletes it. Steps are idempotent. As at AWS, a report is a rolling snapshot: each row was correct when its page was
+read.
 """
 
 from __future__ import annotations
@@ -53,11 +51,11 @@ from node.protocol.record import Record
 from node.quorum.sets import SYSTEM_BUCKET, Cluster
 from node.runtime.ports import Cpu, Rng
 
-INVENTORY_RETRY_S = 3600.0  # after a destination refused a report
-INVENTORY_DEADLINE_S = 30.0  # of one page, or one file
+INVENTORY_RETRY_S = 3600.0  # after a destination rejected a report
+INVENTORY_DEADLINE_S = 30.0  # per page or file
 INVENTORY_CONCURRENCY = 8
-_PREFIX = "inventory/"  # and the bucket and the id of the configuration
-PAGE_KEYS = 200  # rows are made on the event loop: 3 ms of it
+_PREFIX = "inventory/"  # followed by BUCKET/CONFIGURATION_ID
+PAGE_KEYS = 200  # rows are built on the event loop; this many take 3 ms
 _ORIGIN = RequestOrigin(principal="s3.amazonaws.com")
 
 
@@ -66,10 +64,9 @@ class Observer(Protocol):
 
 
 class Report(msgspec.Struct, frozen=True):
-    """The newest report by one configuration. It goes on behind `version` of `key`.
+    """The stored progress of a configuration's latest report, which resumes after `version` of `key`.
 
-    `configuration`: as it was when the report was begun, on the wall clock. `writing`: the key of a data file that is
-    not among `files` yet.
+    `configuration` is the XML as of `begun_s`. `writing` is the key of a data file that is not in `files` yet.
     """
 
     configuration: str = ""
@@ -85,7 +82,7 @@ class Report(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class _Task:
-    """A configuration of a bucket. `name`: of its report's document."""
+    """One inventory configuration of a bucket. `name` is the key of its report's document."""
 
     info: BucketInfo
     text: str
@@ -97,7 +94,7 @@ class _Task:
 
 
 class _File:
-    """The rows of a data file, compressed as they come."""
+    """A data file whose rows are compressed as they are added."""
 
     def __init__(self) -> None:
         self._gzip = zlib.compressobj(6, zlib.DEFLATED, 16 + zlib.MAX_WBITS)
@@ -119,7 +116,7 @@ class _File:
 
 
 class InventoryJob:
-    """This node's share of the work. `problem`: why a report waits."""
+    """The inventory job. `problem` explains why a report is blocked."""
 
     def __init__(
         self,
@@ -135,7 +132,6 @@ class InventoryJob:
         log: Log,
         day_s: float,
     ) -> None:
-        """`day_s`: 86400 but in tests."""
         self._cluster = cluster
         self._clock = cluster.clock
         self._objects = objects
@@ -151,12 +147,12 @@ class InventoryJob:
         self._look_s = min(INVENTORY_INTERVAL_S, day_s / 20)
         self._retry_s = min(INVENTORY_RETRY_S, day_s / 20)
         self._next_run_at = 0.0
-        self._last = ""  # the report that had its turn last
-        self._deferred: dict[str, tuple[float, str]] = {}  # reports: until when, and why
+        self._last = ""  # the last report worked on
+        self._deferred: dict[str, tuple[float, str]] = {}  # (retry time, reason)
         self.problem = ""
 
     async def run_once(self) -> None:
-        """Works for INVENTORY_RUN_S at the most. Where there is nothing to do, it looks every INVENTORY_INTERVAL_S."""
+        """Works for at most INVENTORY_RUN_S. When idle, checks every INVENTORY_INTERVAL_S."""
         if not self._cluster.is_leader():
             self._deferred.clear()
             self.problem = ""
@@ -171,7 +167,7 @@ class InventoryJob:
             self.problem = next((why for _, why in self._deferred.values()), "")
         except HoldfastError as error:
             if self.problem != str(error):
-                self._log.warning("inventories wait", reason=str(error))
+                self._log.warning("inventory job blocked", reason=str(error))
             self.problem = str(error)
             self._next_run_at = min(self._next_run_at, now + JOB_RETRY_INTERVAL_S)
 
@@ -179,7 +175,7 @@ class InventoryJob:
         return self._clock.monotonic() + INVENTORY_DEADLINE_S
 
     async def _work(self, until: float) -> bool:
-        """-> whether there is more to do at once."""
+        """Returns whether more work is ready."""
         buckets = await self._objects.list_buckets(deadline=self._deadline())
         tasks = {task.name: task for info in buckets for task in _tasks(info)}
         await self._forget_others(tasks)
@@ -195,12 +191,12 @@ class InventoryJob:
                 more = not await self._report(tasks[name], until) or more
                 self._deferred.pop(name, None)
             except DocumentConflict:
-                continue  # another node is at it
-            except ClientError as error:  # its destination does not take it; others go on
+                continue  # another node is writing this report
+            except ClientError as error:  # the destination rejected it
                 why = f"{name.removeprefix(_PREFIX)}: {error}"
                 self._deferred[name] = (self._clock.monotonic() + self._retry_s, why)
                 self._log.warning(
-                    "an inventory waits",
+                    "inventory delivery failed",
                     inventory=name.removeprefix(_PREFIX),
                     destination=tasks[name].inventory.bucket,
                     reason=str(error),
@@ -208,7 +204,7 @@ class InventoryJob:
         return more
 
     async def _forget_others(self, names: Container[str]) -> None:
-        """Reports whose bucket or configuration is gone."""
+        """Deletes the reports whose bucket or configuration no longer exists."""
         cursor: bytes | None = b""
         while cursor is not None:
             entries, cursor = await self._lister.entries(
@@ -226,14 +222,14 @@ class InventoryJob:
 
     # ---- one report ------------------------------------------------------------------------------
     async def _read(self, name: str) -> tuple[Report, int]:
-        """-> the report and its document's version."""
+        """Returns the report and the version of its document."""
         document = await self._documents.read(name, deadline=self._deadline())
         if document is None:
             return Report(), 0
         return msgspec.json.decode(document.data, type=Report), document.version
 
     async def _save(self, task: _Task, report: Report, version: int) -> int:
-        """DocumentConflict where another node was faster."""
+        """Returns the new document version. Raises DocumentConflict if another node wrote first."""
         data = msgspec.json.encode(report)
         written = await self._documents.write(
             task.name, data, expected=version, deadline=self._deadline()
@@ -241,7 +237,7 @@ class InventoryJob:
         return written.version
 
     async def _report(self, task: _Task, until: float) -> bool:
-        """-> whether it is delivered."""
+        """Continues a report and returns whether it is delivered."""
         report, version = await self._read(task.name)
         now_s = self._clock.now()
         is_due = report.delivered and task.inventory.is_due(report.begun_s, now_s, self._day_s)
@@ -259,7 +255,7 @@ class InventoryJob:
         await self._save(task, done, version)
         self._observer.inventory_delivered()
         self._log.info(
-            "an inventory was delivered",
+            "inventory delivered",
             inventory=task.name.removeprefix(_PREFIX),
             destination=inventory.bucket,
             rows=report.rows,
@@ -273,7 +269,7 @@ class InventoryJob:
         name = str(UUID(bytes=self._rng.bytes(16), version=4))
         key = data_key(task.info.name, task.inventory, name)
         version = await self._save(task, msgspec.structs.replace(report, writing=key), version)
-        if report.writing:  # whoever was at it lost power
+        if report.writing:  # left by a crash
             await self._remove(task.inventory.bucket, report.writing)
         file, report = await self._build_file(
             task, msgspec.structs.replace(report, writing=""), until
@@ -290,7 +286,7 @@ class InventoryJob:
             raise
 
     async def _put(self, task: _Task, key: str, kind: str, data: bytes) -> Record:
-        """NoSuchBucket where the destination is not the source's owner's any more."""
+        """Raises NoSuchBucket if the destination no longer belongs to the source bucket's owner."""
         inventory = task.inventory
         new = NewObject(headers={"content-type": kind}, encryption=inventory.encryption)
         deadline = self._deadline()
@@ -301,7 +297,7 @@ class InventoryJob:
         return written
 
     async def _discard(self, report: Report) -> None:
-        """The data files of a report that nobody will finish. When all is listed, manifests may name them already."""
+        """Deletes the data files of an abandoned report, unless its manifests may already refer to them."""
         if report.listed or not report.configuration:
             return
         bucket = inventory_of(report.configuration).bucket
@@ -314,8 +310,8 @@ class InventoryJob:
         )
 
     async def _remove(self, bucket: str, key: str) -> None:
-        """For good, also where versions are kept."""
-        with suppress(ClientError):  # it never came to be, or is locked
+        """Deletes an object permanently, even in a versioned bucket."""
+        with suppress(ClientError):  # never written, or locked
             there = await self._objects.version(bucket, key, "", deadline=self._deadline())
             if there is not None:
                 await self._objects.delete(
@@ -324,7 +320,7 @@ class InventoryJob:
 
     # ---- rows ------------------------------------------------------------------------------------
     async def _build_file(self, task: _Task, report: Report, until: float) -> tuple[_File, Report]:
-        """-> as many rows as fit into a file or into the time, and the report behind them."""
+        """Adds rows until the file is full or the time is up. Returns the file and the advanced report."""
         file, source, inventory = _File(), task.info.name, task.inventory
         while True:
             began = self._clock.monotonic()
@@ -341,7 +337,7 @@ class InventoryJob:
                 return file, report
 
     async def _page(self, task: _Task, report: Report) -> tuple[Sequence[ListedVersion], str, str]:
-        """-> versions, and the key and the version behind which the next page begins; "" where there is none."""
+        """Returns a page of versions and the key and version to resume after, which are "" at the end."""
         source, prefix = task.info.name, task.inventory.prefix
         if task.inventory.all_versions:
             page = await self._objects.list_versions(
@@ -388,7 +384,7 @@ class InventoryJob:
     async def _changed_protection(
         self, bucket: str, versions: Sequence[ListedVersion]
     ) -> dict[tuple[str, str], Protection]:
-        """What protects versions now, by key and id, where that is not what they were written with."""
+        """Returns the Object Lock state, by key and version id, of versions where it changed after the write."""
 
         async def read(one: ListedVersion) -> tuple[tuple[str, str], Protection]:
             protection = await self._objects.protection(

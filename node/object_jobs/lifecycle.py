@@ -1,13 +1,10 @@
-"""Lifecycle: what buckets say of the age of their objects is carried out.
+"""Applies lifecycle rules: expires objects, transitions them to cold storage and aborts incomplete uploads.
 
-Theory of operation. One node at a time, the first of those alive, walks every bucket that has rules: once for each
-day (UTC), since objects expire at midnight, and again after its settings changed. Where the walk stands is a document,
-so it goes on after a restart, or at another node. Two nodes that walk at once harm nothing: each deletion is judged
-again on the version that is there at that moment, in the condition of its own delete, and a version that is protected
-stays (node.objects.object_lock). While a drive is away nothing is deleted; the space would not come back anyway.
-
-A version that has not reached its replication target does not expire. A bucket in which something failed is walked
-again every hour, and the failure stays in the status until a walk succeeds.
+The node in charge scans each bucket with rules once per day (UTC), and again after its settings change. The cursor
+is stored, so the scan resumes after a restart or on another node. Concurrent scans are safe: each delete
+re-evaluates the rule in its write condition, and Object Lock still applies. Nothing is deleted while a drive is
+offline, because the space could not be reclaimed. A version that has not reached its replication target does not
+expire. After a failure, the bucket is rescanned hourly, and the failure stays in the status until a scan succeeds.
 """
 
 from __future__ import annotations
@@ -42,23 +39,23 @@ from node.protocol.record import Kind, Record
 from node.quorum.sets import Cluster
 
 LIFECYCLE_RUN_S = 50.0
-BUSY_EXPIRATION_BATCH = 10  # while clients are served, whom a longer burst would keep waiting
-LIFECYCLE_DEADLINE_S = 30.0  # of one deletion, or one page
-TRANSITION_CONCURRENCY = 2  # objects that leave beside each other while no client is served
+BUSY_EXPIRATION_BATCH = 10  # smaller batches keep client latency low
+LIFECYCLE_DEADLINE_S = 30.0  # per delete or page
+TRANSITION_CONCURRENCY = 2  # while no clients are being served
 _NAME = "lifecycle/progress"
 _PAGE = 1000
 
 
 class Observer(Protocol):
     def expired(self, what: str) -> None:
-        """`what`: current, noncurrent, marker or upload."""
+        """Counts a deletion. `what` is current, noncurrent, marker or upload."""
         ...
 
 
 class LifecycleCursor(msgspec.Struct, frozen=True):
-    """How far the walk over a bucket is: behind this version of this key.
+    """The last version that a bucket's scan has processed.
 
-    `older`: how many of the key's versions that are not current were met. `written_ns`: when this version was.
+    `older` counts the key's noncurrent versions so far. `written_ns` is this version's modification time.
     """
 
     bucket: str = ""
@@ -69,34 +66,34 @@ class LifecycleCursor(msgspec.Struct, frozen=True):
 
 
 class Progress(msgspec.Struct):
-    """What the nodes keep of the walks. `done`: the day and the generation for which a bucket was walked.
+    """The stored progress of the job. `done` has the day and generation of each bucket's last scan.
 
-    `failure`: the first one of the walk at `place`. `failed`: the first failure of each bucket's last finished walk.
+    `failure` is the first failure of the scan at `place`, and `failed` that of each bucket's last finished scan.
     """
 
     done: dict[str, str] = {}
     place: LifecycleCursor = LifecycleCursor()
-    finished_s: float = 0.0  # wall clock: when every bucket was last found done
+    finished_s: float = 0.0  # wall-clock time when all buckets were last complete
     failure: str = ""
     failed: dict[str, str] = {}
 
 
 @dataclass(slots=True)
 class LifecycleStatus:
-    """Of this node since its start. `bucket`: where it is, "" while nothing is to be done."""
+    """Counters since this node started. `bucket` is the one being scanned, or "" when idle."""
 
     bucket: str = ""
     expired: int = 0
-    protected: int = 0  # that were due and have to stay
+    protected: int = 0  # due, but locked or not yet replicated
     finished_s: float = 0.0
     problem: str = ""
-    cold_objects: int = 0  # whose data lies at other endpoints, as of the last look through them
+    cold_objects: int = 0  # as of the last cold storage sweep
     cold_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Expiration:
-    """One deletion. `version` "": the current one is deleted as a client would. `place`: in front of it."""
+    """A deletion that is due. `version` is "" for the current version. `place` is the cursor before it."""
 
     what: str
     key: str
@@ -106,7 +103,7 @@ class _Expiration:
 
 
 class Lifecycle:
-    """This node's share of the work."""
+    """The lifecycle job."""
 
     def __init__(
         self,
@@ -119,7 +116,6 @@ class Lifecycle:
         log: Log,
         day_s: float,
     ) -> None:
-        """`day_s`: 86400 but in tests."""
         self._cluster = cluster
         self._clock = cluster.clock
         self._objects = objects
@@ -132,14 +128,14 @@ class Lifecycle:
         self._look_s = min(LIFECYCLE_INTERVAL_S, day_s / 20)
         self._retry_s = day_s / 24
         self._next_run_at = self._retries_at = 0.0
-        self._problem = ""  # why no walk can run
+        self._problem = ""  # why no scan can run
         self._failure = ""  # see Progress
         self._failed: dict[str, str] = {}
         self._cold_problem = ""
         self.status = LifecycleStatus()
 
     async def run_once(self) -> None:
-        """Works for LIFECYCLE_RUN_S at the most. Where there is nothing to do, it looks every LIFECYCLE_INTERVAL_S."""
+        """Works for at most LIFECYCLE_RUN_S. When idle, checks every LIFECYCLE_INTERVAL_S."""
         status, there = self.status, self._cold.status
         if not self._cluster.is_leader():
             status.bucket = status.problem = ""
@@ -170,7 +166,7 @@ class Lifecycle:
         both = (failure, "" if of_targets in failure else of_targets)
         problem = self._problem or "; ".join(filter(None, both))
         if problem and problem != self.status.problem:
-            self._log.warning("the lifecycle of objects waits", reason=problem)
+            self._log.warning("lifecycle job failing", reason=problem)
         self.status.problem = problem
 
     def _offline_drives(self) -> int:
@@ -193,7 +189,7 @@ class Lifecycle:
             progress.done = {n: mark for n, mark in progress.done.items() if n not in self._failed}
         left = [name for name, mark in marks.items() if progress.done.get(name) != mark]
         offline = self._offline_drives()
-        self._problem = f"{offline} drives are away" if left and offline else ""
+        self._problem = f"{offline} drives are offline" if left and offline else ""
         if not left or offline:
             status.bucket = ""
             return
@@ -227,7 +223,7 @@ class Lifecycle:
     async def _scan_bucket(
         self, info: BucketInfo, place: LifecycleCursor, until: float
     ) -> LifecycleCursor:
-        """-> where it goes on; an empty place: it is done."""
+        """Returns the cursor to resume from, which is empty when the bucket is complete."""
         rules = rules_of(info.settings[LIFECYCLE])
         if not place.key and any(rule.upload_days for rule in rules):
             await self._abort_uploads(info.name, rules, until)
@@ -239,7 +235,7 @@ class Lifecycle:
                 limit=_PAGE,
                 deadline=self._deadline(),
             )
-            # The last one of a page waits for the next: whether it is the only version is not known yet.
+            # The last entry is left for the next page, which shows whether it is its key's only version.
             versions = page.versions[:-1] if page.next_key else page.versions
             due: list[_Expiration] = []
             leaving: list[tuple[ListedVersion, str]] = []
@@ -280,11 +276,11 @@ class Lifecycle:
     def _class_due(
         self, rules: tuple[Rule, ...], version: ListedVersion, place: LifecycleCursor
     ) -> str:
-        """The storage class that it is to have and does not have yet, "": none."""
+        """Returns the storage class that the version is due to transition to, or ""."""
         if version.is_marker or version.record.inline or location_of(version.record) is not None:
             return ""
         if not version.is_latest and place.key != version.key:
-            return ""  # since when it is not current is not known
+            return ""  # unknown when it became noncurrent
         since_ns, older = version.mtime_ns, None
         if not version.is_latest:
             since_ns, older = place.written_ns, place.older
@@ -301,7 +297,7 @@ class Lifecycle:
         )
 
     async def _move(self, bucket: str, leaving: tuple[ListedVersion, str]) -> None:
-        """Again is harmless. Where the endpoint is down, all that is due stays until the next walk."""
+        """Transitions one version. If the target is offline, the next scan retries it."""
         version, name = leaving
         try:
             await self._cold.move(bucket, version.key, version.version_id, name)
@@ -312,7 +308,7 @@ class Lifecycle:
     def _due(
         self, rules: tuple[Rule, ...], version: ListedVersion, place: LifecycleCursor, *, lone: bool
     ) -> _Expiration | None:
-        """`place`: behind the version before this one. `lone`: the key has no other version."""
+        """Returns the deletion that is due, if any. `place` is the previous version; `lone` means the only one."""
         now_ns, day_ns, key = int(self._clock.now() * 1e9), self._day_ns, version.key
         what, named = "current", ""
         if version.is_latest and not version.is_marker:
@@ -339,7 +335,7 @@ class Lifecycle:
                 return current and record.kind == Kind.MARKER
 
         elif place.key != key:
-            return None  # since when it is not current is not known
+            return None  # unknown when it became noncurrent
         else:
             what, named = "noncurrent", version.version_id
             newer = place.older
@@ -363,7 +359,7 @@ class Lifecycle:
         return _Expiration(what=what, key=key, version=named, still=still, place=place)
 
     async def _expire(self, bucket: str, due: Sequence[_Expiration]) -> None:
-        """One key must not hold up the others; the next walk tries it again."""
+        """Deletes a batch. A key that fails does not block the others, and the next scan retries it."""
         outcomes = await self._objects.expire_all(bucket, due, deadline=self._deadline())
         for one, outcome in zip(due, outcomes, strict=True):
             if outcome is None:
@@ -396,7 +392,7 @@ class Lifecycle:
                 )
             except ClientError:
                 pass  # completed or aborted since it was listed
-            except HoldfastError as error:  # as with objects
+            except HoldfastError as error:  # the next scan retries it
                 self._fail(f"{bucket}/{upload.key}: {error}")
             else:
                 self._count("upload")
@@ -426,5 +422,5 @@ def _once_replicated(due: _Expiration, info: BucketInfo) -> _Expiration:
 
 
 def _has_changed(error: HoldfastError) -> bool:
-    """Returns whether the error only says that the version changed after it was listed."""
+    """Returns whether the error only means that the version changed after it was listed."""
     return isinstance(error, ClientError) and not isinstance(error, DataCorrupt)

@@ -1,16 +1,14 @@
-"""Moving objects to their new homes after pools were added, drained or weighed anew.
+"""Relocates objects to their owning erasure sets after pools are added, drained or reweighted.
 
-Theory of operation. A change of placement gives some keys another home; requests find them in either, and this job
-empties the former ones. Each set is walked by one of its nodes:
+During a placement change, requests find a key in either its owning or its previous set. One node scans each set:
+1. Copy each misplaced key to its owning set (node.repair.relocate).
+2. Delete the previous copy after MOVE_GRACE_S, when no request can still be reading both sets, provided that the
+   new drives have verified the checksums of their shards.
+3. Confirm with a full scan that finds no misplaced key. It must start when every node is online, has the new
+   placement and has no request in flight under an older one, so that no key can arrive in a previous set.
 
-    carry     a key that belongs elsewhere is copied there (node.repair.relocate)
-    clear     MOVE_GRACE_S later, when no request can still be looking at both homes, the former copy is deleted,
-              provided that the drives of the new home have verified the checksums of their shards
-    prove     a walk from end to end that meets no such key, begun when every node was there, knew the new placement
-              and had no request of an older one under way: nothing can come to a previous placement any more
-
-When every set is proven, the first node ends the change, and keys have one home again. A node that is away holds up
-the end, not the moving. What was remembered for clearing is lost with the node; the next walk meets those keys again.
+When all sets are confirmed, the first node ends the change. An offline node delays the end but not the copying.
+Pending deletions are kept only in memory; after a crash, the next scan finds those keys again.
 """
 
 from __future__ import annotations
@@ -49,38 +47,37 @@ from node.repair.pending import rank_of
 from node.repair.relocate import Relocator
 from node.repair.verify import verify_shards
 
-MOVE_CONCURRENCY = 4  # keys that are moved beside each other
+MOVE_CONCURRENCY = 4
 MOVE_RUN_S = 50.0
-PLACEMENT = "placement"  # in heartbeats: the revision of the placement that a node knows
-PLACING = "placing"  # likewise: the oldest one that its requests still go by
-_PROVEN = "moved_{}"  # likewise: the revision for which the node proved a set's former keys gone
-_CLEARED = 1 << 62  # the generation of a clean-up: no deleted bucket refuses it
+PLACEMENT = "placement"  # heartbeat field: the node's placement revision
+PLACING = "placing"  # heartbeat field: the oldest revision that its requests still use
+_PROVEN = "moved_{}"  # heartbeat field: the revision for which a set is confirmed
+_CLEARED = 1 << 62  # tombstone generation, high enough that no deleted bucket rejects it
 
 
 @dataclass(slots=True)
 class MoveStatus:
-    """What this node has moved since the placement changed. `keys_left` is an upper bound."""
+    """This node's rebalancing progress since the placement changed. `keys_left` is an upper bound."""
 
-    revision: int = 0  # 0: nothing moves
+    revision: int = 0  # 0: not rebalancing
     moved: int = 0
     moved_bytes: int = 0
     keys_left: int = 0
     began_s: float = 0.0  # wall clock
-    rate: float = 0.0  # keys a second that were looked at lately
+    rate: float = 0.0  # keys scanned per second
     problem: str = ""
 
     @property
     def eta_s(self) -> float | None:
-        """None: not known."""
         return self.keys_left / self.rate if self.rate > 0 else None
 
 
 @dataclass(slots=True)
 class _Scan:
-    """One walk over a set."""
+    """One scan of an erasure set."""
 
     revision: int
-    proof: bool  # it began when nothing could come to a previous placement any more
+    proof: bool  # started when no key could arrive in a previous set
     began: float  # monotonic
     after: bytes = b""
     seen: int = 0
@@ -92,12 +89,12 @@ class _Scan:
 class _SetState:
     scan: _Scan | None = None
     proven: int = 0
-    clear: dict[bytes, float] = field(default_factory=dict)  # catalog key -> when (monotonic)
-    kept: str = ""  # a former copy that could not be deleted, and why
+    clear: dict[bytes, float] = field(default_factory=dict)  # monotonic deletion time by key
+    kept: str = ""  # a previous copy that could not be deleted, and why
 
 
 class Rebalancer:
-    """This node's share of the moving."""
+    """The rebalancing job."""
 
     def __init__(
         self,
@@ -114,9 +111,8 @@ class Rebalancer:
         end_of_move: Callable[[int], Awaitable[None]],
         is_stored: Callable[[], bool],
     ) -> None:
-        """`expected(view)`: an estimate of a set's keys. `end_of_move(revision)`: keys have one home again.
-
-        `is_stored`: the shape of the cluster that this node knows is on its drives.
+        """`expected(view)` estimates a set's keys. `end_of_move(revision)` ends the placement change.
+        `is_stored()` returns whether this node's topology is persisted on its drives.
         """
         self._cluster = cluster
         self._clock = cluster.clock
@@ -133,11 +129,11 @@ class Rebalancer:
         self._end_of_move = end_of_move
         self._is_stored = is_stored
         self._sets: dict[int, _SetState] = {}
-        self._uploads: dict[str, tuple[str, str]] = {}  # upload id -> (bucket, key)
+        self._uploads: dict[str, tuple[str, str]] = {}  # (bucket, key) by upload id
         self.status = MoveStatus()
 
     async def run_once(self) -> None:
-        """Works for MOVE_RUN_S at the most."""
+        """Works for at most MOVE_RUN_S."""
         cluster = self._cluster
         if not cluster.moving:
             self._sets.clear()
@@ -147,7 +143,7 @@ class Rebalancer:
             self._sets.clear()
             self.status = MoveStatus(cluster.topology.revision, began_s=self._clock.now())
         if cluster.oldest_revision() < cluster.topology.revision:
-            gc.collect()  # a failed request may still hold its view, in a circle with its own traceback
+            gc.collect()  # a failed request's traceback cycle may still hold its view
         try:
             self._check_all_know()
             until = self._clock.monotonic() + MOVE_RUN_S
@@ -159,19 +155,19 @@ class Rebalancer:
                 await self._end_of_move(cluster.topology.revision)
             kept = max((state.kept for state in self._sets.values()), default="")
             if kept and not self._pause.paused:
-                raise QuorumLost(f"a former copy is kept: {kept}")
+                raise QuorumLost(f"cannot delete a previous copy: {kept}")
             self.status.problem = "paused" if self._pause.paused else ""
         except HoldfastError as error:
             if str(error) != self.status.problem:
-                self._log.warning("the moving of objects waits", error=str(error))
+                self._log.warning("rebalancing blocked", error=str(error))
             self.status.problem = str(error)
 
-    # ---- what the nodes know -----------------------------------------------------------------------
+    # ---- heartbeat state ---------------------------------------------------------------------------
     def publish(self) -> dict[str, int]:
-        """What goes into this node's heartbeats."""
+        """Returns the fields for this node's heartbeats."""
         known = self._cluster.topology.revision
         if not self._is_stored():
-            known = max(known - 1, 0)  # a power-off now would take it back
+            known = max(known - 1, 0)  # a power failure would revert it
         found = {PLACEMENT: known, PLACING: min(known, self._cluster.oldest_revision())}
         found.update({_PROVEN.format(i): s.proven for i, s in self._sets.items() if s.proven})
         return found
@@ -182,14 +178,14 @@ class Rebalancer:
         return self._cluster.membership.state(node).versions.get(name, 0)
 
     def _check_all_know(self) -> None:
-        """QuorumLost: a living node goes by an older placement; it would meet closed keys."""
+        """Raises QuorumLost if an online node uses an older placement, in which relocated keys are closed."""
         revision = self._cluster.topology.revision
         for node in self._cluster.membership.alive():
             if node in self._cluster.nodes and self._published(node, PLACEMENT) < revision:
-                raise QuorumLost(f"{node} has not heard of the new placement yet")
+                raise QuorumLost(f"{node} has not received the new placement yet")
 
     def _nothing_older(self) -> bool:
-        """Every node is there, and all that it does goes by the new placement."""
+        """Returns whether every node is online and uses only the new placement."""
         cluster = self._cluster
         alive = {cluster.me, *cluster.membership.alive()}
         return all(
@@ -210,7 +206,7 @@ class Rebalancer:
     # ---- one set -----------------------------------------------------------------------------------
     async def _work(self, view: SetView, state: _SetState, until: float) -> None:
         if await self._clear_due(view, state, until):
-            return  # a walk would meet tombstones that are not known to be decided yet
+            return  # a scan would find tombstones that are not yet marked as committed
         revision = self._cluster.topology.revision
         while (
             state.proven != revision
@@ -220,7 +216,7 @@ class Rebalancer:
         ):
             if state.scan is None:
                 if state.clear:
-                    return  # a walk would only meet them again
+                    return  # a scan would only find these keys again
                 now = self._clock.monotonic()
                 state.scan = _Scan(revision, self._nothing_older(), now)
                 await self._learn_uploads()
@@ -232,16 +228,16 @@ class Rebalancer:
             if ended:
                 state.scan = None
                 if scan.failed:
-                    raise QuorumLost(f"not every key can be moved now, as {scan.failed}")
+                    raise QuorumLost(f"some keys cannot be moved, such as {scan.failed}")
                 if not scan.misplaced:
                     state.kept = ""
                 if scan.proof and not scan.misplaced:
                     state.proven = revision
-                    self._log.info("a set has no keys of others any more", set=view.index)
-                return  # what is left is for the next turn
+                    self._log.info("erasure set rebalanced", set=view.index)
+                return  # the next run continues
 
     async def _page(self, view: SetView, state: _SetState, scan: _Scan, until: float) -> bool:
-        """-> whether the walk has come to its end."""
+        """Processes one page and returns whether the scan is complete."""
         answers = await call_slots(
             self._cluster,
             view,
@@ -250,7 +246,7 @@ class Rebalancer:
         )
         pages = [a[0] for a in answers.values() if a and isinstance(a[0], drive_ops.RawPage)]
         if len(pages) < view.read_quorum:
-            raise QuorumLost("too few drives answer to move what they hold")
+            raise QuorumLost("too few drives respond to rebalance their erasure set")
         horizon = min((p.entries[-1].key for p in pages if p.more and p.entries), default=None)
         newest: dict[bytes, drive_ops.RawEntry] = {}
         for page in pages:
@@ -267,7 +263,7 @@ class Rebalancer:
             gone = entry.kind == Kind.TOMBSTONE
             if not (gone and entry.decided) and self._misplaced(view, key):
                 scan.misplaced += 1
-                if not gone:  # else it is settled by others first
+                if not gone:  # an in-doubt tombstone is resolved first
                     todo.append(key)
 
         async def move(key: bytes) -> None:
@@ -303,13 +299,13 @@ class Rebalancer:
         self.status.moved_bytes += copied
 
     async def _clear_due(self, view: SetView, state: _SetState, until: float) -> bool:
-        """-> whether there was anything to clear."""
+        """Deletes the previous copies whose grace period has passed. Returns whether there were any."""
         now = self._clock.monotonic()
         due = [key for key, at in state.clear.items() if at <= now]
         checks = asyncio.Semaphore(MOVE_CONCURRENCY)  # each makes the drives read a whole object
 
         async def clear(group: Sequence[bytes]) -> None:
-            """One key must not hold up the others. What is still there the next walk meets again."""
+            """A key that fails does not block the others, and the next scan finds it again."""
             names = []
 
             async def check(key: bytes) -> None:
@@ -332,7 +328,7 @@ class Rebalancer:
         return bool(due)
 
     async def is_relocated(self, key: bytes) -> bool:
-        """Returns whether the former copy may be deleted. Raises QuorumLost if the new copy is not verified."""
+        """Returns whether the previous copy may be deleted. Raises QuorumLost if the new copy is not verified."""
         name = records.split_catalog_key(key)
         placed_by = self._placed_by(name)
         if placed_by is None:
@@ -350,7 +346,7 @@ class Rebalancer:
         try:
             await self._buckets.get(name[0], fresh=True, deadline=deadline)
         except NoSuchBucket:
-            return True  # nobody will miss it
+            return True  # the bucket was deleted
         return False
 
     async def _verify_overwritten(
@@ -384,9 +380,9 @@ class Rebalancer:
         return placed_by is not None and self._cluster.view(*placed_by).index != view.index
 
     def _placed_by(self, name: tuple[str, str]) -> tuple[str, str] | None:
-        """What decides the home of a name: itself, or the object that an upload, a part or an older version is of.
+        """Returns the name that determines placement. Uploads, parts and noncurrent versions follow their object.
 
-        None: a part whose upload has ended; node.objects.upload_sweep clears it away.
+        Returns None for a part whose upload has ended, which node.objects.upload_sweep deletes.
         """
         bucket, key = name
         if bucket != SYSTEM_BUCKET:
@@ -401,7 +397,7 @@ class Rebalancer:
         return name
 
     async def _learn_uploads(self) -> None:
-        """Which object each upload that is under way is of."""
+        """Loads the bucket and key of each multipart upload in progress."""
         uploads: dict[str, tuple[str, str]] = {}
         cursor: bytes | None = b""
         while cursor is not None:

@@ -1,16 +1,13 @@
-"""Brings versions to other S3 endpoints, and notes in their records how that went.
+"""Replicates versions to remote targets and records the result in their replication status.
 
-Theory of operation. An event names a version; what is sent is read when its turn comes, so a version that is gone by
-then needs nothing, and one that arrived already is not sent again. Whoever is in charge may lose power at any moment
-and another node begins anew: a Holdfast on the other side knows the version by its id and keeps it once. Other servers
-assign ids of their own, which the record keeps for later changes, and may have a version twice after such a moment. A
-late version is not sent to them once a newer one has arrived, since they would take it for the newest.
+An event only names a version, which is read at delivery, so deleted and already replicated versions are skipped.
+After a crash, another node repeats the delivery. A Holdfast destination recognizes the version id and stores the
+version once. Other servers may store it twice, and assign their own ids, which the record keeps for later changes.
+A late version is not sent to them after a newer one has arrived, because they would treat it as the newest.
 
-Data is sent with its MD5 and its checksum, and the digests in the response are compared before it counts as replicated.
-
-What was said of a version after it had arrived goes there by itself (node.model.replication_changes), without the data.
-
-An object that was uploaded in parts is sent in the same parts, so that its ETag stays what it was.
+Data is sent with its MD5 and checksum, and counts as replicated only if the digests in the response match. Later
+metadata changes are sent without the data (node.model.replication_changes). A multipart object is sent in the same
+parts to preserve its ETag.
 """
 
 from __future__ import annotations
@@ -52,7 +49,7 @@ from node.runtime.ports import Clock
 
 REPLICATION_PART_TRIES = 3
 
-# What an endpoint says of a version that it had.
+# Error codes for a version that was deleted at the destination.
 _GONE = frozenset({"NoSuchKey", "NoSuchVersion", "MethodNotAllowed"})
 _BEGIN = (("uploads", ""),)
 _UPLOAD_ID = re.compile(rb"<UploadId>([^<]+)</UploadId>")
@@ -68,7 +65,7 @@ class _Sent(NamedTuple):
 
 
 class ReplicationAuthorizer(Protocol):
-    """Whether the configuration of the bucket lets this version go to `destination`, the other bucket. Unavailable."""
+    """Returns whether the bucket's configuration allows replicating the version. Raises Unavailable."""
 
     async def __call__(
         self, bucket: str, key: str, record: Record, destination: str, *, deadline: float
@@ -76,7 +73,7 @@ class ReplicationAuthorizer(Protocol):
 
 
 class Replicator:
-    """node.object_jobs.delivery.EventSender: an event's target is a destination, its `record` a version's id."""
+    """Implements `EventSender` for replication. An event's `target` is a destination and `record` a version id."""
 
     def __init__(
         self,
@@ -170,13 +167,13 @@ class Replicator:
             replica = {REPLICA_HEADER: str(Replica(own_id, record.mtime_ns))}
             sent = await self._send_version(event, there, record, replica)
             remote_id = "" if sent.version_id == own_id else sent.version_id
-            # Who had it already, from a sender that lost power, has it as it was then.
+            # After a sender crashed, the destination may already have the version with an older ACL.
             aspects |= {Subresource.ACL} if ACL in record.system else set()
 
         def note_id(now: Record) -> Record:
             return with_remote_id(now, event.target, remote_id)
 
-        if aspects and not is_there:  # so that a refusal of these does not bring the data again
+        if aspects and not is_there:  # so that a retry does not resend the data
             await self._note(event, lambda now: mark_behind(note_id(now), event.target, aspects))
         try:
             if aspects:
@@ -184,7 +181,7 @@ class Replicator:
         except CodedError as error:
             if error.code not in _GONE:
                 raise
-            await self.give_up(event)  # it was deleted there, and newer ones of its key wait
+            await self.give_up(event)  # deleted at the destination; unblock newer versions
             return
         await self._note(
             event, lambda now: mark_delivered(note_id(now), event.target, changes.count)
@@ -222,9 +219,9 @@ class Replicator:
         record: Record,
         headers: Mapping[str, str] | None = None,
     ) -> str:
-        """One version to any bucket, whatever the rules say; -> the ETag that it has there, "" of a delete marker.
+        """Copies a version to any bucket, ignoring the rules. Returns its ETag there, or "" for a delete marker.
 
-        One with an id keeps it where that can be. `headers` are added to the request that creates the object.
+        The version keeps its id if possible. `headers` are added to the request that creates the object.
         """
         event = Event("", bucket, key, "", self._clock.now(), public_id(record))
         replica = {REPLICA_HEADER: str(Replica(record.version_id, record.mtime_ns))}
@@ -318,13 +315,13 @@ class Replicator:
             summed = {"x-amz-checksum-algorithm": algorithm, "x-amz-checksum-type": kind}
             try:
                 begun = await there.call("POST", event.key, _BEGIN, headers | summed)
-            except CodedError:  # not every endpoint knows every algorithm
+            except CodedError:  # not every target supports every algorithm
                 algorithm = ""
         if not algorithm:
             begun = await there.call("POST", event.key, _BEGIN, headers)
         match = _UPLOAD_ID.search(begun.body)
         if match is None:
-            raise TargetFailed("began no upload")
+            raise TargetFailed("returned no upload id")
         upload = (("uploadId", match[1].decode()),)
         try:
             parts = [
@@ -351,7 +348,7 @@ class Replicator:
         part: Part,
         algorithm: str,
     ) -> str:
-        """-> its element in the document that completes the upload."""
+        """Uploads one part and returns its element for CompleteMultipartUpload."""
         checksums = {algorithm: part.checksums[algorithm]} if algorithm in part.checksums else {}
         for attempt in range(1, REPLICATION_PART_TRIES + 1):
             try:
@@ -365,7 +362,7 @@ class Replicator:
                     part.number,
                 )
                 break
-            except TargetFailed:  # a break in the middle of a large object costs one part
+            except TargetFailed:  # retry only this part
                 if attempt == REPLICATION_PART_TRIES:
                     raise
         etag = answer.headers.get("etag", "")
@@ -385,7 +382,7 @@ def _verify(answer: HttpResponse, md5: str, checksums: Mapping[str, str]) -> Non
         for algorithm, value in checksums.items()
     )
     if differs or (is_md5 and etag != md5):
-        raise CodedError("BadDigest", "acknowledged other data than was sent")
+        raise CodedError("BadDigest", "acknowledged data that differs from the upload")
 
 
 def _version_id(answer: HttpResponse) -> str:

@@ -1,10 +1,10 @@
-"""Resync: versions that should be at another endpoint, and are not lined up for it, are found.
+"""Scans replicated buckets for versions that are pending replication but not queued, and queues them.
 
-Theory of operation. A version's record says what it waits for, so nothing depends on the outbox: what one refused
-since it was full, or a write whose node lost power before it answered, is made good by a walk over the bucket's
-versions. There is one every RESYNC_INTERVAL_S, and another after a refusal. An operator may ask for one that takes
-along what was there before the rules, and what has failed. The node in charge of delivery walks; where it stands is a
-document, so that another node goes on. It waits while enough is queued, so clients' writes find room there.
+The record of a version has its replication status, so a scan recovers events that a full outbox rejected or that a
+crash lost. A scan runs every RESYNC_INTERVAL_S and after each rejection. An operator can request one that includes
+failed versions and those that predate the rules. The node in charge of delivery runs the scan and stores its
+cursor, so another node can resume it. The scan pauses while the queue is long, which leaves capacity for client
+writes.
 """
 
 from __future__ import annotations
@@ -37,15 +37,15 @@ from node.objects.store import ObjectStore
 from node.observe.log import Log
 from node.quorum.sets import SYSTEM_BUCKET, Cluster
 
-MAX_RESYNC_BACKLOG = 2000  # versions that wait, above which a resync lines up no more
-RESYNC_INTERVAL_S = 86400.0  # a replicated bucket's versions are looked through this often
+MAX_RESYNC_BACKLOG = 2000  # the scan pauses while this many versions are queued
+RESYNC_INTERVAL_S = 86400.0
 RESYNC_RUN_S = 40.0
 RESYNC_CONCURRENCY = 8
 RESYNC_PAGE = 1000
 
 
 class Resync:
-    """This node's share of the work."""
+    """The replication resync job."""
 
     def __init__(
         self,
@@ -71,7 +71,7 @@ class Resync:
         return self._clock.monotonic() + REPLICATION_OPEN_S
 
     async def run_once(self) -> None:
-        """Works for RESYNC_RUN_S at the most. Where nothing is to be done it looks now and then."""
+        """Works for at most RESYNC_RUN_S. When idle, checks every RESYNC_POLL_INTERVAL_S."""
         now = self._clock.monotonic()
         if now < self._next_run_at:
             return
@@ -83,17 +83,17 @@ class Resync:
                 if await self._work(now + RESYNC_RUN_S):
                     self._next_run_at = 0.0
         except HoldfastError as error:
-            self._log.warning("a resync waits", reason=str(error))
+            self._log.warning("resync blocked", reason=str(error))
 
     async def _rescan_overflowed(self) -> None:
-        """What this node's outbox refused is found by a walk."""
+        """Starts a scan of each bucket for which this node's outbox rejected an event."""
         refused = self._objects.not_enqueued
         for bucket in list(refused):
             await self._walks.begin(bucket, everything=False, deadline=self._deadline())
             refused.discard(bucket)
 
     async def _search(self) -> None:
-        """Now and then, for replicated buckets that were never walked over."""
+        """Periodically starts a scan of replicated buckets that were never scanned."""
         now = self._clock.monotonic()
         if now < self._searches_at:
             return
@@ -105,7 +105,7 @@ class Resync:
         self._searches_at = now + RESYNC_INTERVAL_S
 
     async def _work(self, until: float) -> bool:
-        """-> whether there is more to do at once."""
+        """Returns whether more work is ready."""
         more = False
         async for bucket in self._scanned_buckets():
             scan = await self._walks.read(bucket, deadline=self._deadline())
@@ -136,7 +136,7 @@ class Resync:
                 yield entry.key.decode().removeprefix(PREFIX)
 
     async def _replicated(self, bucket: str) -> BucketInfo | None:
-        """None where the bucket or its rules are gone."""
+        """Returns None if the bucket or its replication rules no longer exist."""
         try:
             info = await self._objects.head_bucket(bucket, deadline=self._deadline())
         except NoSuchBucket:
@@ -166,7 +166,7 @@ class Resync:
         )
         there = await self._walks.read(info.name, deadline=self._deadline())
         if there.begun_s != scan.begun_s:
-            return there  # somebody asked for another one meanwhile
+            return there  # a new scan was requested meanwhile
         done = msgspec.structs.replace(
             scan,
             key=page.next_key,
@@ -181,7 +181,7 @@ class Resync:
     async def _enqueue(
         self, info: BucketInfo, versions: Sequence[ListedVersion], *, everything: bool
     ) -> int:
-        """Those of one key, the oldest first; -> how many."""
+        """Queues the pending versions of one key, oldest first, and returns their number."""
         count = 0
         for one in reversed(versions):
             if not everything and State.PENDING not in states(one.record).values():
@@ -192,8 +192,8 @@ class Resync:
                 )
             except (QuorumLost, Undecided) as error:
                 if self._is_drive_offline():
-                    raise  # it may be read when that is back
-                self._log.warning("the next resync looks at a key again", reason=str(error))
+                    raise  # retry when the drive is online
+                self._log.warning("resync skipped an unreadable key", reason=str(error))
                 return count
             if record is None or record.system.get(REPLICATION) in (State.REPLICA, NOT_REPLICATED):
                 continue

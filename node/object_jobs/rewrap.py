@@ -30,16 +30,16 @@ from node.protocol import record as records
 from node.protocol.record import Record
 from node.quorum.sets import SYSTEM_BUCKET
 
-REWRAP_STEP_S = 1.0  # one request of a rewrap takes no new work after this
+REWRAP_STEP_S = 1.0  # a request starts no new work after this
 REWRAP_CONCURRENCY = 16
 REWRAP_FAILURES = 100  # a step ends early after this many, which bounds its response
 _BUCKETS = b"buckets/"
-# A client changed or deleted it since the listing. The next pass sees what is there now.
+# A client changed or deleted the version after the listing. The next pass sees the result.
 _CHANGED = (NoSuchBucket, NoSuchUpload, NoSuchVersion, PreconditionFailed, LockContended)
 
 
 class KeyVersions(Protocol):
-    """node.identity.kms.keys.VaultKeys"""
+    """The key version lookups of node.identity.kms.keys.VaultKeys."""
 
     async def newest_version(self, key_id: str) -> int: ...
 
@@ -48,7 +48,7 @@ class KeyVersions(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """A version or an open upload, by its id. An empty `key` stands before the first one.
+    """The cursor of a rewrap: a version or an open upload. An empty `key` is the start of the bucket.
 
     A bucket's uploads come before its versions, because an upload may become a version during the pass.
     """
@@ -84,7 +84,7 @@ class Rewrapper:
     async def step(
         self, key_id: str, after: Position | None, *, rewrap: bool, deadline: float
     ) -> Step:
-        """Continues a pass behind `after` for about REWRAP_STEP_S. Without `rewrap` it only counts."""
+        """Continues a pass after `after` for about REWRAP_STEP_S. Without `rewrap` it only counts."""
         until = self._clock.monotonic() + REWRAP_STEP_S
         newest = await self._keys.newest_version(key_id)
         step = Step(newest, after or await self._next_bucket("", deadline))
@@ -135,7 +135,7 @@ class Rewrapper:
         await revise(at.bucket, at.key, at.id, change, deadline=deadline)
 
     async def _page(self, after: Position, deadline: float) -> tuple[list[_Entry], Position | None]:
-        """Returns the entries of one listing, and the position behind them."""
+        """Returns one page of entries and the position after them."""
         bucket = after.bucket
         entries: list[_Entry]
         if after.is_upload:

@@ -1,4 +1,4 @@
-"""Brings events of buckets to the webhooks that the operator has named."""
+"""Posts bucket event notifications to the configured webhooks."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from node.errors import Unavailable
 from node.model.notifications import Event
 from node.object_jobs.delivery import Failure
 
-EVENTS_POST_S = 10.0  # for a webhook's answer
+EVENTS_POST_S = 10.0  # response timeout
 
-# (address, body) -> the status of the answer; Unavailable where there is none.
+# Posts (URL, body) and returns the HTTP status. Raises Unavailable if there is no response.
 Post = Callable[[str, bytes], Awaitable[int]]
-_RETRYABLE = frozenset({408, 425, 429})  # 4xx that say nothing about the event
+_RETRYABLE = frozenset({408, 425, 429})  # 4xx statuses that are not about the event
 
 
 class Webhooks:
-    """node.object_jobs.delivery.EventSender."""
+    """Implements `EventSender` for webhooks."""
 
     def __init__(self, targets: Mapping[str, str], post: Post) -> None:
-        """`targets`: name -> address."""
+        """`targets` maps names to URLs."""
         self.targets = targets
         self._post = post
 
@@ -35,14 +35,15 @@ class Webhooks:
             async with asyncio.timeout(EVENTS_POST_S):
                 status = await self._post(address, event.message)
         except TimeoutError:
-            return failure(f"did not answer within {EVENTS_POST_S:g} s")
+            return failure(f"did not respond within {EVENTS_POST_S:g} s")
         except Unavailable as error:
             return failure(str(error))
         if 200 <= status < 300:
             return None
         return failure(
-            f"answered {status}", affects_target=not 400 <= status < 500 or status in _RETRYABLE
+            f"returned HTTP {status}",
+            affects_target=not 400 <= status < 500 or status in _RETRYABLE,
         )
 
     async def give_up(self, event: Event) -> None:
-        """The log has said it."""
+        """Does nothing: `Delivery` has logged the dropped event."""
