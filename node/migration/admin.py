@@ -1,4 +1,4 @@
-"""What operators ask of buckets that migrate (node.admin_api.ports.Migrations): plan, begin, watch, compare, end."""
+"""The migration operations of the admin API: plan, start, pause, verify and finish."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class _Plan:
 
 
 class Migrations:
-    """Of all buckets; any node can answer."""
+    """Implements the admin API's `Migrations` port. Works on any node."""
 
     def __init__(
         self,
@@ -73,7 +73,7 @@ class Migrations:
         create_key: CreateKey,
         wake: Callable[[], None],
     ) -> None:
-        """`below(level)` names the nodes that lack a feature level. `wake` tells this node's worker of new work."""
+        """`below(level)` returns the nodes that lack a feature level. `wake` wakes this node's migration worker."""
         self._create_key = create_key
         self._wake = wake
         self._objects = objects
@@ -83,7 +83,7 @@ class Migrations:
         self._below = below
         self._clock = clock
 
-    # ---- before it begins -----------------------------------------------------------------------
+    # ---- planning and starting ------------------------------------------------------------------
     async def source_buckets(self, target: str) -> tuple[str, ...]:
         source = self._sources.named(target)
         names: list[str] = []
@@ -125,7 +125,7 @@ class Migrations:
     async def _plan(
         self, scope: Scope, caller: Caller, wanted: models.NewMigration, deadline: float
     ) -> _Plan:
-        self._require(MIGRATIONS)  # an older node would tell clients that nothing is there
+        self._require(MIGRATIONS)  # an older node would return 404 for uncopied keys
         into = wanted.into or wanted.bucket
         check_bucket_name(into)
         await self._check_free(into, f"{wanted.target}/{wanted.bucket}", caller, deadline)
@@ -146,7 +146,7 @@ class Migrations:
         return _Plan(source, found, of_minio)
 
     async def _check_free(self, into: str, place: str, caller: Caller, deadline: float) -> None:
-        """Free, or made by this very migration when its node lost power."""
+        """Checks that the bucket name is unused, or was created by an interrupted start of this migration."""
         try:
             info = await self._objects.head_bucket(into, deadline=deadline)
         except NoSuchBucket:
@@ -157,7 +157,7 @@ class Migrations:
     async def begin(
         self, scope: Scope, caller: Caller, wanted: models.NewMigration, *, deadline: float
     ) -> models.Migration:
-        """All that can be wrong is found before anything is made."""
+        """Starts a migration. All validation happens before anything is created."""
         into = wanted.into or wanted.bucket
         plan = await self._plan(scope, caller, wanted, deadline)
         accepted = _accepted(plan, wanted)
@@ -172,7 +172,7 @@ class Migrations:
             accepted=accepted,
             of_minio=plan.of_minio,
         )
-        # The job first: whoever finds the bucket knows by it that what is not here may be there.
+        # The job is written first, so a node that finds the bucket also knows to read through to the source.
         job = await self._begun(job, deadline)
         settings = plan.drafted.settings | {MIGRATION: job.place}
         try:
@@ -183,14 +183,14 @@ class Migrations:
             try:
                 await self._check_free(into, job.place, caller, deadline)
             except ClientError:
-                with suppress(HoldfastError):  # else the nodes forget it in a while
+                with suppress(HoldfastError):  # otherwise the worker deletes it later
                     await self._job_store.forget(into, deadline=deadline)
                 raise
         self._wake()
         return self._shown(job)
 
     async def _begun(self, job: Job, deadline: float) -> Job:
-        """The same command again goes on with what the first one began."""
+        """Stores the job, or returns the existing one if the same command ran before."""
         try:
             await self._job_store.begin(job, deadline=deadline)
         except DocumentConflict:
@@ -200,7 +200,7 @@ class Migrations:
             return there
         return job
 
-    # ---- while it is under way ------------------------------------------------------------------
+    # ---- running migrations ---------------------------------------------------------------------
     async def migrations(self, *, deadline: float) -> tuple[models.Migration, ...]:
         names = await self._job_store.buckets(deadline=deadline)
         found = [await self._job_store.read(name, deadline=deadline) for name in names]
@@ -284,7 +284,8 @@ class Migrations:
             raise AuthError("AccessDenied", f"Access Denied: {bucket} has another owner")
         if MIGRATION in info.settings:
             raise CodedError(
-                "OperationAborted", f"The start of {bucket} was cut short: start it again."
+                "OperationAborted",
+                f"The start of the migration of {bucket} was interrupted: start it again.",
             )
         name = wanted.source_bucket or bucket
         versioned = await is_versioned(self._sources.named(wanted.target, name))
@@ -303,14 +304,14 @@ class Migrations:
         return job
 
     async def finish(self, bucket: str, force: bool, *, deadline: float) -> models.Migration:
-        """The bucket is one like any other then. PreconditionFailed where it is not proven to be whole."""
+        """Ends the migration. Raises NotProven if the bucket has not passed verification, unless `force` is set."""
 
         def end(job: Job) -> Job:
             if not force and (why := self._unproven(job)):
                 raise CodedError(
                     "NotProven",
-                    f"{bucket} is not proven to be whole: {why}. `holdfast migrate verify {bucket}` compares "
-                    "it, --force finishes as it is.",
+                    f"{bucket} has not passed verification: {why}. Run `holdfast migrate "
+                    f"verify {bucket}`, or use --force to finish anyway.",
                 )
             return _with(job, ends=True)
 
@@ -330,7 +331,7 @@ class Migrations:
             raise NodesTooOld(level, nodes)
 
     def _unproven(self, job: Job) -> str:
-        """Ending a recheck changes nothing for clients, so it needs no proof."""
+        """Returns why the migration cannot finish, or "". Ending a recheck needs no verification."""
         return (
             "" if job.recheck else jobs.unverified_reason(job, complete=not self._below(RECHECKS))
         )
@@ -373,7 +374,7 @@ def _check_task(job: Job, task: Task, wanted: MigrationTask) -> None:
             job.recheck and task not in (*COMPARISONS, Task.REPAIR)
         ),
         "only a repair takes a prefix": wanted.prefix and task is not Task.REPAIR,
-        "a repair with another prefix is under way": (
+        "a repair with another prefix is in progress": (
             task is Task.REPAIR and is_repairing and wanted.prefix != job.prefix
         ),
     }
@@ -393,13 +394,13 @@ def _check_loss_names(names: tuple[str, ...]) -> None:
 
 
 async def _check_rights(source: Source) -> None:
-    """To list, and to read the first object."""
+    """Checks that the source's credentials can list the bucket and read its first object."""
     try:
         page = await source.page(limit=2)
     except HoldfastError as error:
         right = "s3:ListBucketVersions" if source.versioned else "s3:ListBucket"
         raise CodedError(
-            "SourceRefuses", f"{error}; to list it, the access key there needs {right}"
+            "SourceRefuses", f"{error}; to list it, the source's access key needs {right}"
         ) from None
     first = next((one for key in page.keys.values() for one in key if not one.is_marker), None)
     if first is None:
@@ -407,7 +408,7 @@ async def _check_rights(source: Source) -> None:
     if not await source.may_read(first):
         raise CodedError(
             "SourceRefuses",
-            f"{source.name}: {first.key} cannot be read; the access key there needs s3:GetObject"
+            f"{source.name}: {first.key} cannot be read; the source's access key needs s3:GetObject"
             + (" and s3:GetObjectVersion" if source.versioned else ""),
         )
 
@@ -423,8 +424,8 @@ def _none(bucket: str) -> CodedError:
 def _taken(bucket: str) -> CodedError:
     return CodedError(
         "BucketAlreadyExists",
-        f"There is a bucket {bucket} here already. Nothing was changed: delete it if it is empty, or "
-        "name another one by --into.",
+        f"The bucket {bucket} already exists. Nothing was changed: delete it if it is empty, "
+        "or choose another name with --into.",
     )
 
 

@@ -30,10 +30,10 @@ from node.s3.foreign_settings import SETTINGS, Loss, Setting
 from node.s3.local_client import LocalS3Client
 from node.s3.types import Services
 
-# SeaweedFS answers a subresource that it does not know with a page of the bucket's listing.
+# For an unknown subresource, SeaweedFS returns a page of the bucket's listing.
 _RESPONSE_BYTES = 8 * MIB
 _LISTING = "ListBucketResult"
-# How servers say that a setting is absent, or that they do not have the feature.
+# Responses that mean that a setting is absent or that the server lacks the feature.
 _ABSENT_STATUSES = (204, 404, 405, 501)
 _ABSENT_CODES = ("NotImplemented", "InvalidRequest", "InvalidArgument")
 
@@ -87,7 +87,7 @@ async def draft_settings(
             elif (root := _document(setting, answer)) is not None:
                 return await foreign.apply(setting, root, put)
         except ClientError as error:
-            return [foreign.loss(setting, f"cannot be read there ({error})")]
+            return [foreign.loss(setting, f"cannot be read at the source ({error})")]
         return []
 
     carried, losses = list[str](), list[Loss]()
@@ -128,7 +128,7 @@ async def _get_setting(source: Source, setting: Setting) -> HttpResponse:
 
 
 def _body(answer: HttpResponse) -> bytes:
-    """Returns b"" if the setting is absent. Raises CodedError if the answer leaves that open."""
+    """Returns b"" if the setting is absent. Raises CodedError if the response is inconclusive."""
     if answer.status == 200:
         return answer.body.strip()
     error = refusal(answer)
@@ -139,7 +139,7 @@ def _body(answer: HttpResponse) -> bytes:
 
 
 def _document(setting: Setting, answer: HttpResponse) -> Element | None:
-    """Returns None if nothing is set. Raises CodedError for an answer that cannot be understood."""
+    """Returns None if nothing is set. Raises CodedError for an unparsable response."""
     body = _body(answer)
     if not body:
         return None
@@ -147,7 +147,7 @@ def _document(setting: Setting, answer: HttpResponse) -> Element | None:
     if foreign.configures(setting, root) and root.tag != _LISTING:
         return root
     if root.tag in ("html", "Error"):
-        raise CodedError("SourceRefuses", f"answered with an <{root.tag}> document")
+        raise CodedError("SourceRefuses", f"returned an <{root.tag}> document")
     return None
 
 
@@ -165,7 +165,8 @@ async def _quota(source: Source) -> str:
         return ""
     if answer.status in (401, 403) and "Code" in reported:
         raise CodedError(
-            "AccessDenied", f"cannot be read there (answered {answer.status} {reported['Code']})"
+            "AccessDenied",
+            f"cannot be read at the source (returned {answer.status} {reported['Code']})",
         )
     is_set = any(reported.get(limit) for limit in ("quota", "size", "rate", "requests"))
     return answer.body.decode() if answer.status == 200 and is_set else ""
@@ -195,7 +196,7 @@ def _stored_as(setting: Setting) -> str:
 
 
 def _meaning(stored: str | None) -> object:
-    """Returns a stored setting without the order of its lists: MinIO shuffles actions and tags in each answer."""
+    """Normalizes a stored setting for comparison: MinIO shuffles actions and tags in each response."""
     if stored and stored.lstrip().startswith("{"):
         return _unordered(msgspec.json.decode(stored))
     if stored and stored.startswith("<"):

@@ -1,4 +1,4 @@
-"""The end of a migration: nothing is left of it but the bucket. Its document goes last: without that, it is done."""
+"""Removes the state of a finished migration. Its document is deleted last, so an interrupted cleanup is repeated."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def _clear_migration_setting(settings: dict[str, str]) -> None:
 
 
 class Cleanup:
-    """Again is harmless."""
+    """Cleans up after a migration. Idempotent."""
 
     def __init__(
         self, objects: ObjectStore, job_store: JobStore, lister: Lister, clock: Clock
@@ -47,7 +47,7 @@ class Cleanup:
         await self._job_store.forget(job.bucket, deadline=self._deadline())
 
     async def _drop_markers(self, bucket: str) -> None:
-        """Delete markers that node.migration.importer left where there are no versions."""
+        """Deletes the delete markers that `Importer.hide` left in an unversioned bucket."""
         after: bytes | None = b""
         while after is not None:
             entries, after = await self._lister.entries(
@@ -59,7 +59,7 @@ class Cleanup:
 
 
 async def drop_marker(objects: ObjectStore, bucket: str, key: str, deadline: float) -> None:
-    """Of a key that a client deleted in a bucket without versions. What he has written since stays."""
+    """Deletes a key's delete marker in an unversioned bucket, unless a client has written the key since."""
 
     def is_marker(record: Record, _current: bool) -> bool:
         return record.kind == Kind.MARKER

@@ -1,7 +1,7 @@
-"""Copies one version as it is at the source: data, parts, ETag, checksum, encryption, headers, tags and protection.
+"""Copies one version from the source with its data, parts, ETag, checksum, encryption, headers, tags and retention.
 
-Copying it again changes nothing, because a version is identified by its place. So a node that loses power in the middle
-leaves no trace. An attribute that cannot be kept is named in the result and in the copy's annotations.
+A copy is idempotent because its sort key identifies the version, so a crash in the middle leaves no trace.
+Attributes that cannot be kept are listed in the result and in the copy's annotations.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ CreateKey = Callable[[str, float], Awaitable[object]]
 
 @dataclass(frozen=True, slots=True)
 class CopyResult:
-    """`etag` says whether the copy has the source's ETag. `lost` names the attributes that it lacks."""
+    """`etag` is whether the copy has the source's ETag. `lost` lists the attributes that it lacks."""
 
     size: int
     etag: bool
@@ -92,7 +92,7 @@ class _Plan:
 
 
 class _Body(ReadingBody):
-    """Computes one checksum beside the MD5, and passes both to `check` before anything is committed."""
+    """Computes one checksum in addition to the MD5, and passes both to `check` before the commit."""
 
     def __init__(
         self,
@@ -196,7 +196,7 @@ class Copier:
         try:
             record = await self._store_encrypted(importer, bucket, reading, plan)
         except DigestMismatch as error:
-            # Nothing else proves this data, so it must read the same twice.
+            # The data cannot be verified in any other way, so two reads must match.
             plan = plan.expecting(error.found)
             record = await self._store_encrypted(importer, bucket, reading.reopened(), plan)
         return CopyResult(record.size, record.etag == reading.record.etag, plan.lost)
@@ -258,7 +258,7 @@ class Copier:
             )
         except NoSuchUpload:
             return await self._copied_meanwhile(bucket, reading)
-        except HoldfastError:  # what is called off in its middle is found by `_clear`
+        except HoldfastError:  # `_clear` aborts uploads that were cancelled instead
             with suppress(HoldfastError):
                 await importer.abort_upload(
                     bucket, key, upload.upload_id, deadline=self._deadline()

@@ -1,4 +1,4 @@
-"""`holdfast migrate back`: applies to the source what clients did to a key here, and names what it cannot apply."""
+"""Implements `holdfast migrate back`: applies client changes to the source and reports those that it cannot apply."""
 
 from __future__ import annotations
 
@@ -158,7 +158,7 @@ class CopyBack:
         if found is None or (found.is_marker, found.size) != (is_marker, record.size):
             raise CodedError("InvalidRequest", "the source acknowledged it, but does not list it")
         if not is_marker and METHOD not in record.system and found.etag != etag != record.etag:
-            raise CodedError("InvalidRequest", "the source lists other data than was sent")
+            raise CodedError("InvalidRequest", "the source lists data that differs from the upload")
         return found
 
     async def _describe(

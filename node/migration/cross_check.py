@@ -1,12 +1,11 @@
-"""The second route of `verify`: walks the source's listings by itself and looks for each entry here.
+"""The second check of `migrate verify`: lists the source independently and looks up each entry in this cluster.
 
-A fault in the listing that drives the copy would hide the same versions from a comparison that used it too. This module
-therefore shares no listing code with the copy: it sends other requests, starts at the beginning of the bucket, and
-follows only the markers that the source returns.
+A fault in the listing that drives the copy would hide the same versions from a comparison that used it too. This
+module therefore shares no listing code with the copy: it sends other requests, starts at the beginning of the
+bucket, and follows only the markers that the source returns.
 
-    bucket at the source    the copy lists with     this module lists with
-    versioned               ListObjectVersions      ListObjectVersions in pages of another size, then ListObjectsV2
-    unversioned             ListObjectsV2           ListObjects
+For a versioned bucket, the copy uses ListObjectVersions; this module uses another page size, then ListObjectsV2.
+For an unversioned bucket, the copy uses ListObjectsV2 and this module uses ListObjects.
 """
 
 from __future__ import annotations
@@ -105,7 +104,7 @@ class CrossCheck:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
     async def advance(self, job: Job, there: RemoteBucket, scan: CrossCheckScan) -> None:
-        """Checks the next page. After an error the walk is unchanged, so the call can be repeated."""
+        """Checks the next page. After an error the scan is unchanged, so the call can be repeated."""
         route = scan.routes[0]
         by_key, markers = await _page(there, route, scan.markers)
         classify = _classify_versions if route is not _OBJECTS_V2 else _classify_current

@@ -1,7 +1,6 @@
-"""Copies what a client asks for and what is not here yet, out of its turn.
+"""Copies a version from the source on demand when a client requests it before the background copy reaches it.
 
-Requests that want the same version wait for it together. What takes longer than a client may wait comes all the same,
-so the next one finds it.
+Concurrent requests for a version share one copy, which continues after a client times out.
 """
 
 from __future__ import annotations
@@ -23,12 +22,12 @@ from node.migration.source_versions import SourceVersion
 from node.model.versions import NULL, sort_key_of
 from node.quorum.sets import Cluster
 
-MIGRATION_FETCHES = 64  # versions on their way at once because clients asked for them
+MIGRATION_FETCHES = 64  # concurrent on-demand copies
 
 
 @dataclass(frozen=True, slots=True)
 class FetchRequest:
-    """`one` is what a client asked for; `first`: what has to come before it."""
+    """The version `one` that a client requested, and the versions that must be copied `first`."""
 
     source: Source
     one: SourceVersion
@@ -36,7 +35,7 @@ class FetchRequest:
 
 
 class Fetcher:
-    """Of this node."""
+    """Runs this node's on-demand copies."""
 
     def __init__(
         self,
@@ -58,7 +57,7 @@ class Fetcher:
         self._in_flight: dict[tuple[str, str, str], asyncio.Future[None]] = {}
 
     async def job(self, bucket: str, *, deadline: float) -> Job | None:
-        """As it was BUCKET_CACHE_S ago at the most. None: the bucket does not migrate any more."""
+        """Returns the bucket's migration, cached for up to BUCKET_MEMORY_S, or None if it has ended."""
         now = self._clock.monotonic()
         self._known = {name: one for name, one in self._known.items() if one[0] > now}
         if bucket in self._known:
@@ -71,9 +70,9 @@ class Fetcher:
             info = await self._buckets.get(bucket, fresh=True, deadline=deadline)
         except NoSuchBucket:
             return None
-        if MIGRATION in info.settings:  # nobody may be told that something is not there
+        if MIGRATION in info.settings:  # a 404 to the client could be wrong
             raise Unavailable(
-                f"the start of the migration of {bucket} was cut short: give the command again"
+                f"the start of the migration of {bucket} was interrupted: run the command again"
             )
         return None
 
@@ -83,10 +82,10 @@ class Fetcher:
     async def missing(
         self, bucket: str, key: str, version: str, *, deleting: bool = False, deadline: float
     ) -> FetchRequest | None:
-        """The version that a client asks for, "" for the current one, where it is there and not here.
+        """Returns what to copy if `version` ("" for the current one) exists only at the source, else None.
 
-        None: there is none. Unavailable where nobody knows, unless all had come already. `deleting`: the version is
-        about to be deleted, so the one that may become current must be here too.
+        Raises Unavailable if the source is unreachable, unless the bucket is fully copied. With `deleting`, the
+        version that would become current is copied too.
         """
         job = await self.job(bucket, deadline=deadline)
         if job is None:
@@ -98,7 +97,7 @@ class Fetcher:
         except TimeoutError:
             if job.whole:
                 return None
-            raise DeadlineExceeded(f"{job.place} did not answer in time") from None
+            raise DeadlineExceeded(f"{job.place} did not respond in time") from None
         except Unavailable:
             if job.whole:
                 return None
@@ -107,7 +106,7 @@ class Fetcher:
         return _with_successor(source, diff, wanted) if deleting else wanted
 
     async def fetch(self, bucket: str, wanted: FetchRequest, *, deadline: float) -> None:
-        """DeadlineExceeded: it comes all the same."""
+        """Waits for the copy. Raises DeadlineExceeded on timeout, while the copy continues."""
         coming = self.begin(bucket, wanted)
         left_s = max(0.0, deadline - self._clock.monotonic())
         done, _ = await asyncio.wait({coming}, timeout=left_s)
@@ -118,7 +117,7 @@ class Fetcher:
         coming.result()
 
     def begin(self, bucket: str, wanted: FetchRequest) -> asyncio.Future[None]:
-        """Shed where too many are under way."""
+        """Starts the copy or joins one in progress. Raises Shed if too many are running."""
         name = (bucket, wanted.one.key, wanted.one.sort_key)
         coming = self._in_flight.get(name)
         if coming is None:
@@ -131,14 +130,14 @@ class Fetcher:
 
     async def _copy(self, bucket: str, wanted: FetchRequest) -> None:
         for one in (*wanted.first, wanted.one):
-            with suppress(PreconditionFailed):  # a client here was faster, or it changed there
+            with suppress(PreconditionFailed):  # a client wrote the key, or the source changed
                 await self._copier.copy(wanted.source, bucket, one)
 
 
 def _with_successor(
     source: Source, diff: KeyDiff, wanted: FetchRequest | None
 ) -> FetchRequest | None:
-    """Adds the newest other missing version if an older one is here, which would become current in its place."""
+    """Adds the newest other missing version if an older one is here, which would otherwise become current."""
     coming = (*wanted.first, wanted.one) if wanted else ()
     for one, state, _ in diff.states():
         if state is VersionState.MISSING and one not in coming:
@@ -149,7 +148,7 @@ def _with_successor(
 
 
 def _fetch_request(source: Source, diff: KeyDiff, version: str) -> FetchRequest | None:
-    """What would be the current version here comes before any older one, or that would be taken for it."""
+    """Copies the newest version before an older one, which would otherwise appear to be current."""
     missing = [one for one, state, _ in diff.states() if state is VersionState.MISSING]
     if not version:
         return FetchRequest(source, missing[0]) if missing and not diff.local else None

@@ -1,9 +1,8 @@
-"""Writes versions of the source into buckets here: with their time, in their order, behind what clients did here.
+"""Writes versions from the source into local buckets, keeping their times and order, without overwriting clients.
 
-In a bucket with versions each finds its place by its id, wherever that is among the others (node.objects.versions). In
-one without, it is written on the condition that nothing of this cluster's clients stands there. That they deleted the
-key has to be seen then, too: `hide` leaves a delete marker where there would be nothing. No quota holds up what the
-source has already.
+In a versioned bucket, the id of a version determines its position (node.objects.versions). In an unversioned
+bucket, a copy is written only if no client has written the key. To detect client deletes too, `hide` leaves a
+delete marker. Quotas do not apply to copies.
 """
 
 from __future__ import annotations
@@ -40,12 +39,10 @@ from node.protocol.record import Kind, Record
 from node.quorum.coordinator import RecordFactory
 from node.quorum.sets import SetView
 
-# Annotations beside those in node.model.versions.
-RETURNED = (
-    "returned"  # of a version that a client wrote here and that was copied back: its version there
-)
+# Record annotations, in addition to those in node.model.versions.
+RETURNED = "returned"  # mark and time at the source, after a copy back
 RETURNED_ID = "returned-id"  # the id of that version
-LOST = "lost"  # what could not be kept, one attribute a line
+LOST = "lost"  # attributes that could not be kept, one per line
 ETAG = "source-etag"  # until the commit: the ETag to store instead of the computed one
 _OF_DATA = frozenset(
     {METHOD, WRAPPED, KEY_ID, CONTEXT, SEALS, SOURCE_ID, LOST, "upload_id", "checksum_type"}
@@ -58,7 +55,7 @@ class Superseded(PreconditionFailed):
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """The version at the source that one here is a copy of."""
+    """The source version that a local version is a copy of."""
 
     mark: str
     etag: str
@@ -66,7 +63,7 @@ class Origin:
 
 
 def origin_of(record: Record) -> Origin | None:
-    """None of a version that a client wrote or described anew here."""
+    """Returns None for a version that a client wrote, or whose metadata a client changed."""
     if ORIGIN not in record.system:
         return None
     mark, _, mtime_ns = record.system.get(RETURNED, "").partition(" ")
@@ -76,7 +73,7 @@ def origin_of(record: Record) -> Origin | None:
 
 
 def returned(record: Record, there: SourceVersion) -> Record:
-    """A version that the source has now, too: from now on the source says what becomes of it."""
+    """Annotates a version that was copied back, so that it follows changes at the source from now on."""
     note = {
         ORIGIN: there.etag,
         RETURNED: f"{there.mark} {there.mtime_ns}",
@@ -86,7 +83,7 @@ def returned(record: Record, there: SourceVersion) -> Record:
 
 
 def by_client(system: Mapping[str, str]) -> dict[str, str]:
-    """The annotations of a version that a client describes anew: changes at the source do not overwrite it."""
+    """Returns the annotations after a client's metadata change, which changes at the source must not overwrite."""
     kept = {name: text for name, text in system.items() if name != ORIGIN}
     return {SOURCE_ID: "", **kept} if ORIGIN in system else kept  # the source's id keeps working
 
@@ -94,7 +91,7 @@ def by_client(system: Mapping[str, str]) -> dict[str, str]:
 def source_version_of(record: Record) -> str:
     """Returns the id that a copy has at the source, or "" for the null version.
 
-    A copy by commit ebd8a24 has only its mark, which gives the id if that was a UUID.
+    A copy made by release 0.1.0 has only its mark, which gives the id if that was a UUID.
     """
     if RETURNED_ID in record.system:
         return record.system[RETURNED_ID]
@@ -207,11 +204,11 @@ class _Rewrites(Commits):
 
 class _NoQuotas(Quotas):
     async def admit(self, *_: Any, **__: Any) -> None:
-        """Whatever comes."""
+        """Admits every write."""
 
 
 class Importer(ObjectStore):
-    """The use cases of writing, for versions that are copied."""
+    """The write operations of the object layer, adapted for copied versions."""
 
     def __init__(self, cases: UseCases, commits: Commits | None = None) -> None:
         self._local = cases
@@ -246,7 +243,7 @@ class Importer(ObjectStore):
     async def hide(
         self, bucket: str, key: str, *, conditions: Conditions = NO_CONDITIONS, deadline: float
     ) -> Record:
-        """Deletes a key of a bucket without versions, and whatever would be copied there later; -> as `delete`."""
+        """Deletes a key in an unversioned bucket and blocks later copies of it. Returns the same as `delete`."""
         writes = self._local.writes
         info = await writes.buckets.get(bucket, deadline=deadline)
         now_ns = int(writes.cluster.clock.now() * 1e9)

@@ -1,8 +1,8 @@
-"""The migration of a bucket as the nodes keep it: one document, and how it changes. Values and rules only.
+"""The stored state of a bucket migration and its state transitions. No I/O.
 
-The source's listing is cut into key ranges: a node takes the next one, works through its keys, and gives it back with
-its counts. Both are one change of the document, made on the condition that nobody else changed it, so what is counted
-is done, once. The range of a dead node is taken over and begun anew; what was copied is known then.
+The source's listing is split into key ranges. A node claims a range, processes its keys and completes it with its
+counters. Both are conditional updates of one document, so each range is counted exactly once. Another node takes
+over and restarts the range of an offline node, skipping the versions that were already copied.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ import msgspec
 
 from node.limits import MAX_MIGRATION_REPORT_LINES
 
-MIGRATION_ROUND_INTERVAL_S = 60.0  # between two rounds, or as long as the last one took
-MIGRATION_RATE_SAMPLES = 20  # shares that the rate is taken from
-MIGRATION = "migration"  # the bucket's setting while it migrates: TARGET/BUCKET
+MIGRATION_ROUND_INTERVAL_S = 60.0  # or the duration of the last round, if longer
+MIGRATION_RATE_SAMPLES = 20
+MIGRATION = "migration"  # bucket setting during a migration: TARGET/BUCKET
 ATTRIBUTES = "attributes"  # the name of a loss: attributes of single versions that cannot be kept
 # Both bounds of the range that stands for the cross-check. An older node that takes it finds no keys in it.
 _NO_KEYS = "\U0010ffff"
@@ -25,11 +25,11 @@ _NO_KEYS = "\U0010ffff"
 class Task(StrEnum):
     """A pass over the whole bucket."""
 
-    COPY = "copy"  # bring what is not here, or changed there
-    SWITCH = "switch"  # and let go of what was deleted there
-    VERIFY = "verify"  # compare all versions by what both sides list
-    CONTENT = "content"  # and by their data and all that belongs to it
-    BACK = "back"  # bring there what clients did here
+    COPY = "copy"  # copy new and changed versions
+    SWITCH = "switch"  # also delete versions that were deleted at the source
+    VERIFY = "verify"  # compare the metadata of all versions
+    CONTENT = "content"  # also compare their data
+    BACK = "back"  # apply client changes to the source
     REPAIR = "repair"  # copy, and correct the copies that differ; needs feature level 4
 
 
@@ -38,7 +38,7 @@ COPYING = (Task.COPY, Task.SWITCH, Task.REPAIR)
 
 
 class Counters(msgspec.Struct, frozen=True):
-    """`versions` and `size_bytes`: looked at. `dropped`: deleted as they were there. `etags`: have another one here."""
+    """`versions` and `size_bytes` count scanned versions, `dropped` deleted ones, `etags` those with a new ETag."""
 
     versions: int = 0
     size_bytes: int = 0
@@ -55,7 +55,7 @@ class Counters(msgspec.Struct, frozen=True):
 
 
 class KeyRange(msgspec.Struct, frozen=True):
-    """The keys behind `after` up to `until`, "" for the last ones."""
+    """The keys after `after`, up to and including `until`, or to the end if that is ""."""
 
     number: int
     node: str
@@ -68,7 +68,7 @@ class KeyRange(msgspec.Struct, frozen=True):
 
 
 class ProgressSample(msgspec.Struct, frozen=True):
-    """How far a task was at some time. The rate follows from two of them."""
+    """A task's progress at one time, used to compute its rate."""
 
     time_s: float
     versions: int
@@ -115,7 +115,7 @@ class Report(msgspec.Struct, frozen=True):
 
 
 class SourceSize(msgspec.Struct, frozen=True):
-    """What the bucket holds there, counted ahead of the first task. `after` None: counted to the end."""
+    """The size of the source bucket, for time estimates. `after` is the count's cursor, or None when complete."""
 
     versions: int = 0
     size_bytes: int = 0
@@ -123,13 +123,14 @@ class SourceSize(msgspec.Struct, frozen=True):
 
 
 class Job(msgspec.Struct, frozen=True):
-    """`cursor`: behind it are keys that nobody took yet; None: there are none. `wanted`: tasks that come next.
+    """The document of one migration. Times are wall-clock.
 
-    `waits`: why there is no progress. Times are of the wall clock. `whole`: all that there was has come, and clients
-    have not gone back to the source since. `ends`: only what is left of the migration itself has to be cleared away.
+    `cursor` precedes the unclaimed keys, and is None if there are none. `wanted` are the queued tasks. `waits` is
+    why the migration is blocked. `whole` means that everything was copied and clients have not returned to the
+    source since. `ends` means that only the cleanup remains.
 
-    A node below feature level 4 drops the fields after `ends` when it changes the document. A comparison then has no
-    totals, and accepted losses are reported again. `recheck` and `prefix` are set only at level 4.
+    A node below feature level 4 drops the fields after `ends` when it changes the document. A comparison then has
+    no totals, and accepted losses are reported again. `recheck` and `prefix` are set only at level 4.
     """
 
     bucket: str
@@ -160,7 +161,7 @@ class Job(msgspec.Struct, frozen=True):
     cross_checked: CrossCheckResult | None = None
     changed_s: float = 0.0  # when a task last found or made a change that no comparison has seen
     retried: bool = False  # the current round was put in front of a comparison
-    recheck: bool = False  # the migration had ended: nothing is copied or read through unasked
+    recheck: bool = False  # the migration had ended: no automatic copy or read-through
     prefix: str = ""  # limits the repair task
 
     @property
@@ -169,7 +170,7 @@ class Job(msgspec.Struct, frozen=True):
 
     @property
     def is_idle(self) -> bool:
-        """Between two tasks."""
+        """Whether the migration is between two tasks."""
         return self.cursor is None and not self.ranges
 
 
@@ -182,7 +183,7 @@ def line(key: str, version: str, what: str) -> str:
 
 
 def start_next_task(job: Job, now_s: float) -> Job:
-    """The next task, if it is time for one."""
+    """Starts the next task if one is due."""
     if not job.is_idle or (not job.wanted and (job.recheck or now_s < job.next_s)):
         return job
     if _should_copy_first(job):
@@ -214,7 +215,7 @@ def _should_copy_first(job: Job) -> bool:
 
 
 def claim_range(job: Job, node: str, until: str | None) -> tuple[Job, KeyRange]:
-    """The keys up to `until` for a node; None: all that are left."""
+    """Assigns the next keys up to `until`, or all remaining ones if that is None, to a node."""
     assert job.cursor is not None
     key_range = KeyRange(job.numbers, node, job.cursor, until or "")
     return _with(
@@ -223,7 +224,7 @@ def claim_range(job: Job, node: str, until: str | None) -> tuple[Job, KeyRange]:
 
 
 def take_over_range(job: Job, node: str, alive: Collection[str]) -> tuple[Job, KeyRange] | None:
-    """A range that `node` had when it lost power, or that a dead one had."""
+    """Assigns to `node` a range that it held before a restart, or that an offline node holds."""
     for key_range in job.ranges:
         if key_range.node == node or key_range.node not in alive:
             mine = _with(key_range, node=node)
@@ -239,7 +240,7 @@ def complete_range(
     now_s: float,
     cross_checked: CrossCheckResult | None = None,
 ) -> Job:
-    """The range is done. Somebody else may have been faster: then nothing changes."""
+    """Completes a range and adds its counters, unless another node completed it first."""
     left = tuple(each for each in job.ranges if each.number != key_range.number)
     if len(left) == len(job.ranges):
         return job
@@ -267,7 +268,7 @@ def _ended(job: Job, now_s: float) -> Job:
         cross_checked=None,
         changed_s=now_s if job.task is Task.BACK or _has_changed(job) else job.changed_s,
         next_s=now_s + max(MIGRATION_ROUND_INTERVAL_S, now_s - job.task_begun_s),
-        # After the way back clients write there again: what they do is read through until it was copied.
+        # After a copy back, clients write to the source again, so read-through resumes until the next copy.
         whole=job.task is not Task.BACK and (job.whole or (copies and not job.tally.failed)),
         paused=job.paused or job.task is Task.BACK,
     )
@@ -282,7 +283,7 @@ def _report(job: Job, now_s: float) -> Report:
     """Adds what concerns the bucket as a whole, in front of the lines about single versions."""
     first = [*(job.settings or ())] if job.task in (*COMPARISONS, Task.BACK) else []
     checked, uncounted = job.cross_checked, 0
-    # While the list of the first route is cut, it is unknown which findings it shares.
+    # If the first check's list is truncated, it is unknown which findings the two checks share.
     if checked is not None and not job.unnamed:
         known = "".join(f"\0{text}" for text in job.named)
         first += [
@@ -305,19 +306,19 @@ def _report(job: Job, now_s: float) -> Report:
 
 
 def queue_task(job: Job, task: Task) -> Job:
-    """Queues the task behind the current one, unless it is queued already."""
+    """Queues the task unless it is already queued."""
     wanted = job.wanted if task in job.wanted else (*job.wanted, task)
     return _with(job, wanted=wanted, paused=False)
 
 
 def unverified_reason(job: Job, *, complete: bool = False) -> str:
-    """Returns why the bucket is not proven to match its source, or "".
+    """Returns why the bucket is not verified to match its source, or "".
 
-    `complete` demands a comparison with totals, which only nodes of feature level 4 make.
+    `complete` requires a comparison with totals, which only nodes at feature level 4 produce.
     """
     reports = {task: job.reports[task] for task in COMPARISONS if task in job.reports}
     if not reports:
-        return "nothing was compared yet"
+        return "no comparison has run yet"
     last = max(reports.values(), key=lambda report: report.finished_s)
     if count := last.tally.different + last.tally.failed:
         return f"the last comparison found {count} difference{'s' if count > 1 else ''}"
@@ -334,7 +335,7 @@ def unverified_reason(job: Job, *, complete: bool = False) -> str:
 
 
 def rate(job: Job) -> tuple[float, float]:
-    """Versions and bytes a second, over the last ranges."""
+    """Returns the versions and bytes per second over the most recent ranges."""
     if len(job.marks) < 2:
         return 0.0, 0.0
     first, last = job.marks[0], job.marks[-1]
@@ -345,7 +346,7 @@ def rate(job: Job) -> tuple[float, float]:
 
 
 def left_s(job: Job) -> float | None:
-    """Until the task is done; None: nobody knows."""
+    """Returns the estimated seconds until the task completes, or None if unknown."""
     versions, size_bytes = rate(job)
     if job.is_idle or job.ahead.after is not None or not versions:
         return None

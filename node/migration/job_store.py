@@ -1,7 +1,7 @@
-"""Where migrations are written down, so that any node goes on with them.
+"""Stores migration state in system documents, so that any node can resume a migration.
 
-migration/jobs/<bucket>                          the migration (node.migration.job)
-migration/deleted/<bucket>/<key> NUL <mark>      a version that a client deleted here: it must not be copied again
+`migration/jobs/<bucket>` is the migration (node.migration.job).
+`migration/deleted/<bucket>/<key> NUL <mark>` notes a version that a client deleted, so it is not copied again.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _PAGE = 1000
 
 
 class JobStore:
-    """Reads and changes them. Unavailable."""
+    """Reads and updates migration documents. All methods may raise Unavailable."""
 
     def __init__(self, documents: Documents, lister: Lister) -> None:
         self._documents = documents
@@ -37,14 +37,17 @@ class JobStore:
         return None if document is None else msgspec.json.decode(document.data, type=Job)
 
     async def begin(self, job: Job, *, deadline: float) -> None:
-        """DocumentConflict where there is one for this bucket."""
+        """Creates the document. Raises DocumentConflict if the bucket already has one."""
         data = msgspec.json.encode(job)
         await self._documents.write(_JOBS + job.bucket, data, expected=0, deadline=deadline)
 
     async def change(
         self, bucket: str, change: Callable[[Job], Job | None], *, deadline: float
     ) -> Job | None:
-        """`change` may run again when others were faster; -> what is there then. None, there or of it: nothing."""
+        """Applies `change`, retrying on conflicts, and returns the job, or None if it does not exist.
+
+        If `change` returns None, the job is left unchanged.
+        """
         for _attempt in range(COMMIT_ATTEMPTS):
             document = await self._documents.read(_JOBS + bucket, deadline=deadline)
             if document is None:
@@ -63,7 +66,7 @@ class JobStore:
             except DocumentConflict:
                 continue
             return changed
-        raise LockContended("other nodes change the migration all the time")
+        raise LockContended("too many concurrent updates of the migration")
 
     async def forget(self, bucket: str, *, deadline: float) -> None:
         await self._documents.delete(_JOBS + bucket, expected=None, deadline=deadline)
@@ -76,7 +79,7 @@ class JobStore:
     async def deleted(
         self, bucket: str, after: str, until: str, *, deadline: float
     ) -> dict[str, set[str]]:
-        """By key, those behind `after` up to `until`, "" for all."""
+        """Returns the marks of deleted versions by key, after `after` up to `until` ("" for no limit)."""
         root = f"{_DELETED}{bucket}/"
         found: dict[str, set[str]] = {}
         for name in await self._names(root, after, until, deadline):
@@ -85,7 +88,7 @@ class JobStore:
         return found
 
     async def deleted_of(self, bucket: str, key: str, *, deadline: float) -> set[str]:
-        """Of one key."""
+        """Returns the marks of one key's deleted versions."""
         names = await self._names(f"{_DELETED}{bucket}/{key}\0", "", "", deadline)
         return {name.rpartition("\0")[2] for name in names}
 
@@ -98,7 +101,7 @@ class JobStore:
             await self._documents.delete(name, expected=None, deadline=deadline)
 
     async def _names(self, root: str, after: str, until: str, deadline: float) -> list[str]:
-        """`after` and `until` are keys, behind which more may stand."""
+        """Lists the documents under `root`. `after` and `until` are object keys, without the mark suffix."""
         found: list[str] = []
         cursor: bytes | None = f"{root}{after}".encode() + (b"\0\xff" if after else b"")
         end = f"{root}{until}\0".encode() + b"\xff"

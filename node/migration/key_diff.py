@@ -1,4 +1,4 @@
-"""A key at the source and here: which of its versions are missing, changed or deleted there. No I/O."""
+"""Compares a key's versions at the source and in this cluster to find missing, changed and deleted ones. No I/O."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from node.protocol.record import Record
 
 
 class VersionState(Enum):
-    """Of a version at the source."""
+    """The local state of a source version."""
 
     PRESENT = auto()
     MISSING = auto()
@@ -24,7 +24,7 @@ class VersionState(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyDiff:
-    """All versions of a key on both sides, the newest first. `deleted`: marks of those that clients deleted here."""
+    """A key's versions on both sides, newest first. `deleted` has the marks of those that clients deleted here."""
 
     key: str
     source: tuple[SourceVersion, ...] = ()
@@ -32,7 +32,7 @@ class KeyDiff:
     deleted: frozenset[str] = frozenset()
 
     def states(self) -> Iterator[tuple[SourceVersion, VersionState, Record | None]]:
-        """Of each version at the source, with the one here that it is held against."""
+        """Yields each source version with its state and its local counterpart."""
         by_mark = {mark: one.record for one in self.local[::-1] for mark in marks_of(one.record)}
         null = next((one.record for one in self.local if one.version_id == NULL), None)
         for one in self.source:
@@ -50,7 +50,7 @@ class KeyDiff:
         return VersionState.PRESENT
 
     def deleted_at_source(self) -> tuple[ListedVersion, ...]:
-        """What was copied, and is there no more."""
+        """Returns the copies whose source version no longer exists."""
         marks = {one.mark for one in self.source}
         has_null = any(one.is_null for one in self.source)
 
@@ -62,7 +62,7 @@ class KeyDiff:
         return tuple(one for one in self.local if is_gone(one, origin_of(one.record)))
 
     def current(self) -> tuple[SourceVersion | None, ListedVersion | None]:
-        """What clients get on each side; None: there is no such key."""
+        """Returns the current object on each side, or None where the key does not exist."""
         source = self.source[0] if self.source else None
         local = self.local[0] if self.local else None
         return (

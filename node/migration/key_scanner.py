@@ -1,4 +1,4 @@
-"""Reads the source and the bucket here side by side: the keys of a range with their versions on both sides."""
+"""Lists a key range at the source and in this cluster, and pairs the versions of each key."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ _PAGE = 1000
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """Keys in their order, up to and with `until`, "": the last ones of the range."""
+    """Keys in order, up to and including `until`, which is "" at the end of the bucket."""
 
     diffs: tuple[KeyDiff, ...]
     until: str
 
 
 class KeyScanner:
-    """Of buckets that migrate."""
+    """Builds the `KeyDiff`s of a migrating bucket."""
 
     def __init__(self, objects: ObjectStore, job_store: JobStore, clock: Clock) -> None:
         self._objects = objects
@@ -42,7 +42,7 @@ class KeyScanner:
     async def batches(
         self, source: Source, job: Job, after: str, until: str
     ) -> AsyncIterator[Batch]:
-        """The keys behind `after` up to `until`, "": to the end. Those that only clients here know come, too."""
+        """Yields the keys of either side after `after`, up to `until` ("" for no limit)."""
         there = await self._source_keys(source, after, until)
         deleted = await self._job_store.deleted(job.bucket, after, until, deadline=self._deadline())
         more = True
@@ -52,7 +52,7 @@ class KeyScanner:
                 end, more = until, False
             keys = {key for key in (*there, *local) if _between(key, after, end)}
             for key in keys - there.keys():
-                # No copy counts as deleted at the source on the word of one listing.
+                # One listing is not enough to treat a copy as deleted at the source.
                 if any(origin_of(one.record) for one in local[key]):
                     there[key] = await source.key(key)
             diffs = tuple(
@@ -68,7 +68,7 @@ class KeyScanner:
             after = end
 
     async def diff(self, source: Source, job: Job, key: str) -> KeyDiff:
-        """One key, as it is now."""
+        """Returns the current difference for one key."""
         local = await local_versions(self._objects, job.bucket, key, self._deadline())
         deleted = await self._job_store.deleted_of(job.bucket, key, deadline=self._deadline())
         return KeyDiff(
@@ -95,7 +95,7 @@ class KeyScanner:
     async def _local_keys(
         self, bucket: str, after: str
     ) -> tuple[dict[str, tuple[ListedVersion, ...]], str | None]:
-        """Whole keys behind `after`; the key that they go up to, None: to the end."""
+        """Returns keys after `after` with all their versions, and the last such key, or None at the end."""
         versions: list[ListedVersion] = []
         key, version = after, ""
         while True:
@@ -106,7 +106,7 @@ class KeyScanner:
             found = {k: tuple(each) for k, each in groupby(versions, key=lambda one: one.key)}
             if not page.next_key:
                 return found, None
-            if len(found) > 1:  # the last one may go on
+            if len(found) > 1:  # the last key may continue on the next page
                 found.popitem()
                 return found, next(reversed(found))
             key, version = page.next_key, page.next_version
@@ -129,5 +129,5 @@ async def local_versions(
 
 
 def _between(key: str, after: str, until: str) -> bool:
-    """In the order of listings. `until` "": to the end."""
+    """Compares in listing order. An empty `until` means no limit."""
     return key.encode() > after.encode() and (not until or key.encode() <= until.encode())

@@ -1,4 +1,4 @@
-"""Listings of a bucket while not all of it was copied: what is here and what is at the source, as one bucket."""
+"""Lists a partly migrated bucket by merging the local listing with the source's."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from node.objects.store import ObjectStore
 from node.protocol import epoch as ep
 from node.protocol.record import CLASS_HEADER, Kind, Record, storage_class_of
 
-Row = str | tuple[ListedVersion, ...]  # a common prefix, or a key with its versions as they will be
+Row = str | tuple[ListedVersion, ...]  # a common prefix, or a key's merged versions
 
 
 @dataclass(frozen=True, slots=True)
 class _ListRequest:
-    """What a client wants to see."""
+    """The parameters of a client's listing request."""
 
     prefix: str
     delimiter: str
@@ -37,14 +37,14 @@ class _ListRequest:
 
 @dataclass(frozen=True, slots=True)
 class _MergedPage:
-    """Rows in order. `after` None: the last page."""
+    """Sorted rows. `after` is None on the last page."""
 
     rows: tuple[Row, ...]
     after: str | None
 
 
 class MergedListing:
-    """The listings of node.objects.store.ObjectStore."""
+    """Implements the listing operations of `ObjectStore` for migrating buckets."""
 
     def __init__(
         self,
@@ -63,7 +63,7 @@ class MergedListing:
         self._migrates = migrates
 
     async def _job(self, bucket: str, deadline: float) -> Job | None:
-        """The migration of a bucket while not all was copied."""
+        """Returns the bucket's migration unless it is fully copied."""
         if not await self._migrates(bucket, deadline):
             return None
         job = await self._fetcher.job(bucket, deadline=deadline)
@@ -149,7 +149,7 @@ class MergedListing:
     async def _rest_of_key(
         self, job: Job, asked: _ListRequest, key: str, after_version: str
     ) -> tuple[ListedVersion, ...]:
-        """The versions of a key behind one of them."""
+        """Returns the versions of a key that follow `after_version`."""
         cut = key.find(asked.delimiter, len(asked.prefix)) if asked.delimiter else -1
         if cut >= 0 or not key.startswith(asked.prefix):
             return ()
@@ -164,7 +164,7 @@ class MergedListing:
         return tuple(versions_after(self._as_one(diff), after_version))
 
     async def _page(self, job: Job, asked: _ListRequest, after: str) -> _MergedPage:
-        """Up to where both sides' pages reach."""
+        """Merges one page of each side, up to the last key that both cover."""
         source: Source = self._fetcher.source(job)
         there = await source.page(
             after, prefix=asked.prefix, delimiter=asked.delimiter, limit=asked.limit
@@ -204,7 +204,7 @@ class MergedListing:
         return _MergedPage(tuple(rows[name] for name in sorted(rows, key=str.encode)), until)
 
     def _as_one(self, diff: KeyDiff) -> tuple[ListedVersion, ...]:
-        """All versions of a key, wherever they are now, the newest first."""
+        """Returns a key's versions from both sides, newest first."""
         missing = [
             _record_of(one, self._importer.identity(one))
             for one, state, _ in diff.states()
@@ -227,7 +227,7 @@ def _reaches(name: str, until: str | None) -> bool:
 
 
 def _record_of(one: SourceVersion, system: dict[str, str]) -> Record:
-    """A version there, as far as its listing shows it."""
+    """Builds a record from the listing entry of a source version."""
     return Record(
         epoch=ep.ZERO,
         base=ep.ZERO,

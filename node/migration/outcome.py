@@ -1,4 +1,4 @@
-"""The result of a task for one key: its counts, and the lines that a report names."""
+"""Collects the counters and report lines that a migration task produces for one key."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""The bucket that is migrated, at its endpoint: lists, reads, describes. Nothing here writes there.
+"""Read-only client for the source bucket of a migration: lists versions and reads their metadata and data.
 
-An object is read in ranges, each a request of its own: every wait is bounded and a break costs one range. The ETag of
-each response is checked, so the bytes of two versions never mix. Background work repeats a request that the source
-rejects with 503 SlowDown; a read for a client does not. A breaker keeps requests from waiting for a dead source.
+An object is read with one request per range, so every wait has a timeout and a failure costs one range. The ETag of
+each response is checked, so the bytes of two versions never mix. Background work retries after 503 SlowDown; a read
+for a client does not. A circuit breaker keeps requests from waiting for an offline source.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from node.runtime.http import HttpResponse
 from node.runtime.ports import Clock
 from node.s3.messages.codec import strip_etag
 
-MIGRATION_RANGE_BYTES = 4 * MIB  # of an object that is migrated: one request, in memory
-_GONE = (404, 405, 412)  # the version that was listed is there no more, or is another one
+MIGRATION_RANGE_BYTES = 4 * MIB  # read with one request and held in memory
+_GONE = (404, 405, 412)  # the listed version was deleted or replaced
 _DENIED = b"<Code>AccessDenied</Code>"
 _WITH_CHECKSUM = {"x-amz-checksum-mode": "ENABLED"}
 
@@ -35,15 +35,15 @@ ThrottleDelay = Callable[[float], Awaitable[None]]
 
 
 async def no_delay(_worked_s: float) -> None:
-    """A client waits."""
+    """Does not throttle, because a client is waiting."""
 
 
 class SourceChanged(PreconditionFailed):
-    """What was listed is there no more, or is another one by now."""
+    """The listed version was deleted or replaced at the source."""
 
 
 class Source:
-    """One bucket there. TargetFailed and TargetDown where it cannot be asked, CodedError where it refuses."""
+    """A source bucket. Methods raise TargetFailed or TargetDown if it is unreachable, and CodedError if it refuses."""
 
     def __init__(
         self,
@@ -54,8 +54,9 @@ class Source:
         clock: Clock,
         rest: ThrottleDelay,
     ) -> None:
-        """`copy_back`: to write there, which is not repeated by itself. `versioned`: versions are, or were, on.
-        `rest`: after a piece of data that took so long."""
+        """`copy_back` is the client for writes, which does not retry. `versioned` includes suspended versioning.
+        `rest` is awaited after each range with the time that the range took.
+        """
         self.name = name
         self.bucket = bucket
         self.copy_back = copy_back
@@ -125,7 +126,7 @@ class Source:
         if 200 <= answer.status < 300:
             return answer
         error = refusal(answer)
-        if answer.status == 403 and _DENIED in answer.body:  # this one: others may be read
+        if answer.status == 403 and _DENIED in answer.body:  # only this object is denied
             raise CodedError("AccessDenied", f"{self.name} {error}")
         if isinstance(error, TargetFailed):
             raise TargetFailed(f"{self.name} {error}")
@@ -150,7 +151,7 @@ def _version(one: SourceVersion) -> Pairs:
 
 
 class SourceReader:
-    """node.model.objects.ObjectReader of a version there."""
+    """Implements `ObjectReader` for a source version."""
 
     def __init__(
         self,
@@ -162,7 +163,7 @@ class SourceReader:
         head: bytes = b"",
         lost: tuple[str, ...] = (),
     ) -> None:
-        """`head`: the object's first bytes, where they came along. `lost`: attributes that a copy cannot have."""
+        """`head` has the object's first bytes, if already fetched. `lost` lists attributes that cannot be copied."""
         self.lost = lost
         self.record = record
         self.start = start
@@ -180,7 +181,7 @@ class SourceReader:
         return SourceReader(self._source, self.version, self.record, start, end, self._head)
 
     def reopened(self) -> SourceReader:
-        """All of it, read once more."""
+        """Returns a new reader for the whole version."""
         return SourceReader(self._source, self.version, self.record, 0, self.record.size)
 
     async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
@@ -196,22 +197,22 @@ class SourceReader:
             at = upto
 
     async def close(self) -> None:
-        """Nothing is held there."""
+        """Does nothing: no connection is held between ranges."""
 
 
 class Sources:
-    """Buckets at the endpoints that this node knows."""
+    """Creates `Source` clients for the configured remote targets."""
 
     def __init__(self, endpoints: Endpoints, clock: Clock) -> None:
         self._endpoints = endpoints
         self._clock = clock
 
     def of(self, job: Job, rest: ThrottleDelay = no_delay) -> Source:
-        """`rest`: taken after each piece of data. UnknownEndpoint."""
+        """Returns the job's source, throttled by `rest`. Raises UnknownEndpoint."""
         return self._source(job.target, job.source, job.versioned, rest)
 
     def named(self, target: str, bucket: str = "", *, versioned: bool = False) -> Source:
-        """For a migration that has not begun. CodedError where there is no such endpoint."""
+        """Returns the source of a migration that has not started. Raises CodedError for an unknown target."""
         try:
             return self._source(target, bucket, versioned, no_delay)
         except UnknownEndpoint as error:

@@ -1,4 +1,4 @@
-"""Asks the source for one version directly. Nothing is deleted on the word of a listing alone."""
+"""Checks with a direct request whether a version exists at the source. A listing alone never justifies a delete."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ _DELETE_MARKER = "x-amz-delete-marker"
 async def source_has(source: Source, key: str, version: str) -> bool:
     """Returns whether the source has this version or delete marker; for version "", a current object.
 
-    Raises CodedError if the answer leaves that open, and TargetFailed if the source fails as a whole. The request is a
-    GET because the 404 of a HEAD does not tell a missing version from a missing bucket or a proxy's error.
+    Raises CodedError if the response is inconclusive, and TargetFailed if the source is failing. It sends a GET
+    because the 404 of a HEAD does not distinguish a missing version from a missing bucket or a proxy error.
     """
     query = (("versionId", version),) if version else ()
     answer = await source.bucket.ask("GET", key, query, {"range": "bytes=0-0"})

@@ -39,12 +39,12 @@ def document(data: bytes) -> Element:
     try:
         root: Element = fromstring(data)
     except ParseError:
-        raise TargetFailed("answered with something that is no XML document") from None
+        raise TargetFailed("returned a response that is not XML") from None
     return root
 
 
 def page_of(data: bytes, *, with_versions: bool) -> RawPage:
-    """Raises TargetFailed unless the response says whether and where the listing continues."""
+    """Raises TargetFailed unless the response states whether and where the listing continues."""
     root = document(data)
     fields = _fields(root)
     truncated = fields.get("IsTruncated", "").strip().lower()

@@ -23,11 +23,11 @@ from node.migration.source_listing import Markers, RawPage, page_of
 from node.migration.source_versions import SourceVersion, with_sort_keys
 from node.remote_s3.client import RemoteBucket
 
-MIGRATION_KEY_VERSIONS = 100_000  # of one key, which are looked at together
+MIGRATION_KEY_VERSIONS = 100_000  # per key; they are processed together
 PLAIN = {"accept-encoding": "identity"}
 _LISTING_BYTES = 16 * MIB
 _PAGE = 1000
-_SHORT_PAGE = 10  # for a look at the first entries under a prefix
+_SHORT_PAGE = 10  # for probing the first entries under a prefix
 _MAX_REQUESTS = 10_000  # for one page, however little each response holds
 _BEFORE_SLASH = tuple(map(chr, range(1, ord("/"))))
 _SEAWEEDFS_ID = re.compile(r"[0-9a-f]{32}")

@@ -1,7 +1,7 @@
 """Finds the numbers and sizes of the parts of a multipart object at the source.
 
 No single request works everywhere. Garage ignores GetObjectAttributes, MinIO reports the encrypted sizes there, and
-SeaweedFS answers a HEAD for a part with the size of the whole object.
+SeaweedFS responds to a HEAD for a part with the size of the whole object.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Versions as the source lists them, and the place that each gets among the versions here. No I/O.
+"""Assigns each source version the sort key that orders it among the local versions of its key. No I/O.
 
-A place is what decision 0022 says of a version's id: it begins with its time, and behind that is unique. A Holdfast's
-own id is one already and stays. Of any other the time is followed by what its id comes to, so whoever copies a version,
-and however often, makes the same one. Versions of one moment are set a microsecond apart, in the order of the listing.
+A sort key has the form of a version id (decision 0022): a timestamp and a unique suffix. The id from a Holdfast
+source is used as it is. Otherwise the suffix is derived from the source's id, so every copy of a version gets the
+same sort key. Versions with equal timestamps are set one microsecond apart, in listing order.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _NO_MARK = "0" * 32
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SourceVersion:
-    """A version or delete marker. `version` "": the bucket never had versions. `sort_key`: here, once it is known."""
+    """A version or delete marker at the source. `version` is "" if the bucket was never versioned."""
 
     key: str
     version: str
@@ -42,7 +42,7 @@ class SourceVersion:
 
     @property
     def mark(self) -> str:
-        """What tells it from the other versions of its key."""
+        """The part of the sort key that distinguishes the version from the others of its key."""
         return mark_in(self.sort_key)
 
     @property
@@ -51,12 +51,12 @@ class SourceVersion:
 
 
 def mark_of(record: Record) -> str:
-    """The same of a version here."""
+    """Returns the mark of a local version."""
     return mark_in(sort_key_of(record))
 
 
 def with_sort_keys(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, ...]:
-    """Returns all versions of one key, the newest first, each with its place. They come in the listing's order."""
+    """Returns one key's versions newest first, each with its sort key. The input is in listing order."""
     known = list(versions)
     if all(is_own_id(one.version) for one in known):
         found = [replace(one, sort_key=one.version) for one in known]
@@ -65,9 +65,7 @@ def with_sort_keys(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, ..
     moment = 0
     for one in reversed(_newest_first(known)):
         moment = max(one.mtime_ns // 1000, moment + 1)
-        if is_own_id(
-            one.version
-        ):  # beside a null version, or beside versions that were migrated there
+        if is_own_id(one.version):  # mixed with a null version or with migrated versions
             moment = max(moment, time_of(one.version))
             sort_key = one.version
         else:

@@ -73,7 +73,9 @@ class TaskRunner:
         for one, state, _record in diff.states():
             outcome.add(versions=1, size_bytes=one.size)
             if held_up:
-                outcome.name(one.version, "waits for the version after it", failed=1)
+                outcome.name(
+                    one.version, "blocked because a newer version could not be copied", failed=1
+                )
                 continue
             failed = outcome.tally.failed
             try:
@@ -83,14 +85,16 @@ class TaskRunner:
                     _count(outcome, one, await self._copier.copy(source, job.bucket, one))
                     covered = True
             except SourceChanged:
-                outcome.name(one.version, "changes there; the next round looks again", failed=1)
+                outcome.name(
+                    one.version, "changed at the source; the next round retries it", failed=1
+                )
             except ClientError as error:
-                if error.code != "PreconditionFailed":  # else a client here was faster
+                if error.code != "PreconditionFailed":  # a client wrote the key first
                     outcome.name(one.version, str(error), failed=1)
             held_up = not covered and outcome.tally.failed > failed
 
     async def _drop_null(self, job: Job, source: Source, diff: KeyDiff, new: SourceVersion) -> None:
-        """Makes room for the source's new null version, once the source confirms that it has replaced the old one."""
+        """Deletes the local null version once the source confirms that it has replaced it."""
         if not new.is_marker:
             await source.describe(new)  # raises Changed unless it has the listed ETag
         elif await source_has(source, diff.key, "") and new is diff.source[0]:
@@ -109,7 +113,7 @@ class TaskRunner:
                     continue
                 await self._drop(job.bucket, diff.key, one.record)
                 outcome.add(dropped=1)
-            except ClientError as error:  # such as a retention that it no longer has there
+            except ClientError as error:  # such as a retention that remains only here
                 outcome.name(one.version_id, f"cannot be deleted: {error}", failed=1)
 
     async def _drop(self, bucket: str, key: str, record: Record) -> None:
@@ -184,7 +188,7 @@ def _count(outcome: Outcome, one: SourceVersion, copied: CopyResult) -> None:
 
 
 async def _still_has(source: Source, key: str, record: Record) -> bool:
-    """Asks the source for the original of a copy. Raises CodedError if the answer leaves that open."""
+    """Returns whether the source still has a copy's original. Raises CodedError if that is inconclusive."""
     origin = origin_of(record)
     assert origin is not None
     if not source.versioned:

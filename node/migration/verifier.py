@@ -43,9 +43,9 @@ class Verifier:
         for one, state, record in diff.states():
             outcome.add(versions=1, size_bytes=one.size)
             if state is VersionState.MISSING:
-                outcome.name(one.version, "is not here", different=1)
+                outcome.name(one.version, "is missing in this cluster", different=1)
             elif state is VersionState.CHANGED:
-                outcome.name(one.version, "is another one there by now", different=1)
+                outcome.name(one.version, "was overwritten at the source", different=1)
             elif record is not None and is_copy(one, state, record):
                 order += [record.version_id] if record.version_id else []
                 try:
@@ -53,9 +53,9 @@ class Verifier:
                 except ClientError as error:
                     outcome.name(one.version, f"cannot be compared: {error}", failed=1)
         for gone in diff.deleted_at_source():
-            outcome.name(gone.version_id, "is here and no more there", different=1)
+            outcome.name(gone.version_id, "was deleted at the source", different=1)
         if order != sorted(order):
-            outcome.name("", "its versions have another order", different=1)
+            outcome.name("", "its versions are in a different order", different=1)
 
     async def _refreshed(self, job: Job, diff: KeyDiff) -> KeyDiff:
         """Reads this side again: a client may have fetched or deleted a version since the range was listed.
@@ -128,10 +128,10 @@ def _listed_difference(one: SourceVersion, record: Record) -> str:
     if (record.kind == Kind.MARKER) != one.is_marker:
         return "is a delete marker on one side only"
     if record.size != one.size:
-        return f"has {record.size} bytes here and {one.size} there"
+        return f"has {record.size} bytes here and {one.size} at the source"
     origin = origin_of(record)
     if origin is not None and origin.mtime_ns != one.mtime_ns:
-        return "has another time"
+        return "has a different modification time"
     return ""
 
 

@@ -1,10 +1,8 @@
-"""The job that migrates buckets: this node's part of the work, and of each task (node.migration.job).
+"""The background job that runs migration tasks on this node, one key range at a time (node.migration.job).
 
-Theory of operation. Nodes agree by one document for each bucket. A node takes a range of keys, works through them
-beside each other while no client is served, one by one and with rests while some are, and gives the range back with its
-counts. What ends a node ends a range in its middle; another node, or the same one when it is back, begins it anew and
-finds what was copied. Where the source cannot be asked, the range is kept, the migration says why it waits, and the
-node goes on where it was.
+A node claims a range and processes its keys: concurrently when no clients are being served, and sequentially with
+throttling otherwise. After a crash, this node or another restarts the range and skips what was copied. If the
+source is unreachable, the node keeps the range, records the reason in the migration and resumes later.
 """
 
 from __future__ import annotations
@@ -37,9 +35,9 @@ from node.objects.store import ObjectStore
 from node.observe.log import Log
 from node.quorum.sets import Cluster
 
-MIGRATION_AHEAD_PAGES = 10  # of the other listing that are counted between two shares
+MIGRATION_AHEAD_PAGES = 10  # source pages counted between two ranges
 MIGRATION_RUN_S = 40.0
-MIGRATION_RETRY_S = 15.0  # after the source could not be asked
+MIGRATION_RETRY_S = 15.0  # after the source was unreachable
 
 
 class MigrationStopped(Exception):
@@ -48,7 +46,7 @@ class MigrationStopped(Exception):
 
 @dataclass(slots=True)
 class _Progress:
-    """How far this node is with a key range. `done`: keys behind `after`."""
+    """This node's progress in a key range. `done` has the finished keys after `after`."""
 
     begun_s: float  # of the migration
     key_range: KeyRange
@@ -61,7 +59,7 @@ class _Progress:
 
 
 class MigrationWorker:
-    """See the module."""
+    """Claims and processes the key ranges of all migrations."""
 
     def __init__(
         self,
@@ -88,19 +86,19 @@ class MigrationWorker:
         self._throttle = throttle
         self._log = log
         self._next_run_at = 0.0
-        self._retry_at: dict[str, float] = {}  # buckets whose source is left alone until then
+        self._retry_at: dict[str, float] = {}  # by bucket, after a failure
         self._progress: dict[str, _Progress] = {}  # by bucket
 
     def _deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
     def wake(self) -> None:
-        """Makes the next turn look for work, which an operator has just requested at this node."""
+        """Makes the next run check for work that an operator has just requested on this node."""
         self._next_run_at = 0.0
         self._retry_at.clear()
 
     async def run_once(self) -> None:
-        """Begins ranges for MIGRATION_RUN_S at the most. Where there are none it looks now and then."""
+        """Starts ranges for at most MIGRATION_RUN_S. When idle, checks every MIGRATION_POLL_INTERVAL_S."""
         now = self._clock.monotonic()
         if now < self._next_run_at:
             return
@@ -113,7 +111,7 @@ class MigrationWorker:
             self._next_run_at = 0.0
 
     async def _step(self, bucket: str) -> bool:
-        """One range of a bucket; -> whether there may be more to do at once."""
+        """Processes one range of a bucket. Returns whether more work may be ready."""
         if self._clock.monotonic() < self._retry_at.get(bucket, 0.0):
             return False
         try:
@@ -144,7 +142,7 @@ class MigrationWorker:
         return True
 
     async def _has_its_bucket(self, job: Job) -> bool:
-        """A start writes the job first. One that was cut short before it made the bucket leaves nothing behind."""
+        """Returns whether the job's bucket exists. Deletes a job whose start was interrupted before creating it."""
         try:
             info = await self._objects.head_bucket(job.bucket, deadline=self._deadline())
         except NoSuchBucket:
@@ -162,24 +160,24 @@ class MigrationWorker:
             return True
         if self._clock.now() > job.begun_s + MIGRATION_BEGIN_S:
             await self._job_store.forget(job.bucket, deadline=self._deadline())
-            self._log.warning("a migration that never began is forgotten", bucket=job.bucket)
+            self._log.warning("incomplete migration start discarded", bucket=job.bucket)
         return False
 
     async def _wait(self, bucket: str, reason: str) -> None:
         self._retry_at[bucket] = self._clock.monotonic() + MIGRATION_RETRY_S
-        self._log.warning("a migration waits", bucket=bucket, reason=reason)
+        self._log.warning("migration blocked", bucket=bucket, reason=reason)
         try:
             await self._job_store.change(
                 bucket,
                 lambda job: msgspec.structs.replace(job, waits=reason),
                 deadline=self._deadline(),
             )
-        except HoldfastError as error:  # of this cluster: it is told when it can be
-            self._log.warning("the state of a migration cannot be written", reason=reason_of(error))
+        except HoldfastError as error:  # the next failure tries to record it again
+            self._log.warning("migration state write failed", reason=reason_of(error))
 
     # ---- ranges of keys -------------------------------------------------------------------------
     async def _take(self, job: Job, source: Source) -> KeyRange | None:
-        """One that nobody works on any more, or the next keys of the listing."""
+        """Claims an abandoned range, or else the next keys of the listing."""
         me, alive = self._cluster.me, {self._cluster.me, *self._cluster.membership.alive()}
         found: list[KeyRange] = []
 
@@ -268,7 +266,7 @@ class MigrationWorker:
             raise MigrationStopped()
 
     async def _count_ahead(self, job: Job, source: Source) -> None:
-        """How much there is, for who wants to know when it is done. One node lists for all."""
+        """Counts more of the source's versions for the time estimate. Only the node in charge does this."""
         if job.ahead.after is None or not self._cluster.is_leader():
             return
         ahead = job.ahead
@@ -292,10 +290,11 @@ class MigrationWorker:
 
 
 def _check_emptied(job: Job) -> None:
-    """A source that lost its drive, or its bucket, lists nothing, too: that must not delete the copies."""
+    """Refuses to delete all copies after an empty listing, which a source that lost its drive also returns."""
     seen = max((report.tally.versions for report in job.reports.values()), default=0)
     if job.task is Task.SWITCH and seen:
         raise TargetFailed(
-            f"{job.place} lists no objects any more, where it had {seen} versions: nothing is deleted here. If that is "
-            f"right, end the migration by `holdfast migrate finish --force {job.bucket}` and delete them yourself"
+            f"{job.place} is now empty but had {seen} versions, so nothing was deleted here. "
+            f"If that is correct, run `holdfast migrate finish --force {job.bucket}` and "
+            "delete the objects yourself"
         )
