@@ -140,9 +140,6 @@ def _account(directory: Directory, name: str) -> Account:
     return account
 
 
-# ---- identity providers -------------------------------------------------------------------------
-
-
 def add_provider(directory: Directory, provider: Provider) -> Directory:
     """Adds a provider. Nodes fetch from its URL, so other accounts must use HTTPS to protect the internal network."""
     known = provider.url.startswith("https://") or directory.account == ACCOUNT_ID

@@ -157,8 +157,6 @@ class ChunkedDecoder:
             raise _incomplete(f"the body ended after {self._received} of {self._length} bytes")
         return dict(self._trailers)
 
-    # ---- data -----------------------------------------------------------------------------------
-
     def _take_data(self, chunk: memoryview) -> None:
         if self._signed:
             self._hash.update(chunk)
@@ -166,8 +164,6 @@ class ChunkedDecoder:
         self._received += len(chunk)
         if self._left == 0:
             self._state = _State.DATA_END
-
-    # ---- lines ----------------------------------------------------------------------------------
 
     def _take_line(self, view: memoryview, position: int) -> int:
         """Processes one line of ``view``, or buffers an incomplete one. Returns the position after it."""
@@ -230,8 +226,6 @@ class ChunkedDecoder:
             raise _incomplete(f"the chunks hold {self._received} of {self._length} bytes")
         self._state = _State.TRAILER if self._has_trailer else _State.LAST
 
-    # ---- trailers -------------------------------------------------------------------------------
-
     def _on_trailer(self, line: bytes) -> None:
         if not line:
             self._check_trailers()
@@ -274,8 +268,6 @@ class ChunkedDecoder:
         digest = hashlib.sha256(self._trailer_text).hexdigest()
         text = f"{ALGORITHM}-TRAILER\n{self._context}\n{self._previous}\n{digest}"
         self._compare(sign_string(self._key, text), self._trailer_signature)
-
-    # ---- signature chain ------------------------------------------------------------------------
 
     def _check_chunk(self) -> None:
         if not self._signed:

@@ -106,9 +106,6 @@ def role_by_id(directory: Directory, identifier: str) -> tuple[str, Role] | None
     return found[1], directory.identities[found[1]].role_index[found[3]]
 
 
-# ---- policies with ids ------------------------------------------------------------------------------
-
-
 def with_ids(document: Document, ids: Ids) -> Document:
     """Returns the policy with its principals bound to these ids."""
     if not ids:
@@ -163,9 +160,6 @@ def invalid_principal(text: str) -> MalformedPolicy:
     return MalformedPolicy(f"Invalid principal in policy: {text!r} does not exist")
 
 
-# ---- owners -----------------------------------------------------------------------------------------
-
-
 def assign_owner_names(old: Directory, new: Directory) -> Directory:
     """Gives each new user a unique owner name, so that they do not inherit a deleted namesake's buckets and
     objects.
@@ -182,9 +176,6 @@ def assign_owner_names(old: Directory, new: Directory) -> Directory:
         for user in new.users
     )
     return msgspec.structs.replace(new, users=users)
-
-
-# ---- display ----------------------------------------------------------------------------------------
 
 
 def shown(directory: Directory, text: str, ids: Ids) -> str:

@@ -44,9 +44,6 @@ def _is_code(device: MfaDevice, code: str, step: int) -> bool:
     return hmac.compare_digest(code_at(device.secret, step).encode(), code.encode())
 
 
-# ---- changes ------------------------------------------------------------------------------------
-
-
 def device_of(directory: Directory, name: str, user: str = "") -> MfaDevice:
     """Returns the named device, which must belong to `user` if one is given. Raises NoSuchMfaDevice."""
     for device in directory.mfa_devices:

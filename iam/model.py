@@ -310,9 +310,8 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     roles: tuple[Role, ...] = ()
     providers: tuple[Provider, ...] = ()
     account: str = ACCOUNT_ID
-    owner: str = (
-        ""  # the account name; empty in the default account, whose users are owners themselves
-    )
+    # the account name; empty in the default account, whose users are owners themselves
+    owner: str = ""
     accounts: tuple[Account, ...] = ()
     mfa_devices: tuple[MfaDevice, ...] = ()
     alias: str = ""  # the account alias

@@ -87,9 +87,6 @@ class Context:
         return ()
 
 
-# ---- parsing ------------------------------------------------------------------------------------
-
-
 def parse_tokens(text: str, *, wildcards: bool, variables: bool) -> tuple[Token, ...]:
     """Splits a pattern into tokens. Raises MalformedPolicy for a ``${`` that does not start a valid variable."""
     tokens: list[Token] = []
@@ -125,9 +122,6 @@ def _variable(body: str, text: str) -> Token:
     if found is None:
         raise MalformedPolicy(f"the variable ${{{body}}} in {text!r} is not a condition key")
     return Variable(normal_key(found[1]), found[2])
-
-
-# ---- matching -----------------------------------------------------------------------------------
 
 
 def glob(tokens: Sequence[str | Wild]) -> Matcher:

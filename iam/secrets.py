@@ -98,8 +98,6 @@ def _bound(purpose: bytes, aad: bytes) -> bytes:
     return _HEAD + purpose + b"\0" + aad
 
 
-# ---- access keys --------------------------------------------------------------------------------
-
 ACCESS_KEY_ID_RANDOM_BYTES = 12
 SECRET_KEY_RANDOM_BYTES = 32
 

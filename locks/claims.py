@@ -29,8 +29,6 @@ class LockIndex:
         self._deadlines: list[tuple[float, int, Waiter]] = []  # heap; may contain stale entries
         self._next_ticket = 1
 
-    # ---- holders ---------------------------------------------------------------------------------
-
     def find(self, key: AttemptKey) -> Grant | None:
         """Returns the grant for exactly this request, if any."""
         grants = self._grants.get(key[0].node)
@@ -113,8 +111,6 @@ class LockIndex:
                 return True
         return False
 
-    # ---- waiters ---------------------------------------------------------------------------------
-
     def longest_line(self, resources: tuple[str, ...]) -> int:
         entries = self.entries
         lines = (entries[r].line for r in resources if r in entries)
@@ -168,8 +164,6 @@ class LockIndex:
             if next(iter(entry.line)) is not waiter or entry.blockers(waiter.owner, waiter.mode):
                 return False
         return True
-
-    # ---- time ------------------------------------------------------------------------------------
 
     def overdue(self, now_s: float) -> Waiter | None:
         """Returns a waiter whose deadline has passed, or None. The caller must dequeue it."""

@@ -172,8 +172,6 @@ class LockService:
         for task in list(self._tasks):
             task.cancel()
 
-    # ---- used by `attempt` -----------------------------------------------------------------------
-
     def full(self) -> bool:
         return len(self._held) >= self.policy.max_held or len(self._tasks) >= self.policy.max_calls
 
@@ -227,8 +225,6 @@ class LockService:
     def _jitter(self, seconds: float) -> float:
         spread = self.policy.jitter
         return seconds * self._rng.uniform(1.0 - spread, 1.0 + spread)
-
-    # ---- held locks ------------------------------------------------------------------------------
 
     def _hold(self, runner: RoundRunner, lock_class: str) -> HeldLock | None:
         """Returns the lock for a round that was won, or None if its lease has already expired."""

@@ -11,7 +11,6 @@ from locks.messages import Reply, Request
 class LockTransport(Protocol):
     async def call(self, server: str, message: Request, timeout_s: float) -> Reply:
         """Calls one lock server, which may be this node's own. Any exception counts as no response."""
-        ...
 
 
 class LockClock(Protocol):
@@ -29,7 +28,6 @@ class LockObserver(Protocol):
 
     def on_timeout(self, resource_class: str) -> None:
         """Reports that an acquire failed after all its retries."""
-        ...
 
     def on_acquired(self, resource_class: str, seconds: float) -> None: ...
 

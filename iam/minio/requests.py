@@ -15,9 +15,8 @@ MAIN_ACTION = "holdfast:main-action"  # the action that AWS requires for that S3
 COPY_SOURCE = "holdfast:copy-source"  # the header as the client wrote it
 DEFAULT_ENCRYPTION = "holdfast:default-encryption"  # of the bucket, when a write sets a retention
 STORED_TAG_KEYS = "holdfast:stored-tag-keys"
-SERVICE_ACCOUNT = (
-    "holdfast:service-account"  # present for every key but the one with its user's name
-)
+# present for every key but the one with its user's name
+SERVICE_ACCOUNT = "holdfast:service-account"
 FACTS = frozenset(
     {OPERATION, MAIN_ACTION, COPY_SOURCE, DEFAULT_ENCRYPTION, STORED_TAG_KEYS, SERVICE_ACCOUNT}
 )
@@ -136,8 +135,6 @@ def _fact(request: Request, name: str) -> str:
     value = request.context.get(name, "")
     return value if isinstance(value, str) else ""
 
-
-# ---- condition keys -----------------------------------------------------------------------------
 
 _USER_NAME = ("aws:userid", "aws:username", "ldap:username")
 _EMPTY_WHEN_MISSING = ("aws:referer", "aws:useragent", "s3:signatureversion")

@@ -117,7 +117,6 @@ class DirectoryChanges:
     async def _change(self, modify: Callable[[Directory], Directory], deadline: float) -> Directory:
         return await self._replica.change(modify, deadline=deadline)
 
-    # ---- accounts -------------------------------------------------------------------------------------
     async def create_account(self, name: str, *, deadline: float) -> Account:
         """Creates an account with one access key, whose secret is returned only this once."""
         key, now_s = self.new_key(), self._clock.now()

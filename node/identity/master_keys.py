@@ -18,9 +18,8 @@ from node.guard.policy import ADMIN
 from node.model.encryption import VAULT_PREFIX
 from node.runtime.ports import Clock, Rng
 
-DEFAULT_KEY_NAME = (
-    "holdfast"  # created when the first object requests encryption without naming a key
-)
+# created when the first object requests encryption without naming a key
+DEFAULT_KEY_NAME = "holdfast"
 
 
 class MasterKeyCreator(Protocol):

@@ -62,7 +62,6 @@ class _Key(msgspec.Struct, rename="camel"):
     description: str = ""
 
 
-# ---- reading ------------------------------------------------------------------------------------------
 def read(raw: bytes) -> tuple[Export, tuple[str, ...]]:
     """Returns the archive's identities and a list of unknown or missing files. Raises InvalidArchive."""
     files: dict[str, str] = {}
@@ -171,7 +170,6 @@ def _seconds(name: str, when: str | list[int] | None) -> float:
     return (found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp()
 
 
-# ---- writing ------------------------------------------------------------------------------------------
 def write(directory: Directory) -> bytes:
     """Returns an archive of all users, groups, access keys and policies.
 

@@ -126,7 +126,6 @@ class TokenVerifier:
         if max(claims.get("nbf", 0), claims.get("iat", 0)) > now_s + OPENID_SKEW_S:
             raise _invalid("it is not valid yet")
 
-    # ---- keys -----------------------------------------------------------------------------------------
     async def _key(self, issuer: str, key_id: str, deadline: float) -> jwt.PyJWK:
         if len(self._keys) >= MAX_CACHED_ISSUERS:
             self._keys.clear()

@@ -155,7 +155,6 @@ class CodeFlow:
         who = email or claims.get("preferred_username") or claims.get("sub")
         return LoginResult(token, str(who), login.roles, claimed[1].then)
 
-    # ---- the issuer -----------------------------------------------------------------------------------
     def _login(self, name: str) -> OpenIdLogin:
         login = self._logins.get(name)
         if login is None:

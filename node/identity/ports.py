@@ -19,13 +19,11 @@ class Documents(Protocol):
 
     async def read(self, name: str, *, deadline: float) -> Document | None:
         """Returns the document, or None if it does not exist. Raises Unavailable without a quorum."""
-        ...
 
     async def write(
         self, name: str, data: bytes, *, expected: int | None, deadline: float
     ) -> Document:
         """Replaces version `expected` (0 to create). Raises DocumentConflict if the stored version differs."""
-        ...
 
 
 class Broadcaster(Protocol):
@@ -35,7 +33,6 @@ class Broadcaster(Protocol):
         """Returns how many peers confirmed the version before the deadline.
         Never raises for an unresponsive peer, and does not wait for one once `needed` peers have confirmed.
         """
-        ...
 
 
 class LocalCopies(Protocol):
@@ -43,13 +40,11 @@ class LocalCopies(Protocol):
 
     async def read(self) -> tuple[bytes, ...]:
         """Returns the copies on the drives that respond in time. Never raises."""
-        ...
 
     async def keep(self, version: int, data: bytes) -> None:
         """Writes the copy durably to every online drive that lacks it, with a timeout.
         Never raises: a later call retries the writes that failed.
         """
-        ...
 
 
 class Metrics(Protocol):

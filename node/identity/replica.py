@@ -379,7 +379,7 @@ class DirectoryReplica:
             else:
                 raise Unavailable("the IAM directory kept changing concurrently; try again")
         for policy, warnings in new_policy_warnings(base.directory, directory).items():
-            self._log.warning("policy names unknown actions", policy=policy, doubts=warnings)
+            self._log.warning("policy has warnings", policy=policy, doubts=warnings)
         await self._notify_quorum(written.version, deadline)
         return directory
 

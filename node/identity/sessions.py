@@ -53,7 +53,6 @@ class Sessions:
         self._rng = rng
         self._opened: dict[str, Session] = {}
 
-    # ---- issuing --------------------------------------------------------------------------------------
     async def of_caller(
         self, caller: Caller, duration_s: int, *, mfa_s: float = 0.0, deadline: float
     ) -> tuple[Session, str]:
@@ -110,7 +109,6 @@ class Sessions:
     def _sealed(self, session: Session) -> tuple[Session, str]:
         return session, seal_session(session, self._keys[0], self._rng.bytes(NONCE_BYTES))
 
-    # ---- verifying ------------------------------------------------------------------------------------
     async def credential(self, access_key: str, token: str, *, deadline: float) -> Credential:
         """Returns the token's credential. Raises AuthError (ExpiredToken, InvalidToken) or Unavailable."""
         session = self._open(token)

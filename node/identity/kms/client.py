@@ -125,7 +125,6 @@ class TransitClient:
         self._slots = asyncio.Semaphore(TRANSIT_CONCURRENCY)
         self._backoff_until = float("-inf")
 
-    # ---- keys ------------------------------------------------------------------------------------------
     async def generate(self, name: str) -> DataKey:
         """Returns a new data key under the newest version of the transit key."""
         key = await self._use_key("datakey/plaintext", name, {"bits": "256"})
@@ -190,7 +189,6 @@ class TransitClient:
             "KMS.InvalidKeyUsageException", f"Vault cannot use the key '{key_id}': {reason}"
         )
 
-    # ---- the token -------------------------------------------------------------------------------------
     async def token(self) -> str:
         """Reads the file every time, because Vault Agent or an operator may replace the token."""
         try:
@@ -210,7 +208,6 @@ class TransitClient:
         body = {"increment": f"{seconds}s"}
         (await self._send("POST", f"{self._tokens}/renew-self", body)).result(object)
 
-    # ---- HTTP ------------------------------------------------------------------------------------------
     async def _send(self, method: str, url: str, body: dict[str, str] | None = None) -> _Response:
         """Sends a request. After a timeout, requests fail immediately for TRANSIT_BACKOFF_S so that they do not
         pile up.

@@ -1,12 +1,12 @@
 """Wraps the keys of objects with master keys that stay in Vault.
 
-An object's key is wrapped by a data key, and the data key by the transit key; the record holds both results. A
-process uses one data key for TRANSIT_KEY_LIFETIME_S and caches the data keys that it has seen, so reads rarely need Vault.
+An object's key is wrapped by a data key, and the data key by the transit key; the record holds both results. A process
+uses one data key for TRANSIT_KEY_LIFETIME_S and caches those that it has seen, so reads rarely need Vault.
 
-Writes always need it. A cached data key says nothing about what Vault will decrypt after a restart: the key may have
-been rotated, withdrawn or deleted since, or the token may lack the permission. So immediately before a commit,
-`renew` has Vault confirm that the data key is under the newest version and can be decrypted. Concurrent writes share
-one confirmation, but only one that began after they asked.
+Writes always need it. A cached data key does not show that Vault will decrypt it after a restart: the key may have been
+rotated, withdrawn or deleted since, or the token may lack the permission. So immediately before a commit, `renew` has
+Vault confirm that the data key is under the newest version and can be decrypted. Concurrent writes share one
+confirmation, but only one that began after they asked.
 """
 
 from __future__ import annotations
@@ -63,9 +63,8 @@ class VaultKeys:
         self._supports = supports
         self._clock = clock
         self._rng = rng
-        self._plaintexts: OrderedDict[tuple[str, str], bytes] = (
-            OrderedDict()
-        )  # by name and ciphertext
+        # by name and ciphertext
+        self._plaintexts: OrderedDict[tuple[str, str], bytes] = OrderedDict()
         self._in_use: OrderedDict[str, _ActiveDataKey] = OrderedDict()
         self._confirmations: WeakValueDictionary[str, _Confirmations] = WeakValueDictionary()
         self._decryptions: WeakValueDictionary[tuple[str, str], asyncio.Lock] = (
@@ -105,7 +104,6 @@ class VaultKeys:
         else:
             await self._others.verify(key_id, wrapped)
 
-    # ---- for node.object_jobs.rewrap and the console --------------------------------------------------------
     async def key_ids(self) -> tuple[str, ...]:
         return tuple(VAULT_PREFIX + name for name in await self._client.key_names())
 
@@ -115,7 +113,6 @@ class VaultKeys:
     def version(self, wrapped: bytes) -> int:
         return version_of(_split(wrapped)[0])
 
-    # ---- data keys ---------------------------------------------------------------------------------------
     def _wrapped(self, name: str, data_key: DataKey, key: bytes, context: str) -> bytes:
         _cache(self._plaintexts, (name, data_key.ciphertext), data_key.plaintext)
         nonce, ciphertext = self._rng.bytes(NONCE_BYTES), data_key.ciphertext.encode()
