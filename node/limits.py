@@ -217,10 +217,10 @@ ACCESS_LOG_WAITING_BYTES = 16 * MIB  # at a node; what comes beyond is dropped
 
 # ---- master keys in a Vault ------------------------------------------------------------------------
 TRANSIT_KEY_LIFETIME_S = 300.0  # a process wraps object keys with one data key for this long
-TRANSIT_KEY_CACHE_SIZE = 10_000  # data keys that a node remembers: a month of five minutes
-TRANSIT_BACKOFF_S = 5.0  # after a timeout, before Vault is asked again
+TRANSIT_KEY_CACHE_SIZE = 10_000  # cached data keys: a month at one per five minutes
+TRANSIT_BACKOFF_S = 5.0  # after a timeout, before the next request to Vault
 MAX_TRANSIT_REDIRECTS = 3
-VAULT_TOKEN_CHECK_INTERVAL_S = 10.0  # at most, between two lookups of the token
+VAULT_TOKEN_CHECK_INTERVAL_S = 10.0  # longest time between two token lookups
 
 # ---- the audit log ---------------------------------------------------------------------------------
 AUDIT_LINE_BYTES = 7680  # with its syslog header a line fits rsyslog's default maximum of 8096
@@ -241,29 +241,23 @@ LOCK_REFRESH_S = 3.0
 LOCK_TABLE_ENTRIES = 200_000
 
 # ---- identity ------------------------------------------------------------------------------------
-IDENTITY_REFRESH_INTERVAL_S = (
-    1.5  # how often a node reads the directory though nobody told of a change
-)
-# between two reads, so that unknown keys cannot cause a storm of them
-IDENTITY_READ_MIN_INTERVAL_S = 0.1
-IDENTITY_CATCH_UP_TIMEOUT_S = (
-    3.0  # what a node that is told of a change takes to apply it, at the most
-)
-# at its start a node waits so long for a quorum before its own copy counts
-IDENTITY_STARTUP_QUORUM_TIMEOUT_S = 2.0
-MAX_MFA_FAILURES = 5  # wrong codes in a row, after which an MFA device is asked ...
+IDENTITY_REFRESH_INTERVAL_S = 1.5  # rereads the directory even without a notification
+IDENTITY_READ_MIN_INTERVAL_S = 0.1  # so that unknown keys cannot cause a flood of reads
+IDENTITY_CATCH_UP_TIMEOUT_S = 3.0  # for a notified node to apply a change
+IDENTITY_STARTUP_QUORUM_TIMEOUT_S = 2.0  # then a starting node uses its local copy
+MAX_MFA_FAILURES = 5  # consecutive wrong codes before a device is rate-limited
 QUERY_BODY_BYTES = 256 * KIB  # a request of the IAM and STS APIs; a policy may be percent-encoded
-OPENID_KEYS_TTL_S = 3600.0  # for how long an issuer's keys are used before they are read again
-OPENID_KEYS_MIN_INTERVAL_S = 10.0  # between two readings for unknown keys
+OPENID_KEYS_TTL_S = 3600.0  # how long an issuer's keys are cached
+OPENID_KEYS_MIN_INTERVAL_S = 10.0  # between two fetches caused by unknown key ids
 OPENID_DOCUMENT_BYTES = 256 * KIB
-OPENID_LOGIN_TIMEOUT_S = 600.0  # from the login page to the answer of the issuer
-OPENID_CLAIM_CHARS = 512  # of one value of a claim; a token with a longer one is refused
-OPENID_CLAIM_VALUES = 500  # of one claim, such as groups; a token with more is refused
-OPENID_TAGS = 50  # of a session, that a token may give it
-KEY_USE_RECORD_INTERVAL_S = 60  # a node notes the use of an access key so often at the most,
-KEY_USE_STORE_INTERVAL_S = 60.0  # looks so often whether the cluster should know of one,
-KEY_USE_RESOLUTION_S = 900  # and tells of a key again after so long
-IDENTITY_DOCUMENT_BYTES = 8 * MIB  # users, keys and policies together, sealed
+OPENID_LOGIN_TIMEOUT_S = 600.0  # from the login page to the issuer's callback
+OPENID_CLAIM_CHARS = 512  # per claim value; a token with a longer one is rejected
+OPENID_CLAIM_VALUES = 500  # per claim, such as groups; a token with more is rejected
+OPENID_TAGS = 50  # session tags per token
+KEY_USE_RECORD_INTERVAL_S = 60  # how often a node records a key's use in memory
+KEY_USE_STORE_INTERVAL_S = 60.0  # how often a node checks for uses to store
+KEY_USE_RESOLUTION_S = 900  # a stored use is replaced only by one this much newer
+IDENTITY_DOCUMENT_BYTES = 8 * MIB  # the encrypted directory of users, keys and policies
 
 # ---- console and admin API -----------------------------------------------------------------------
 # what a page waits for identities before it says that they are not known now
