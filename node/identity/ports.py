@@ -29,7 +29,7 @@ class Documents(Protocol):
 class Broadcaster(Protocol):
     """Notifies the other nodes of a change: sends `announcement(version)` and checks responses with `applied`."""
 
-    async def spread(self, version: int, *, needed: int, deadline: float) -> int:
+    async def broadcast(self, version: int, *, needed: int, deadline: float) -> int:
         """Returns how many peers confirmed the version before the deadline.
         Never raises for an unresponsive peer, and does not wait for one once `needed` peers have confirmed.
         """

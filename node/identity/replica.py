@@ -396,7 +396,7 @@ class DirectoryReplica:
     async def _notify_quorum(self, version: int, deadline: float) -> None:
         others_needed = self.nodes // 2
         until = min(deadline, self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S)
-        applied = await self._broadcaster.spread(version, needed=others_needed, deadline=until)
+        applied = await self._broadcaster.broadcast(version, needed=others_needed, deadline=until)
         if applied < others_needed:
             raise OutcomeUnknown(
                 f"the change is stored, but only {applied + 1} nodes have applied it so far; "

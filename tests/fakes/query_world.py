@@ -34,7 +34,7 @@ class ShiftedClock(SystemClock):
 class Alone:
     """node.identity.ports.Broadcaster of a node without others."""
 
-    async def spread(self, version: int, *, needed: int, deadline: float) -> int:
+    async def broadcast(self, version: int, *, needed: int, deadline: float) -> int:
         return 0
 
 

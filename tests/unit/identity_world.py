@@ -137,7 +137,7 @@ class Node:
     def away(self) -> set[str]:
         return self.world.names_off(self.name)
 
-    async def spread(self, version: int, *, needed: int, deadline: float) -> int:
+    async def broadcast(self, version: int, *, needed: int, deadline: float) -> int:
         """node.identity.ports.Broadcaster over direct calls."""
         done = 0
         for node in self.world.nodes.values():
