@@ -213,7 +213,7 @@ class Node:
             clock=self.clock,
             rng=self.rng,
             set_request_id=request_id.set,
-            on_life=self.membership.heard,
+            on_life=self.membership.note_activity,
         )
         self.health = Health(self._snapshot)
         self.facts: StatusExchange = StatusExchange(self)
@@ -315,7 +315,7 @@ class Node:
         cluster = await self.forming.run()
         topology = build_topology(self.settings, cluster)
         self.engine = engine = Engine(self, topology)
-        self.guard.requests.took = engine.pace.client_impact.request_took
+        self.guard.requests.took = engine.throttle.client_impact.request_took
         self.inbound.handlers |= self.engine.handlers
         self.forming.on_change(self._on_format)
         await self.engine.start(partial(jobs, self))

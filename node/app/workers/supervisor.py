@@ -346,7 +346,7 @@ class Crew:
 
     def _on_written(self, payload: bytes) -> bytes:
         for set_index, key, epoch, is_object in letters.decode_written(payload):
-            self.epochs.heard(set_index, key, epoch, is_object=is_object)
+            self.epochs.observe_commit(set_index, key, epoch, is_object=is_object)
         return b""
 
     def _on_line(self, line: bytes) -> bytes:
