@@ -431,7 +431,7 @@ class FakeNode:
             list(zip(paths, self.drives, strict=True)), self.guard, self.clock, self.metrics
         )
         self.engine = Engine(self, world.topology(name))  # type: ignore[arg-type]
-        self.guard.requests.took = self.engine.pace.client_impact.request_took
+        self.guard.requests.took = self.engine.throttle.client_impact.request_took
 
     def start(self) -> None:
         self.gate.start()
