@@ -160,7 +160,7 @@ class DriveProcess(DriveLink):
             f"witness={self._ack_record}",
             f"relaxed={int(settings.relaxed)}",
             f"direct_io={int(settings.direct_io)}",
-            f"reserve={reserve.fraction},{reserve.size_bytes},{reserve.most}",
+            f"reserve={reserve.fraction},{reserve.size_bytes},{reserve.max_fraction}",
             f"unlink_after_s={settings.unlink_after_s}",
         ]
 

@@ -33,7 +33,7 @@ def main(arguments: list[str]) -> None:
         path=path,
         relaxed=given["relaxed"] == "1",
         direct_io=given["direct_io"] == "1",
-        reserve=DriveReserve(fraction=float(fraction), size_bytes=int(size), most=float(most)),
+        reserve=DriveReserve(fraction=float(fraction), size_bytes=int(size), max_fraction=float(most)),
         unlink_after_s=float(given["unlink_after_s"]),
     )
     threading.excepthook = _stop
