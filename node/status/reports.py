@@ -257,7 +257,7 @@ class StatusExchange:
         if engine is None or (isinstance(order, PauseRepair) and not engine.started):
             raise Unavailable("the node is waiting for its cluster")
         if isinstance(order, PauseRepair):
-            engine.pause.heard(order.paused)
+            engine.pause.set_paused(order.paused)
         elif isinstance(order, ScrubNow):
             engine.scrubber.request()
         else:

@@ -195,9 +195,9 @@ def test_the_price_of_a_look_at_a_long_queue_is_not_one_at_the_cluster_for_each_
             await world.put(f"k{number}", content(SMALL))
         await asyncio.sleep(5)  # what a write missed is told to the drives a moment later
         engine = world.node(1).engine
-        looks, before = [], engine.cluster.living
+        looks, before = [], engine.cluster.online_members
         monkeypatch.setattr(
-            engine.cluster, "living", lambda view: looks.append(view) or before(view)
+            engine.cluster, "online_members", lambda view: looks.append(view) or before(view)
         )
         assert await at(world, 1, engine.repairs.due()) == []
         assert engine.repairs.status.queue == 60
