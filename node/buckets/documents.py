@@ -20,8 +20,6 @@ from node.runtime.ports import Rng
 from node.shards import stripes
 from node.shards.inline import inline_bytes
 
-ReadRepair = Callable[[int, str], None]  # (slot, reason: "rotten", "missing")
-
 
 class DocumentConflict(PreconditionFailed):
     """The document changed since it was read."""

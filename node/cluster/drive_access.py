@@ -7,14 +7,13 @@ node may enroll.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import Protocol
 
 import msgspec
 
 from node.cluster.bootstrap import Bootstrap
-from node.cluster.rollback_check import RollbackCheck, WatermarkExchange
+from node.cluster.rollback_check import PeerCaller, RollbackCheck, WatermarkExchange
 from node.cluster.topology import Fingerprint, compare, fingerprint
 from node.drives.format import Format, FormatError, decode_format, encode_format
 from node.errors import ClientError, DriveFailed, TargetFailed
@@ -29,14 +28,6 @@ class FormatGate(Protocol):
     async def ask_at(
         self, index: int, op: drive_ops.FormatRead | drive_ops.FormatWrite, *, deadline: float
     ) -> drive_ops.Reply: ...
-
-
-class PeerCaller(Protocol):
-    """The part of node.rpc.client.Peers that sends a request."""
-
-    def call(
-        self, peer: str, method: Method, payload: bytes, *, deadline: float
-    ) -> asyncio.Future[bytes]: ...
 
 
 class ReadFormatRequest(msgspec.Struct, array_like=True, frozen=True, tag=1):

@@ -148,7 +148,7 @@ class Membership:
         self.refused: dict[str, int] = {}  # refused heartbeats by reason
         links.on_life(self.note_activity)
 
-    # ---- lifecycle ----
+    # ---- lifecycle -------------------------------------------------------------------------------
     def start(self) -> None:
         self._tick_at = self._clock.monotonic()
         self._pulse.start(
@@ -187,7 +187,7 @@ class Membership:
             elif self._ticks % REPORT_EVERY_TICKS == 0:
                 self._report(peer)
 
-    # ---- queries ----
+    # ---- queries ---------------------------------------------------------------------------------
     def state(self, peer: str) -> PeerState:
         """Returns a peer's state. An unlisted node is DEAD."""
         now = self._clock.monotonic()
@@ -395,7 +395,7 @@ class Membership:
         peer.incarnation = incarnation
         peer.sequence = 0
 
-    # ---- status changes ----
+    # ---- status changes --------------------------------------------------------------------------
     def _changed(self, peer: _Peer, old: Status, new: Status) -> None:
         peer.changed_at = self._clock.monotonic()
         self.changes += 1

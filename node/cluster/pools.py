@@ -193,7 +193,7 @@ class PoolManager:
             elif self._published(node, LOCKS_RECOVERING, 1):
                 yield f"{node} is starting"
 
-    # ---- preconditions ----
+    # ---- preconditions ---------------------------------------------------------------------------
     def _known(self) -> Format:
         cluster = self._forming.cluster
         if cluster is None:
@@ -273,7 +273,7 @@ class PoolManager:
         state = self._members.state(node)
         return default if state.status is Status.DEAD else state.versions.get(name, default)
 
-    # ---- adding a pool ----
+    # ---- adding a pool ---------------------------------------------------------------------------
     def _joining(self, cluster: Format) -> ConfiguredPool:
         for listed in self._settings.pools:
             if not set(listed.nodes) & set(cluster.nodes):

@@ -189,7 +189,7 @@ def parity_for(pool: ConfiguredPool, configured: int | None) -> int:
     return pool_parity(len(pool.nodes), pool.drives_per_node, pool.sites)
 
 
-# ---- handshake ----
+# ---- handshake -----------------------------------------------------------------------------------
 class Fingerprint(msgspec.Struct, frozen=True, array_like=True):
     """The cluster identity that a node sends to a peer in the handshake."""
 

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any
 
 from locks.messages import decode as decode_lock
 from locks.round import Round
@@ -15,7 +13,7 @@ from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Record
 from node.quorum import messages
-from node.quorum.fan_out import FanOut
+from node.quorum.fan_out import FanOut, ReadOnlyFuture
 from node.quorum.latencies import RequestKind
 from node.quorum.sets import Cluster, SetMember, SetView
 
@@ -85,7 +83,7 @@ class CommitAttempt:
         self._asked: dict[str, tuple[SetMember, tuple[int, ...]]] = {}
         self._latest: dict[str, tuple[int, ...]] = {}  # by node: slots of its latest request
         self._silent: set[int] = set()  # slots whose node responded without their vote
-        self._fan_out: FanOut[str, Any] = FanOut(
+        self._fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(
             partial(cluster.latencies.note, RequestKind.COMMIT), cluster.clock.monotonic
         )
         self.pending = self._fan_out.pending  # nodes that have not responded yet
@@ -148,7 +146,7 @@ class CommitAttempt:
     ) -> None:
         drive_of, shards = self.view.drive_of, self._shards
         self._note_asked(member, slots)
-        answer: asyncio.Future[Any]
+        answer: ReadOnlyFuture[tuple[bytes, ...] | bytes]
         if self.source is None:
             drives = tuple([(drive_of[s], b"" if shards is None else shards[s]) for s in slots])
             ask = messages.CommitRequest(self.key, self._encoded, drives, self._view_number, lock)
@@ -164,7 +162,7 @@ class CommitAttempt:
             self.asked += len(slots)
         self._latest[member.node] = slots
 
-    # ---- group commit (node.quorum.group_commit) ----
+    # ---- group commit (node.quorum.group_commit) -------------------------------------------------
     def encoded_op(self) -> bytes:
         """Returns the encoded operation for every drive. A group commit carries no shards."""
         key, record, view = self.key, self._encoded, self._view_number
@@ -240,17 +238,15 @@ class CommitAttempt:
             for member in self._cluster.online_members(self.view)
         )
 
-    def until(self, enough: Callable[[], bool], timeout_s: float) -> Coroutine[Any, Any, bool]:
+    def until(self, enough: Callable[[], bool], timeout_s: float) -> Awaitable[bool]:
         """Waits until `enough()` holds after a response, the timeout expires or no response is pending."""
         return self._fan_out.until(self._counting(enough), timeout_s)
 
-    def until_accepted_or_disturbed(self, timeout_s: float) -> Coroutine[Any, Any, bool]:
+    def until_accepted_or_disturbed(self, timeout_s: float) -> Awaitable[bool]:
         """Waits until the attempt is accepted or anything other than a yes arrives."""
         return self._fan_out.until(self.take, timeout_s)
 
-    def all_but(
-        self, quiet: Callable[[str], bool], enough: Callable[[], bool]
-    ) -> Coroutine[Any, Any, None]:
+    def all_but(self, quiet: Callable[[str], bool], enough: Callable[[], bool]) -> Awaitable[None]:
         """Waits until `enough()` holds after a response or only `quiet` nodes are pending."""
         return self._fan_out.all_but(quiet, self._counting(enough))
 

@@ -9,17 +9,28 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Hashable, Mapping
 from functools import partial
-from typing import Generic, TypeVar
+from typing import Generic, Protocol, Self, TypeVar
 
 from node.errors import DeadlineExceeded
 
 K = TypeVar("K", bound=Hashable)
 T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
 _LOOK_S = 0.05  # how often `all_but` checks for unresponsive nodes
 
 
 def _never() -> bool:
     return False
+
+
+class ReadOnlyFuture(Protocol[T_co]):
+    """The reading side of asyncio.Future. It is covariant, so one FanOut can collect futures of several types."""
+
+    def done(self) -> bool: ...
+    def cancelled(self) -> bool: ...
+    def exception(self) -> BaseException | None: ...
+    def result(self) -> T_co: ...
+    def add_done_callback(self, callback: Callable[[Self], object], /) -> None: ...
 
 
 class FanOut(Generic[K, T]):
@@ -38,7 +49,7 @@ class FanOut(Generic[K, T]):
         self._waiter: asyncio.Future[bool] | None = None
         self._enough: Callable[[], bool] = _never
 
-    def add(self, key: K, future: asyncio.Future[T]) -> None:
+    def add(self, key: K, future: ReadOnlyFuture[T]) -> None:
         """Adds a future. Its key must not be pending."""
         assert key not in self.pending
         self.pending.add(key)
@@ -80,7 +91,7 @@ class FanOut(Generic[K, T]):
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(False)
 
-    def _on_done(self, key: K, began: float, future: asyncio.Future[T]) -> None:
+    def _on_done(self, key: K, began: float, future: ReadOnlyFuture[T]) -> None:
         self.pending.discard(key)
         error = asyncio.CancelledError() if future.cancelled() else future.exception()
         if error is None:

@@ -186,7 +186,7 @@ class LocalMember:
                 found[index] = answer
         return made(tuple(found))
 
-    # ---- commit notifications ----
+    # ---- commit notifications --------------------------------------------------------------------
     def finish(self, ask: messages.Finish, *, deadline: float) -> None:
         """Handles a one-way FINISH message. The resolver recovers a lost one.
 

@@ -11,7 +11,7 @@ import weakref
 from collections.abc import Callable, Collection, Coroutine, Iterable
 from dataclasses import dataclass
 from functools import cache
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import msgspec
 
@@ -160,7 +160,7 @@ class Cluster:
         self.avoided_for_reads = local.avoided_for_reads
         self.avoided_for_writes = local.avoided_for_writes
         self.worker_revisions = local.worker_revisions
-        self._tasks: set[asyncio.Future[Any]] = set()
+        self._tasks: set[asyncio.Task[object]] = set()
 
     def update(self, topology: Topology) -> None:
         """Applies a drive replacement or pool change to all requests that start from now on."""
@@ -219,9 +219,9 @@ class Cluster:
         """Returns whether this node and every node it has ever seen support a feature level."""
         if level <= OLDEST:
             return True
-        told = [state.versions for state in self.membership.states() if state.versions]
+        published = [state.versions for state in self.membership.states() if state.versions]
         mine = self.membership.published(LEVEL)
-        return min([mine, *(versions.get(LEVEL, OLDEST) for versions in told)]) >= level
+        return min([mine, *(versions.get(LEVEL, OLDEST) for versions in published)]) >= level
 
     def reach(self, view: SetView) -> Reachability:
         """Returns the members of a set that can be reached now."""
@@ -335,14 +335,14 @@ class Cluster:
                     found.add(slot)
         return frozenset(found)
 
-    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
+    def spawn(self, work: Coroutine[object, None, T]) -> asyncio.Future[T]:
         """Runs `work` as a background task. An exception that is never awaited is not logged."""
         task = asyncio.ensure_future(work)
         self._tasks.add(task)
         task.add_done_callback(self._finished)
         return task
 
-    def _finished(self, task: asyncio.Future[Any]) -> None:
+    def _finished(self, task: asyncio.Task[object]) -> None:
         self._tasks.discard(task)
         if not task.cancelled():
             task.exception()
@@ -389,10 +389,10 @@ class Cluster:
                 self.peers.tell(member.node, Method.FINISH, messages.encode(ask))
 
     def notify_slots(
-        self, view: SetView, slots: Collection[int], *told: drive_ops.DriveOp, deadline: float
+        self, view: SetView, slots: Collection[int], *ops: drive_ops.DriveOp, deadline: float
     ) -> None:
         """Sends operations and ignores their replies. Background jobs recover from a lost one."""
-        encoded = [drive_ops.encode(op) for op in told]
+        encoded = [drive_ops.encode(op) for op in ops]
         for member in self.reachable(view):
             drives = [view.drive_of[slot] for slot in member.slots if slot in slots]
             items = tuple((drive, op) for drive in drives for op in encoded)
@@ -412,6 +412,6 @@ def replies(answer: tuple[bytes, ...] | bytes) -> tuple[bytes, ...]:
     return messages.decode_replies(answer).replies if isinstance(answer, bytes) else answer
 
 
-def _consume(future: asyncio.Future[Any]) -> None:
+def _consume(future: asyncio.Future[T]) -> None:
     if not future.cancelled():
         future.exception()

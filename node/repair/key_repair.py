@@ -79,7 +79,7 @@ class KeyRepairer:
         self._gate = gate
         self._arena = arena
 
-    # ---- forwarding ----
+    # ---- forwarding ------------------------------------------------------------------------------
     async def forward(self, found: LookupResult, slots: frozenset[int], *, deadline: float) -> None:
         """Resends an in-doubt version's original commit to `slots`. The drives apply the usual checks."""
         record = found.record
@@ -475,7 +475,7 @@ class KeyRepairer:
             reader.close()
             writers.close()
 
-    # ---- requests ----
+    # ---- requests --------------------------------------------------------------------------------
     async def ask(
         self,
         view: SetView,

@@ -128,7 +128,7 @@ class DriveRebuilder:
             # Adopt again, to include what was fenced or collected during the scan.
             await self._end(drive_id, progress, await self._adopt(view, slot))
 
-    # ---- view, floors and bucket fences ----
+    # ---- view, floors and bucket fences ----------------------------------------------------------
     async def _adopt(self, view: SetView, slot: int) -> dict[int, drive_ops.Promised]:
         """Has the other drives adopt the view, copies their bucket fences and returns their promises."""
         if not self._cluster.views_agree():
@@ -217,7 +217,7 @@ class DriveRebuilder:
         *,
         bare: bool = False,
     ) -> int:
-        """Returns how many leading keys were tried, and adds failures to `walk.lacking`. `bare`: see KeyRepairer."""
+        """Returns how many leading keys were tried, and adds failures to `progress`. `bare`: see KeyRepairer."""
         lacks = [RepairTask(view, key, frozenset((slot,))) for key in keys]
         healed = await self._repairer.repair_all(
             lacks,

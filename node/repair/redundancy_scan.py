@@ -155,7 +155,7 @@ class RedundancyScanner:
         self.last: RedundancyReport | None = None
         self.problem = ""  # why the background scan is blocked
 
-    # ---- running a scan ----
+    # ---- running a scan --------------------------------------------------------------------------
     async def take(self, *, deadline: float) -> RedundancyReport:
         """Runs a separate, complete scan now. Raises QuorumLost or DeadlineExceeded."""
         scan = self._begin()
@@ -339,7 +339,7 @@ class RedundancyScanner:
                     (lost if _is_lost(answer) else late).add((slot, key))
         return lost, late
 
-    # ---- rechecking ----
+    # ---- rechecking ------------------------------------------------------------------------------
     async def _recheck(self, view: SetView, scan: ScanProgress) -> None:
         """Rechecks and counts the keys that appeared degraded."""
         doubts, scan.doubts = scan.doubts, []

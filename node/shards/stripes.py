@@ -21,7 +21,6 @@ __all__ = [
     "NotEnoughShards",
     "encode",
     "fill",
-    "inline_data",
     "inline_frames",
     "joined",
     "rebuild",
@@ -94,11 +93,6 @@ def rebuild(
     out = {shard: memoryview(uncleared(size)) for shard in wanted}
     get_codec(k, n).reconstruct(payloads, list(wanted), list(out.values()))
     return out
-
-
-def inline_data(shards: Mapping[int, bytes], data_id: bytes, size: int, k: int, n: int) -> bytes:
-    """Verifies inline frames and decodes the object. Raises NotEnoughShards if fewer than k are intact."""
-    return joined(frame.verified(shards, data_id=data_id, block=0), size, k, n)
 
 
 def joined(payloads: Mapping[int, memoryview], size: int, k: int, n: int) -> bytes:
