@@ -47,7 +47,9 @@ class ScanRound:
         if not self._queue:
             return
         member = self._queue[0]
-        able = self._drives & self._cluster.online(self._view) - self._cluster.filling(self._view)
+        able = self._drives & self._cluster.online(self._view) - self._cluster.rebuilding_slots(
+            self._view
+        )
         slots = [slot for slot in member.slots if slot in able][:1]
         if not slots:
             return

@@ -110,7 +110,7 @@ def _sum(one: UsageCounts, other: UsageCounts) -> UsageCounts:
 
 
 class RecountObserver(Protocol):
-    def tallies_mended(self, n: int) -> None: ...
+    def usage_corrected(self, n: int) -> None: ...
 
 
 class Recounter:
@@ -156,7 +156,7 @@ class Recounter:
             )
             assert isinstance(answer, drive_ops.Recounted)
             if answer.done:
-                self._observer.tallies_mended(answer.corrected)
+                self._observer.usage_corrected(answer.corrected)
                 say = self._log.warning if answer.corrected else self._log.info
                 say(
                     "usage recount finished",

@@ -37,7 +37,7 @@ class ReadObserver(Protocol):
 
     def shard_replaced(self, reason: str) -> None: ...
 
-    def rotten_block(self, drive: str) -> None: ...
+    def corrupt_block(self, drive: str) -> None: ...
 
     def corrupt_read(self) -> None: ...
 
@@ -159,7 +159,7 @@ class Reader:
             return
         if reason == "rotten":
             place = found.view.slots[slot]
-            self._observer.rotten_block(f"{place.node}{place.path}")
+            self._observer.corrupt_block(f"{place.node}{place.path}")
         if slot in found.answers and slot not in found.holders:
             return  # it never had the version; the writer queued that already
         entry = drive_ops.Enqueue(found.key, record.epoch, (slot,))

@@ -297,7 +297,7 @@ class Cluster:
         """Returns the slots whose drive is online, according to heartbeats."""
         return self._masked(view, DRIVES_ONLINE, self.own_drives)
 
-    def filling(self, view: SetView) -> frozenset[int]:
+    def rebuilding_slots(self, view: SetView) -> frozenset[int]:
         """Returns the slots whose drive is being rebuilt, according to heartbeats."""
         return self._masked(view, DRIVES_REBUILDING, self.own_rebuilding)
 

@@ -45,7 +45,7 @@ class CompletionCheck:
         self._clock = cluster.clock
         self._census = census
         self._repairs = repairs
-        self._filling = filling
+        self._rebuilding = filling
         self._observer = observer
         self._log = log
         self._wanted = False
@@ -67,7 +67,7 @@ class CompletionCheck:
         status = self._repairs.status
         there = all(len(self._cluster.online(v)) == v.n for v in self._cluster.views)
         back = there and not self._all_there
-        if status.queue or status.repaired != self._repaired or back or self._filling():
+        if status.queue or status.repaired != self._repaired or back or self._rebuilding():
             self._wanted = True
         self._repaired, self._all_there = status.repaired, there
 
@@ -77,7 +77,7 @@ class CompletionCheck:
             self._cluster.is_leader()
             and self._all_there
             and not self._repairs.pause.paused
-            and not self._filling()
+            and not self._rebuilding()
             and not self._census.running
             and (not status.queue or status.oldest_s < CAUGHT_UP_AGE_S)
             and self._clock.monotonic() >= self._not_before

@@ -286,7 +286,7 @@ class KeyRepairer:
 
     def _not_rebuilding(self, view: SetView) -> frozenset[int]:
         """Returns the slots that are not being rebuilt, including offline ones."""
-        return frozenset(range(view.n)) - self._cluster.filling(view)
+        return frozenset(range(view.n)) - self._cluster.rebuilding_slots(view)
 
     def _result(
         self,

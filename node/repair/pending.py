@@ -43,7 +43,7 @@ class WorkAssignment:
         self._cluster = cluster
         self._view = view
         self._alive = frozenset(member.node for member in cluster.online_members(view))
-        self._filling = cluster.filling(view)
+        self._rebuilding = cluster.rebuilding_slots(view)
         self._outlooks: dict[tuple[int, ...], _Candidates] = {}
 
     def candidates(self, missed: tuple[int, ...]) -> _Candidates:
@@ -55,7 +55,7 @@ class WorkAssignment:
     def _find_candidates(self, missed: tuple[int, ...]) -> _Candidates:
         view, me, membership = self._view, self._cluster.me, self._cluster.membership
         # A drive that is being rebuilt gets its data from the rebuild. Writes that it misses wait until that ends.
-        lacking = set(missed) - self._filling
+        lacking = set(missed) - self._rebuilding
         there = self._alive.intersection(view.node_of[slot] for slot in lacking)
         able = tuple(
             member.node

@@ -177,7 +177,7 @@ class RepairQueue:
         """Repairs a batch of entries. Returns whether anything was done."""
         lacks = []
         for one in work:
-            missed = frozenset(one.entry.missed) - self._cluster.filling(one.view)
+            missed = frozenset(one.entry.missed) - self._cluster.rebuilding_slots(one.view)
             if missed:
                 lacks.append(RepairTask(one.view, one.entry.key, missed))
         healed = await self._repairer.repair_all(

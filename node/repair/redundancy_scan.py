@@ -243,7 +243,7 @@ class RedundancyScanner:
         One drive sends its page and the others compare digests, as in node.buckets.scan_round.
         """
         ask = drive_ops.Entries(after, REDUNDANCY_SCAN_PAGE)
-        able = self._cluster.online(view) - self._cluster.filling(view)
+        able = self._cluster.online(view) - self._cluster.rebuilding_slots(view)
         near = [s for m in self._cluster.reachable(view) for s in m.slots if s in able][:1]
         pages = await self._request_pages(view, near, ask)
         first = next(iter(pages.values()), None)

@@ -42,7 +42,7 @@ class ScrubObserver(Protocol):
 
     def scrub_fault(self, reason: str) -> None: ...
 
-    def rotten_block(self, drive: str) -> None: ...
+    def corrupt_block(self, drive: str) -> None: ...
 
 
 @dataclass(slots=True)
@@ -261,7 +261,7 @@ class Scrubber:
         """Counts a fault and queues its repair on all drives of the set, so that the entry survives a drive loss."""
         self._observer.scrub_fault(reason)
         if reason != "missing":
-            self._observer.rotten_block(each.place)
+            self._observer.corrupt_block(each.place)
         self._log.warning("scrub found damaged data", drive=each.place, reason=reason)
         entry = drive_ops.Enqueue(key, epoch, (each.slot,))
         self._cluster.notify_slots(

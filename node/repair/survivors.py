@@ -26,12 +26,12 @@ from node.repair.key_repair import promises_needed
 
 def are_too_few(cluster: Cluster, view: SetView) -> bool:
     """Returns whether fewer than W drives of the set still have their registers."""
-    return view.n - len(cluster.filling(view)) < promises_needed(view)
+    return view.n - len(cluster.rebuilding_slots(view)) < promises_needed(view)
 
 
 async def resolve_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[bytes]) -> int:
     """Resolves the in-doubt writes of `keys` if every survivor responds. Returns how many were discarded."""
-    sound = frozenset(range(view.n)) - cluster.filling(view)
+    sound = frozenset(range(view.n)) - cluster.rebuilding_slots(view)
     reads = [drive_ops.Read(key) for key in keys]
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
     answers = await call_slots(cluster, view, dict.fromkeys(sound, reads), deadline=deadline)

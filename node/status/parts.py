@@ -36,8 +36,8 @@ from node.quorum.sets import Cluster
 from node.repair.queue import RepairQueue
 from node.repair.rebuild import DriveRebuilder
 from node.repair.redundancy_scan import RedundancyScanner
-from node.repair.renewal import RollbackRecovery
 from node.repair.resolve import Resolver
+from node.repair.rollback_recovery import RollbackRecovery
 from node.repair.scrub import Scrubber
 from node.rpc.client import Peers
 from node.runtime.ports import Clock

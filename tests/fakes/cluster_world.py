@@ -91,7 +91,7 @@ class Notes:
     def shard_replaced(self, reason: str) -> None:
         self.replaced.append(reason)
 
-    def rotten_block(self, drive: str) -> None:
+    def corrupt_block(self, drive: str) -> None:
         self.rotten.append(drive)
 
     def corrupt_read(self) -> None:

@@ -276,7 +276,7 @@ REPORTS: list[tuple[Callable[[Metrics], None], str, float]] = [
     (lambda m: m.straggler("bulk"), 'holdfast_stragglers_total{class="bulk"}', 1),
     (lambda m: m.shard_replaced("late"), 'holdfast_replaced_shards_total{reason="late"}', 1),
     (lambda m: m.corrupt_read(), "holdfast_corrupt_reads_total", 1),
-    (lambda m: m.rotten_block("d"), 'holdfast_rotten_blocks_total{drive="d"}', 1),
+    (lambda m: m.corrupt_block("d"), 'holdfast_rotten_blocks_total{drive="d"}', 1),
     (lambda m: m.identity_version(12), "holdfast_identity_version", 12),
     (lambda m: m.identity_lag(1.5), "holdfast_identity_lag_seconds", 1.5),
     (

@@ -157,7 +157,7 @@ def test_a_drive_that_counted_wrongly_mends_itself_and_says_so() -> None:
         tallies = node.drives[0].catalog.tallies
         tallies.change(b"bucket\0none", (0, 0), (7, 7))
         corrected: list[int] = []
-        node.metrics.tallies_mended = corrected.append
+        node.metrics.usage_corrected = corrected.append
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
         await world.spawn(node.life, node.engine.recounter.run_once())
         assert not corrected  # none is due

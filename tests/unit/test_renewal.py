@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from node.limits import ROLLBACK_WARN_AFTER_S
 from node.protocol.drive_ops import DriveFault
-from node.repair.renewal import RollbackRecovery
+from node.repair.rollback_recovery import RollbackRecovery
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
 FORGETFUL = SimpleNamespace(path="/a", drive_id=b"a", fault=DriveFault.ROLLED_BACK)

@@ -21,7 +21,7 @@ from node.repair.completion_check import CompletionCheck
 from node.repair.queue import RepairQueue
 from node.repair.rebuild import DriveRebuilder
 from node.repair.redundancy_scan import RedundancyScanner
-from node.repair.renewal import RollbackRecovery
+from node.repair.rollback_recovery import RollbackRecovery
 
 _TOPOLOGY_LOCK = "cluster/shape"
 

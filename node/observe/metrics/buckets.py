@@ -41,7 +41,7 @@ class BucketMetrics:
         self._objects.cell().value = float(objects)
         self._bytes.cell().value = float(size_bytes)
 
-    def tallies_mended(self, n: int) -> None:
+    def usage_corrected(self, n: int) -> None:
         self._corrected.cell().value += n
 
     def expired(self, what: str) -> None:

@@ -48,7 +48,7 @@ class IntegrityMetrics:
     def corrupt_read(self) -> None:
         self._corrupt_reads.cell().value += 1.0
 
-    def rotten_block(self, drive: str) -> None:
+    def corrupt_block(self, drive: str) -> None:
         """Counts a corrupt block. `drive` is a local drive's path, or the peer that has the drive."""
         self.corrupt_blocks.cell(drive).value += 1.0
         if drive in self._condition.members:

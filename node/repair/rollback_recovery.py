@@ -78,7 +78,7 @@ class RollbackRecovery:
         view = self._cluster.view_of_drive(drive.drive_id)
         if view is None:
             return "the drive belongs to no erasure set"
-        sound = self._cluster.online(view) - self._cluster.filling(view)
+        sound = self._cluster.online(view) - self._cluster.rebuilding_slots(view)
         if len(sound) < view.read_quorum:
             return f"only {len(sound)} drives of its erasure set hold all acknowledged writes"
         return ""
