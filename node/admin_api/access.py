@@ -1,7 +1,7 @@
-"""Who asks the console: a session of a browser, or a signed request of a program.
+"""Authenticates and authorizes console and admin API requests, by session cookie or by SigV4 signature.
 
-Either way the caller is looked up in this node's identities, and waited for no longer than
-CONSOLE_ANSWER_S: an answer that cannot be had is 503 within a second, not a page that hangs.
+The caller is looked up in this node's copy of the identities. The lookup has a short timeout, so that an
+unavailable cluster causes a 503 within a second instead of a page that hangs.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from node import limits
 from node.admin_api import session
 from node.admin_api.errors import LoginRefused, NotLoggedIn, TooManyAttempts
 from node.admin_api.models import Credentials
-from node.admin_api.ports import Allowed
+from node.admin_api.ports import AuthorizedDirectory
 from node.admin_api.services import Services, deadline_of
 from node.errors import CodedError, HoldfastError
 from node.http.proxies import sender
@@ -34,9 +34,11 @@ _HOST = re.compile(r"([A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\])(:\d+)?")
 
 
 @dataclass(frozen=True, slots=True)
-class Visitor:
-    """A caller that was proved. `csrf` is empty for signed requests, which need none; so are the credentials
-    of a session, with which the console signs URLs for its holder."""
+class Requester:
+    """An authenticated caller.
+
+    `csrf` and the credentials, with which the console presigns URLs, are set for browser sessions only.
+    """
 
     caller: Caller
     csrf: str
@@ -44,47 +46,50 @@ class Visitor:
     session_token: str = field(default="", repr=False)
 
 
-class Access:
+class AccessControl:
     def __init__(self, services: Services) -> None:
         self._services = services
 
     # ---- sessions --------------------------------------------------------------------------------------
     async def log_in(self, request: Request, given: Credentials) -> tuple[Caller, str, str, float]:
-        """(caller, cookie value, CSRF token, when it ends). One error for wrong key and wrong secret."""
+        """Returns (caller, cookie value, CSRF token, expiry). A wrong key and a wrong secret raise the same error."""
         services = self._services
-        _refuse_foreign_site(request)
+        _reject_cross_site(request)
         source = self.source(request)
         now = services.clock.monotonic()
-        wait_s = services.brake.take(source, now)
+        wait_s = services.throttle.take(source, now)
         if wait_s:
             raise TooManyAttempts(wait_s)
         identity = services.identity
         try:
             caller = await identity.log_in(
-                given.access_key, given.secret_key, deadline=self._until(request)
+                given.access_key, given.secret_key, deadline=self._lookup_deadline(request)
             )
         except AuthError:
-            services.log.warning("login refused", source=source)
+            services.log.warning("console login failed", source=source)
             raise LoginRefused from None
-        except HoldfastError:  # nothing was learned about the guess
-            services.brake.give_back(source, now)
+        except HoldfastError:  # the credentials were not checked
+            services.throttle.refund(source, now)
             raise
-        services.brake.give_back(source, now)
-        token, csrf, expires_s = self.begin(caller, given.secret_key)
-        services.log.info("logged in", user=caller.name, source=source)
+        services.throttle.refund(source, now)
+        token, csrf, expires_s = self.start_session(caller, given.secret_key)
+        services.log.info("console login succeeded", user=caller.name, source=source)
         return caller, token, csrf, expires_s
 
     def source(self, request: Request) -> str:
-        """Whom an attempt to log in counts against."""
+        """Returns the client address that login attempts are throttled by."""
         return session.source_of(
             request.client.host if request.client else "",
             [part.strip() for part in request.headers.get("x-forwarded-for", "").split(",")],
             self._services.settings.trusted_proxies,
         )
 
-    def begin(self, caller: Caller, secret: str, session_token: str = "") -> tuple[str, str, float]:
-        """A session of somebody who was proved: (cookie value, CSRF token, when it ends). With temporary
-        credentials it ends with them."""
+    def start_session(
+        self, caller: Caller, secret: str, session_token: str = ""
+    ) -> tuple[str, str, float]:
+        """Returns (cookie value, CSRF token, expiry) of a new session. It ends early if temporary credentials
+        expire.
+        """
         services = self._services
         audit.by(caller.principal.arn, caller.access_key)
         return session.issue(
@@ -97,7 +102,7 @@ class Access:
         )
 
     def set_cookie(self, request: Request, response: Response, token: str) -> None:
-        """The session's, for this very browser alone; without a `token` it is taken away."""
+        """Sets the session cookies, or deletes them if `token` is empty."""
         scheme = self.scheme(request)
         stale = {name: "" for name in session.cookie_names(scheme) if name in request.cookies}
         cookies = {session.cookie_name(scheme): ""} | stale | session.split(scheme, token)
@@ -111,10 +116,10 @@ class Access:
                 secure=scheme == "https",
             )
 
-    async def visitor(self, request: Request, *, csrf: str = "") -> Visitor:
-        """Whoever sends this request, proved; NotLoggedIn, AuthError or Unavailable otherwise.
+    async def authenticate(self, request: Request, *, csrf: str = "") -> Requester:
+        """Returns the authenticated caller. Raises NotLoggedIn, AuthError or Unavailable.
 
-        `csrf`: the token where a form brings it, which can send no header.
+        `csrf` is the token from an HTML form, which cannot send it as a header.
         """
         if "authorization" in request.headers:
             found = await self._signed(request)
@@ -123,56 +128,58 @@ class Access:
         found = await self._by_cookie(request)
         audit.by(found.caller.principal.arn, found.caller.access_key)
         if request.method not in _SAFE_METHODS:
-            _refuse_foreign_site(request)
+            _reject_cross_site(request)
             given = request.headers.get("x-csrf-token", csrf)
             if not hmac.compare_digest(given.encode(), found.csrf.encode()):
                 raise CodedError("AccessDenied", "the X-CSRF-Token header is missing or wrong")
         return found
 
-    async def _by_cookie(self, request: Request) -> Visitor:
-        services, identity = self._services, self._services.identity
-        claimed = self._claimed(request)
+    async def _by_cookie(self, request: Request) -> Requester:
+        services = self._services
+        claimed = self._claims(request)
         if claimed is None:
             raise NotLoggedIn
         try:
-            credential = await self._credential(claimed, self._until(request))
+            credential = await self._credential(claimed, self._lookup_deadline(request))
         except AuthError:
             raise NotLoggedIn from None
-        csrf = session.prove(
+        csrf = session.verify(
             claimed,
-            identity.session_keys(session.PURPOSE),
+            services.identity.session_keys(session.PURPOSE),
             credential.secret,
             now_s=services.clock.now(),
         )
-        if csrf is None or await services.endings.has(
-            claimed.mark, claimed.expires_s, deadline=self._until(request)
+        if csrf is None or await services.revoked_sessions.has(
+            claimed.session_id, claimed.expires_s, deadline=self._lookup_deadline(request)
         ):
             raise NotLoggedIn
-        return Visitor(credential.caller, csrf, credential.secret, claimed.session_token)
+        return Requester(credential.caller, csrf, credential.secret, claimed.session_token)
 
-    async def _credential(self, claimed: session.Claimed, deadline: float) -> Credential:
+    async def _credential(self, claimed: session.SessionClaims, deadline: float) -> Credential:
         identity, token = self._services.identity, claimed.session_token
         if token:
             return await identity.sessions.credential(claimed.access_key, token, deadline=deadline)
         return await identity.credential(claimed.access_key, deadline=deadline)
 
     async def log_out(self, request: Request) -> None:
-        """The session ends on every node, wherever its cookie was copied to."""
-        visitor = await self.visitor(request)
-        claimed = self._claimed(request)
-        if claimed is not None and visitor.csrf:
-            until = self._until(request)
-            await self._services.endings.end(claimed.mark, claimed.expires_s, deadline=until)
-        self._services.log.info("logged out", user=visitor.caller.name)
+        """Revokes the session on every node, which also invalidates copies of its cookie."""
+        requester = await self.authenticate(request)
+        claimed = self._claims(request)
+        if claimed is not None and requester.csrf:
+            until = self._lookup_deadline(request)
+            await self._services.revoked_sessions.end(
+                claimed.session_id, claimed.expires_s, deadline=until
+            )
+        self._services.log.info("console logout", user=requester.caller.name)
 
-    def _claimed(self, request: Request) -> session.Claimed | None:
+    def _claims(self, request: Request) -> session.SessionClaims | None:
         return session.read(session.join(self.scheme(request), request.cookies))
 
     def scheme(self, request: Request) -> str:
         return sender(request.scope, self._services.settings.trusted_proxies).scheme
 
     def s3_url(self, request: Request) -> str:
-        """Where the visitor's browser reaches S3: as set, or at the S3 port of the host that it asks now."""
+        """Returns the S3 endpoint for the browser: the configured URL, or the request's host with the S3 port."""
         settings = self._services.settings
         if settings.s3_url:
             return settings.s3_url
@@ -180,8 +187,8 @@ class Access:
         port = settings.s3_listen[1]
         return f"{self.scheme(request)}://{host[1].lower()}:{port}" if host else ""
 
-    async def _signed(self, request: Request) -> Visitor:
-        """The same credentials and signatures as on the S3 port; the body must be under the signature."""
+    async def _signed(self, request: Request) -> Requester:
+        """Authenticates a SigV4 request as the S3 port does. The signature must cover the body."""
         scope = request.scope
         parts = RequestParts(
             request.method,
@@ -189,7 +196,9 @@ class Access:
             scope["query_string"],
             scope["headers"],
         )
-        found = await self._services.identity.authenticate(parts, deadline=self._until(request))
+        found = await self._services.identity.authenticate(
+            parts, deadline=self._lookup_deadline(request)
+        )
         if found.auth.kind is not AuthKind.HEADER:
             raise AuthError("AccessDenied", "Access Denied")
         body = b"" if _is_transfer(request) else await request.body()
@@ -198,59 +207,60 @@ class Access:
             if not hmac.compare_digest(found.auth.payload_sha256, digest):
                 raise content_sha256_mismatch(found.auth.payload_sha256, digest)
         elif body or found.auth.payload is not PayloadKind.UNSIGNED:
-            raise AuthError("AccessDenied", "sign the SHA-256 of the body: x-amz-content-sha256")
-        return Visitor(found.caller, "")
+            raise AuthError(
+                "AccessDenied", "The body must be signed. Send its SHA-256 in x-amz-content-sha256."
+            )
+        return Requester(found.caller, "")
 
-    def _until(self, request: Request) -> float:
+    def _lookup_deadline(self, request: Request) -> float:
         soon = self._services.clock.monotonic() + limits.CONSOLE_ANSWER_S
         return min(deadline_of(request), soon)
 
-    # ---- what a visitor may do ---------------------------------------------------------------------------
-    def may(self, request: Request, visitor: Visitor, action: str) -> bool:
-        """Whether the visitor may do this to the cluster."""
-        return self._services.judge.may(request.scope, visitor.caller, action)
+    # ---- authorization ----------------------------------------------------------------------------------
+    def may(self, request: Request, requester: Requester, action: str) -> bool:
+        """Returns whether the requester is allowed a cluster-wide action."""
+        return self._services.authorizer.may(request.scope, requester.caller, action)
 
-    def admin(self, action: str) -> Callable[[Request], Awaitable[Visitor]]:
-        """A dependency: whoever asks may do this to the cluster. An `action` without a service is one of `admin:`.
-        Changes are written to the log."""
+    def admin(self, action: str) -> Callable[[Request], Awaitable[Requester]]:
+        """Returns a FastAPI dependency that requires `action` (default service: `admin:`) and logs changes."""
         full = action if ":" in action else f"admin:{action}"
 
-        async def dependency(request: Request) -> Visitor:
-            visitor = await self.visitor(request)
-            if not self.may(request, visitor, full):
+        async def dependency(request: Request) -> Requester:
+            requester = await self.authenticate(request)
+            if not self.may(request, requester, full):
                 raise AuthError("AccessDenied", "Access Denied")
-            self._note(request, visitor, full)
-            return visitor
+            self._audit(request, requester, full)
+            return requester
 
         return dependency
 
     async def identities(
         self, request: Request, action: str | Callable[[Directory], str], **given: str
-    ) -> Allowed:
-        """The identities of the visitor's account, if he may do what is asked for: see Judge.identities."""
-        visitor = await self.visitor(request)
-        allowed = await self._services.judge.identities(
-            request.scope, visitor.caller, action, given, deadline=deadline_of(request)
+    ) -> AuthorizedDirectory:
+        """Authorizes an IAM action and returns the identities of the requester's account."""
+        requester = await self.authenticate(request)
+        allowed = await self._services.authorizer.identities(
+            request.scope, requester.caller, action, given, deadline=deadline_of(request)
         )
-        self._note(request, visitor, allowed.action)
+        self._audit(request, requester, allowed.action)
         return allowed
 
     async def perform(
         self, request: Request, action: str, given: Mapping[str, Any]
     ) -> Mapping[str, Any]:
-        """A deed of IAM as its API does it: see Judge.perform."""
-        visitor = await self.visitor(request)
-        return await self._services.judge.perform(
-            request.scope, visitor.caller, action, given, deadline=deadline_of(request)
+        """Runs an IAM action as the requester. See `Authorizer.perform`."""
+        requester = await self.authenticate(request)
+        return await self._services.authorizer.perform(
+            request.scope, requester.caller, action, given, deadline=deadline_of(request)
         )
 
-    def _note(self, request: Request, visitor: Visitor, action: str) -> None:
+    def _audit(self, request: Request, requester: Requester, action: str) -> None:
         audit.does(action)
         if not action.partition(":")[2].startswith(("Get", "List")):
             self._services.log.info(
                 "admin change",
                 action=action.removeprefix("admin:"),
-                user=visitor.caller.name,
+                user=requester.caller.name,
                 path=request.url.path,
             )
 
@@ -259,7 +269,7 @@ def _is_transfer(request: Request) -> bool:
     return request.method == "PUT" and request.url.path.endswith("/object")
 
 
-def _refuse_foreign_site(request: Request) -> None:
-    """A change that another site's page sends along with our cookie, or a login it forces on somebody."""
+def _reject_cross_site(request: Request) -> None:
+    """Rejects cross-site requests, which could use the session cookie or force a login."""
     if request.headers.get("sec-fetch-site", "same-origin") not in ("same-origin", "none"):
-        raise CodedError("AccessDenied", "this request comes from another site")
+        raise CodedError("AccessDenied", "Cross-site requests are not allowed.")

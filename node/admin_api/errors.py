@@ -1,7 +1,7 @@
-"""How every exception becomes an answer of the console: a status, a code, a sentence.
+"""Maps exceptions to the HTTP status, code, message and advice of console and admin API errors.
 
-Not logged in (401), refused (403), unknown (404), a state the request met (4xx) and a cluster that
-cannot answer now (503) never share a status.
+Not logged in (401), denied (403), not found (404), conflicts (other 4xx) and an unavailable cluster (503) never
+share a status.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _STATUS = {
     "PreconditionFailed": 412,
     "RequestTooLarge": 413,
 }
-# S3 has a code of its own for each setting that is not there.
+# S3 has a separate error code for each bucket setting that is not configured.
 _ABSENT_SETTINGS = ("NotFoundError", "Configuration", "NoSuchBucketPolicy", "NoSuchTagSet")
 _CONFLICTS = (
     iam.UserExists,
@@ -65,40 +65,39 @@ _ABSENT = (
 
 
 class NotLoggedIn(errors.HoldfastError):
-    """Log in first: the session has ended or never began."""
+    """You are not logged in, or your session has expired."""
 
 
 class LoginRefused(errors.HoldfastError):
-    """The access key or the secret key is wrong."""
+    """The access key or the secret key is incorrect."""
 
 
 class TooManyAttempts(errors.HoldfastError):
-    """Too many failed attempts to log in."""
+    """Too many failed login attempts."""
 
     def __init__(self, wait_s: float) -> None:
         self.retry_after_s = max(1, round(wait_s))
-        super().__init__(f"Too many failed attempts: wait {self.retry_after_s} s")
+        super().__init__(f"Too many failed login attempts. Try again in {self.retry_after_s} s.")
 
 
 _LATER = "Try again in a moment, or open the console of another node."
-# What to do about it.
 _ADVICE = {
-    "AccessDenied": "Whoever administers your users can allow it.",
-    "BucketAlreadyExists": "Choose another name: it is unique in the whole cluster.",
-    "BucketAlreadyOwnedByYou": "It is in the list of buckets.",
-    "BucketNotEmpty": "Delete what is in it first. Older versions, delete markers and unfinished uploads count, too.",
-    "NoSuchBucket": "It may have been deleted, or is written in another way.",
-    "NoSuchKey": "It may have been deleted: its versions show that.",
-    "QuotaExceeded": "Delete something, or have the bucket's quota raised.",
-    "StorageFull": "Delete something, or add drives.",
-    "InternalError": "The node's log has more under the request's id.",
+    "AccessDenied": "Ask your administrator for permission.",
+    "BucketAlreadyExists": "Bucket names are unique across the cluster. Choose another name.",
+    "BucketAlreadyOwnedByYou": "You already own this bucket. Open it from the bucket list.",
+    "BucketNotEmpty": "Empty the bucket first, including versions, delete markers and incomplete multipart uploads.",
+    "NoSuchBucket": "Check the bucket name. The bucket may have been deleted.",
+    "NoSuchKey": "The object may have been deleted. Check its versions.",
+    "QuotaExceeded": "Delete objects, or ask your administrator to raise the bucket's quota.",
+    "StorageFull": "Delete objects, or add a pool.",
+    "InternalError": "Search the node's log for the request ID.",
     "ServiceUnavailable": _LATER,
     "SlowDown": _LATER,
 }
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Fault:
+class ErrorInfo:
     status: int
     code: str
     message: str
@@ -109,19 +108,19 @@ class Fault:
         return _ADVICE.get(self.code, "")
 
     @property
-    def told(self) -> dict[str, str]:
-        """As JSON."""
+    def json_body(self) -> dict[str, str]:
+        """The JSON body of the error response."""
         return {"code": self.code, "message": self.message, "advice": self.advice}
 
 
-def translate(error: BaseException) -> Fault | None:
-    """None: nobody foresaw it (500, logged with its trace)."""
+def translate(error: BaseException) -> ErrorInfo | None:
+    """Returns the response for an expected error, or None for one that must be logged and reported as a 500."""
     if isinstance(error, NotLoggedIn):
-        return Fault(status=401, code="NotLoggedIn", message=_said(error))
+        return ErrorInfo(status=401, code="NotLoggedIn", message=_message_of(error))
     if isinstance(error, LoginRefused):
-        return Fault(status=401, code="LoginRefused", message=_said(error))
+        return ErrorInfo(status=401, code="LoginRefused", message=_message_of(error))
     if isinstance(error, TooManyAttempts):
-        return Fault(
+        return ErrorInfo(
             status=429,
             code="TooManyAttempts",
             message=str(error),
@@ -129,23 +128,25 @@ def translate(error: BaseException) -> Fault | None:
         )
     if isinstance(error, errors.Unavailable):
         busy = isinstance(error, errors.Shed | errors.LockContended)
-        return Fault(
+        return ErrorInfo(
             status=503,
             code="SlowDown" if busy else "ServiceUnavailable",
-            message=_said(error),
+            message=_message_of(error),
             retry_after_s=max(1, error.retry_after_s),
         )
     if isinstance(error, errors.ClientError):
-        return Fault(status=_status(error.code), code=error.code, message=_said(error))
+        return ErrorInfo(status=_status(error.code), code=error.code, message=_message_of(error))
     if isinstance(error, iam.AuthError):
-        return Fault(status=_STATUS.get(error.code, 400), code=error.code, message=error.message)
+        return ErrorInfo(
+            status=_STATUS.get(error.code, 400), code=error.code, message=error.message
+        )
     if isinstance(error, iam.DirectoryError):
         status = (
             404 if isinstance(error, _ABSENT) else 409 if isinstance(error, _CONFLICTS) else 400
         )
-        return Fault(status=status, code=type(error).__name__, message=error.message)
+        return ErrorInfo(status=status, code=type(error).__name__, message=error.message)
     if isinstance(error, iam.MalformedPolicy):
-        return Fault(status=400, code="MalformedPolicy", message=str(error))
+        return ErrorInfo(status=400, code="MalformedPolicy", message=str(error))
     return None
 
 
@@ -153,5 +154,5 @@ def _status(code: str) -> int:
     return _STATUS.get(code, 404 if code.endswith(_ABSENT_SETTINGS) else 400)
 
 
-def _said(error: errors.HoldfastError) -> str:
+def _message_of(error: errors.HoldfastError) -> str:
     return str(error) or (type(error).__doc__ or "").strip()

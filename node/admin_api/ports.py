@@ -1,10 +1,7 @@
-"""What the console needs of its node; node.app.compose hands the real ones in.
+"""Interfaces through which the admin API and the console use the node. `node.app` supplies the implementations.
 
-Objects, and the identities of users, are behind `Data` and `Judge` alone, who decide before they give: a handler that
-asks nobody has no way to them.
-
-No request asks a peer on its way: `ClusterView` answers from membership, this node's drives and what
-peers were heard to say, dated. So a page costs the same with a node dark.
+Objects and users are reachable only through `S3Client` and `Authorizer`, which authorize every call, so a handler
+cannot skip authorization. Status pages are built from cached reports, so an offline node does not slow them down.
 """
 
 from __future__ import annotations
@@ -16,13 +13,11 @@ from iam.model import AccessKey, Account, Directory, MasterKey
 from iam.sigv4 import RequestParts
 from node.admin_api.models import (
     Alerts,
-    Census,
     Cluster,
     ConfigValue,
-    Diagnosis,
     History,
-    KeyPass,
-    KeyStep,
+    KeyScanRequest,
+    KeyScanResult,
     Lock,
     Log,
     LogLevel,
@@ -30,58 +25,57 @@ from node.admin_api.models import (
     MigrationPlan,
     MigrationTask,
     NewMigration,
+    NodeReadiness,
     Pools,
+    RedundancyScan,
     Repair,
     Replication,
     Scrub,
-    Standing,
+    SupportBundle,
     Trace,
     VaultKeys,
 )
-from node.http.asgi import Receive, Scope
+from node.http.asgi import Scope
 from node.identity.callers import Authenticated, Caller, Credential
 from node.identity.key_usage import KeyUsageTracker
 from node.identity.openid_login import CodeFlow
-from node.model.bucket_import import ImportOptions
 from node.model.buckets import BucketInfo, BucketUsage
-from node.model.listings import Listing
-from node.model.objects import ObjectReader
 
 
-# ---- who may do what --------------------------------------------------------------------------------
-class Allowed(Protocol):
-    """The identities of an account, for somebody who may do what he asked for: `action`."""
+# ---- authorization ----------------------------------------------------------------------------------
+class AuthorizedDirectory(Protocol):
+    """Access to the identities of an account, for a caller who has been authorized for `action`."""
 
     action: str
     now_s: float
-    root_key: str  # the access key of the root, which nobody else can have
+    root_key: str  # the root user's access key, which no other user may have
 
     @property
     def directory(self) -> Directory: ...
 
     def may(self, action: str, **given: str) -> bool:
-        """Whether he may do something else as well."""
+        """Returns whether the caller is also allowed another action."""
         ...
 
     def new_key(self, access_key: str, secret: str) -> AccessKey:
-        """An access key that nobody has yet; random values where none are given."""
+        """Returns an unused access key. Empty arguments are replaced by random values."""
         ...
 
     async def change(self, modify: Callable[[Directory], Directory]) -> Directory:
-        """By a function of `iam`; what the identities are then."""
+        """Applies `modify` to the stored identities and returns the result."""
         ...
 
 
-class Judge(Protocol):
-    """As the IAM API judges (node.iam_api.local_client). `scope`: of the request that `caller` sent."""
+class Authorizer(Protocol):
+    """Authorizes callers exactly as the IAM API does. `scope` is the ASGI scope of the caller's request."""
 
     @property
     def logins(self) -> CodeFlow | None:
-        """By the issuers that browsers may log in with."""
+        """The OpenID Connect login flow, if providers are configured."""
         ...
 
     def may(self, scope: Scope, caller: Caller, action: str) -> bool:
-        """Whether the caller may do this to the cluster."""
+        """Returns whether the caller is allowed a cluster-wide action."""
         ...
 
     async def identities(
@@ -92,9 +86,11 @@ class Judge(Protocol):
         given: Mapping[str, str],
         *,
         deadline: float,
-    ) -> Allowed:
-        """AuthError("AccessDenied") where the caller may not do `action` to the one whom `given` names, by the
-        parameters of IAM. It may depend on who is there."""
+    ) -> AuthorizedDirectory:
+        """Authorizes `action` on the entity that the IAM parameters in `given` name, or raises AuthError.
+
+        A callable `action` chooses the action from the current identities.
+        """
         ...
 
     async def perform(
@@ -106,92 +102,21 @@ class Judge(Protocol):
         *,
         deadline: float,
     ) -> Mapping[str, Any]:
-        """Done as the IAM API does it, with its answer; `given` has its parameters, read."""
+        """Runs an IAM action with the parsed parameters in `given` and returns its response."""
         ...
 
     async def take_role(
         self, scope: Scope, token: str, role: str, session: str, *, deadline: float
     ) -> tuple[Credential, str]:
-        """Of the first account, for whoever the token of an OpenID Connect issuer proves, with the session's token.
-        AuthError or ClientError where its trust policy does not let him."""
+        """Assumes a role of the default account with an OpenID Connect token. Returns credentials and session
+        token.
+
+        Raises AuthError or ClientError if the trust policy denies it.
+        """
         ...
 
 
-class Imported(Protocol):
-    @property
-    def done(self) -> tuple[str, ...]: ...
-    @property
-    def lost(self) -> tuple[str, ...]: ...
-
-
-class Data(Protocol):
-    """Buckets and objects, as S3 gives them to the caller (node.s3.local_client). `scope`: of the request that he sent."""
-
-    async def buckets(
-        self, scope: Scope, caller: Caller, *, deadline: float
-    ) -> tuple[tuple[BucketInfo, bool], ...]:
-        """Those that he may know of, and of each whether he may list what is in it."""
-        ...
-
-    async def create_bucket(
-        self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
-    ) -> BucketInfo: ...
-
-    async def delete_bucket(
-        self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
-    ) -> None:
-        """Only an empty one goes."""
-        ...
-
-    async def import_settings(
-        self,
-        scope: Scope,
-        caller: Caller,
-        archive: bytes,
-        options: ImportOptions,
-        *,
-        dry_run: bool,
-        deadline: float,
-    ) -> Imported:
-        """Of buckets, from an archive of MinIO."""
-        ...
-
-    async def objects(
-        self,
-        scope: Scope,
-        caller: Caller,
-        bucket: str,
-        *,
-        prefix: str,
-        delimiter: str,
-        after: str,
-        limit: int,
-        deadline: float,
-    ) -> Listing: ...
-
-    async def get(
-        self, scope: Scope, caller: Caller, bucket: str, key: str, *, deadline: float
-    ) -> ObjectReader: ...
-
-    async def put(
-        self,
-        scope: Scope,
-        caller: Caller,
-        bucket: str,
-        key: str,
-        receive: Receive,
-        *,
-        deadline: float,
-    ) -> str:
-        """The body of the caller's request, with its content type; answers the ETag."""
-        ...
-
-    async def delete(
-        self, scope: Scope, caller: Caller, bucket: str, key: str, *, deadline: float
-    ) -> None: ...
-
-
-# ---- who asks, and what concerns the whole cluster --------------------------------------------------
+# ---- authentication and cluster-wide settings -------------------------------------------------------
 class ClusterChanges(Protocol):
     async def create_account(self, name: str, *, deadline: float) -> Account: ...
     async def delete_account(self, name: str, *, deadline: float) -> None: ...
@@ -206,13 +131,21 @@ class ClusterDirectory(Protocol):
     def master_keys(self) -> tuple[MasterKey, ...]: ...
 
 
+class Sessions(Protocol):
+    """Validates temporary credentials."""
+
+    async def credential(self, access_key: str, token: str, *, deadline: float) -> Credential: ...
+
+
 class Identity(Protocol):
-    """The part of node.identity.service.Identity that the console sees."""
+    """The part of the identity service that the admin API and the console may use."""
 
     uses: KeyUsageTracker
 
     @property
     def changes(self) -> ClusterChanges: ...
+    @property
+    def sessions(self) -> Sessions: ...
     @property
     def problem(self) -> str: ...
     @property
@@ -225,8 +158,8 @@ class Identity(Protocol):
     async def directory(self, *, deadline: float) -> ClusterDirectory: ...
 
 
-class Store(Protocol):
-    """What the cluster's operators may know and set of buckets (node.model.objects.ObjectStore). No objects."""
+class BucketAdmin(Protocol):
+    """Bucket administration without access to objects. A subset of `ObjectStore`."""
 
     async def list_buckets(self, *, deadline: float) -> tuple[BucketInfo, ...]: ...
     async def usage(self, buckets: Sequence[str], *, deadline: float) -> dict[str, BucketUsage]: ...
@@ -238,120 +171,124 @@ class Store(Protocol):
 
 # ---- the cluster ------------------------------------------------------------------------------------
 class ClusterView(Protocol):
-    """The cluster as this node knows it. What is synchronous answers at once, from memory."""
+    """Cluster status and administration. Synchronous methods return immediately from memory."""
 
     def cluster(self) -> Cluster: ...
 
     def repair(self) -> Repair: ...
 
     async def pause_repair(self, paused: bool, *, deadline: float) -> Repair:
-        """On every node that can be reached; Unavailable when that is too few to mean anything."""
+        """Pauses or resumes repair on all nodes. Raises Unavailable if too few are reachable to store the setting."""
         ...
 
-    async def census(self, *, deadline: float) -> Census:
-        """Counts shards on every drive: the one question that takes longer than a second."""
+    async def census(self, *, deadline: float) -> RedundancyScan:
+        """Runs a redundancy scan and waits for it. This is the only call that may take more than a second."""
         ...
 
-    def start_census(self) -> Census:
-        """In the background; its progress, and the last one."""
+    def start_census(self) -> RedundancyScan:
+        """Starts a redundancy scan in the background and returns its progress with the previous result."""
         ...
 
-    def own_census(self) -> Census: ...
+    def own_census(self) -> RedundancyScan: ...
 
     async def start_scrub(self, *, deadline: float) -> Scrub:
-        """Every living node reads its drives from the beginning; answers at once."""
+        """Starts a scrub from the beginning on every online node, without waiting for it."""
         ...
 
     def scrub(self) -> Scrub: ...
 
     async def replication(self, bucket: str, *, deadline: float) -> Replication:
-        """ClientError where the bucket is not replicated."""
+        """Returns the replication status of a bucket. Raises ClientError if it has no replication rules."""
         ...
 
     async def vault_keys(self) -> VaultKeys: ...
 
-    async def key_step(self, wanted: KeyPass, *, rewrap: bool, deadline: float) -> KeyStep:
-        """Counts, or rewraps, the next objects under a Vault key."""
+    async def key_step(
+        self, wanted: KeyScanRequest, *, rewrap: bool, deadline: float
+    ) -> KeyScanResult:
+        """Counts or rewraps the next batch of objects encrypted with a Vault key."""
         ...
 
     def locks(self, after: str | None = None) -> tuple[Lock, ...]:
-        """A page of those this node's lock server knows: the oldest; with `after` by name, behind that one."""
+        """Returns a page of this node's lock table: the oldest locks, or those whose names sort after `after`."""
         ...
 
     async def release_lock(self, resource: str, *, deadline: float) -> bool:
-        """By force, on every lock server that can be reached. False: nobody held it."""
+        """Force-releases a lock on every reachable lock server. Returns False if it was not held."""
         ...
 
     async def accept_drive(
         self, node: str, path: str, *, rebuild: bool = False, deadline: float
     ) -> None:
-        """ClientError when that node has no such drive to take in. `rebuild`: a damaged one, emptied first."""
+        """Adds a drive, emptying it first if `rebuild` is set. Raises ClientError if the node has no such drive."""
         ...
 
     def pools(self) -> Pools: ...
 
     async def add_pool(self, parity: int | None, *, deadline: float) -> Pools:
-        """ClientError and Unavailable say what has to be done first; so they do with the other changes."""
+        """Adds a pool. Like all pool changes, raises ClientError or Unavailable with the unmet precondition."""
         ...
 
     async def drain_pool(self, number: int, *, force: bool, deadline: float) -> Pools:
-        """`number` as in models.Pool. `force`: even where the others may lack room."""
+        """Drains a pool, numbered from 1. `force` proceeds even if the others may not have enough free space."""
         ...
 
     async def remove_pool(self, number: int, *, deadline: float) -> Pools: ...
 
     async def replace_node(self, old: str, new: str, *, deadline: float) -> Pools: ...
 
-    async def standing(self, node: str, *, deadline: float) -> Standing:
-        """As that node says itself; Unavailable names it where it does not answer."""
+    async def standing(self, node: str, *, deadline: float) -> NodeReadiness:
+        """Requests a node's readiness from that node. Raises Unavailable if it does not respond."""
         ...
 
-    async def end_node(self, node: str, *, anew: bool, force: bool, deadline: float) -> Standing:
-        """It ends when its requests have, and starts `anew`. Without `force` only if the cluster can spare it."""
+    async def end_node(
+        self, node: str, *, anew: bool, force: bool, deadline: float
+    ) -> NodeReadiness:
+        """Stops or restarts a node gracefully. Without `force`, refuses if the cluster needs the node."""
         ...
 
     async def log(self, node: str, after: int | None, level: LogLevel, *, deadline: float) -> Log:
-        """Of `node`, "" is this one; Unavailable names it where it does not answer. `after`: as in Log."""
+        """Returns recent log lines of `node` (default: this one). Raises Unavailable if it does not respond."""
         ...
 
     async def trace(
         self, node: str, after: int | None, *, failed: bool, slow: bool, deadline: float
     ) -> Trace:
-        """The same of its requests; all, or those that failed or were slow."""
+        """Returns recent S3 requests of `node`, optionally only the failed or slow ones."""
         ...
 
-    async def diagnosis(self, node: str, *, deadline: float) -> Diagnosis:
-        """What a node knows of itself, for a bug report, without secrets."""
+    async def diagnosis(self, node: str, *, deadline: float) -> SupportBundle:
+        """Returns a node's support bundle, with secrets redacted."""
         ...
 
     async def history(self, node: str, *, coarse: bool, deadline: float) -> History:
-        """The last minutes, with `coarse` hours, of `node`, "" is all; whose part is missing is said."""
+        """Returns the metrics of `node` (default: all) for the last minutes, or hours if `coarse` is set."""
         ...
 
     def alerts(self) -> Alerts:
-        """What all living nodes say is wrong now; without runbooks."""
+        """Returns the alerts of all online nodes, without runbooks."""
         ...
 
     def config(self) -> tuple[ConfigValue, ...]:
-        """Effective values with their origin, secrets hidden."""
+        """Returns the effective settings and their sources, with secrets masked."""
         ...
 
 
 class Migrations(Protocol):
-    """Buckets that are migrated from other endpoints (node.migration.admin). What is refused is a ClientError."""
+    """Manages bucket migrations from other S3 endpoints. Invalid requests raise ClientError."""
 
-    async def buckets_there(self, target: str) -> tuple[str, ...]: ...
+    async def source_buckets(self, target: str) -> tuple[str, ...]: ...
 
     async def plan(
         self, scope: Scope, caller: Caller, wanted: NewMigration, *, deadline: float
     ) -> MigrationPlan:
-        """Changes nothing."""
+        """Returns which settings a migration would copy or lose, without changing anything."""
         ...
 
     async def begin(
         self, scope: Scope, caller: Caller, wanted: NewMigration, *, deadline: float
     ) -> Migration:
-        """The bucket belongs to the caller then, and answers for all that is there."""
+        """Starts a migration. The new bucket belongs to the caller and serves the source's objects immediately."""
         ...
 
     async def migrations(self, *, deadline: float) -> tuple[Migration, ...]: ...
@@ -379,6 +316,12 @@ class Settings(Protocol):
 
     @property
     def node(self) -> str: ...
+    @property
+    def s3_url(self) -> str | None: ...
+    @property
+    def s3_listen(self) -> tuple[str, int]: ...
+    @property
+    def region(self) -> str: ...
     @property
     def trusted_proxies(self) -> tuple[str, ...]: ...
 

@@ -1,6 +1,6 @@
-"""The manual as it is installed with the program: what alerts mean and what to do, readable when nothing else is.
+"""Serves the bundled manual and its alert runbooks, so that operators can read them during an outage.
 
-`docs` beside this module leads to the project's own pages; an installed package has copies of them.
+The `docs` directory next to this module is a symlink to the project's docs. An installed package contains copies.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ _DOCS = Path(__file__).parent / "docs"
 _ALERTS = "ALERTS"
 
 
-# All of them, read when the console is loaded: later their disk may not answer.
+# Read at import time, because the disk may be unresponsive later.
 _PAGES = {path.stem: path.read_text("utf-8") for path in sorted(_DOCS.glob("*.md"))}
 
 
 def runbook(alert: str) -> str:
-    """The part about an alert, as Markdown; "" where there is none."""
+    """Returns the Markdown section about an alert, or "" if there is none."""
     found = re.search(
         rf"^## {re.escape(alert)}\n(.*?)(?=^## |\Z)", _PAGES.get(_ALERTS, ""), re.M | re.S
     )
@@ -28,32 +28,32 @@ def runbook(alert: str) -> str:
 
 
 def page(name: str) -> str | None:
-    """A page of the manual as HTML. None: there is none."""
+    """Returns a page of the manual as HTML, or None if it does not exist."""
     text = _PAGES.get(name)
-    return None if text is None else shown(text, name)
+    return None if text is None else render_markdown(text, name)
 
 
-def shown(text: str, name: str = _ALERTS) -> str:
-    """Markdown of ours as HTML; HTML within it stays text. `name`: of the page that it is from."""
+def render_markdown(text: str, name: str = _ALERTS) -> str:
+    """Renders Markdown from the page `name` as HTML. Embedded HTML is escaped."""
     reader = MarkdownIt("commonmark", {"html": False}).enable("table")
     tokens = reader.parse(re.sub(r"^<!--.*?-->\n", "", text, flags=re.M | re.S))
     for at, token in enumerate(tokens):
         if token.type == "heading_open":
             token.attrSet("id", _anchor(tokens[at + 1].content))
         for inner in token.children or ():
-            _lead(inner, name)
+            _rewrite_link(inner, name)
         token.children = [each for each in token.children or () if each.type != "image"]
     html = str(reader.renderer.render(tokens, reader.options, {}))
-    return html.replace("<pre>", '<pre tabindex="0">')  # for those who scroll it by keys
+    return html.replace("<pre>", '<pre tabindex="0">')  # allows keyboard scrolling
 
 
 def _anchor(heading: str) -> str:
-    """As the project's host makes them of headings."""
+    """Returns the anchor that GitHub generates for a heading."""
     return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
 
 
-def _lead(token: Token, name: str) -> None:
-    """Links between pages lead to where they are here; those to other files lead nowhere."""
+def _rewrite_link(token: Token, name: str) -> None:
+    """Rewrites links between pages to their console URLs, and disables links to other files."""
     if token.type != "link_open":
         return
     target = str(token.attrGet("href"))

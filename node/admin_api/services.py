@@ -1,60 +1,58 @@
-"""What every part of the console is given."""
+"""The dependencies shared by all admin API routes and console pages."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Protocol
+from typing import Any
 
 from fastapi import Request
 
-from node.admin_api import ports
-from node.admin_api.ports import ClusterView, Judge, Migrations, Store
-from node.admin_api.revoked_sessions import Endings
-from node.admin_api.s3_port import Storage
-from node.admin_api.session import LoginBrake
-from node.identity.callers import Credential
+from node.admin_api.ports import (
+    Authorizer,
+    BucketAdmin,
+    ClusterView,
+    Identity,
+    Migrations,
+    Settings,
+)
+from node.admin_api.revoked_sessions import RevokedSessions
+from node.admin_api.s3_port import S3Client
+from node.admin_api.session import LoginThrottle
 from node.runtime.ports import Clock, Rng
 
-DEADLINE = "holdfast.deadline"  # in the ASGI scope, set at the edge
-
-
-class Sessions(Protocol):
-    """node.identity.sessions.Sessions"""
-
-    async def credential(self, access_key: str, token: str, *, deadline: float) -> Credential: ...
-
-
-class Identity(ports.Identity, Protocol):
-    @property
-    def sessions(self) -> Sessions: ...
-
-
-class Settings(ports.Settings, Protocol):
-    @property
-    def s3_url(self) -> str | None: ...
-    @property
-    def s3_listen(self) -> tuple[str, int]: ...
-    @property
-    def region(self) -> str: ...
+DEADLINE = "holdfast.deadline"  # ASGI scope key, set by the console's middleware
 
 
 @dataclass(frozen=True, kw_only=True)
 class Services:
-    store: Store
-    identity: Identity
-    data: Storage
-    judge: Judge
-    endings: Endings
+    get_store: Callable[[], BucketAdmin]  # the getters raise Unavailable until the node is ready
+    get_identity: Callable[[], Identity]
+    data: S3Client
+    authorizer: Authorizer
+    revoked_sessions: RevokedSessions
     view: ClusterView
-    migrations: Migrations
+    get_migrations: Callable[[], Migrations]
     clock: Clock
     rng: Rng
     settings: Settings
     log: Any
-    brake: LoginBrake = field(default_factory=LoginBrake)
+    throttle: LoginThrottle = field(default_factory=LoginThrottle)
+
+    @property
+    def store(self) -> BucketAdmin:
+        return self.get_store()
+
+    @property
+    def identity(self) -> Identity:
+        return self.get_identity()
+
+    @property
+    def migrations(self) -> Migrations:
+        return self.get_migrations()
 
 
 def deadline_of(request: Request) -> float:
-    """When the request must be answered, on the monotonic clock."""
+    """Returns the request's deadline on the monotonic clock."""
     found: float = request.scope[DEADLINE]
     return found

@@ -1,12 +1,11 @@
-"""Console sessions without a store, and the brake on guessing.
+"""Stateless console sessions in signed cookies, and login throttling.
 
-A session is a cookie: who (the access key), until when, eight random bytes, and a MAC. The MAC's key
-is derived of the cluster's secret and of the caller's own secret key; so every node accepts what
-another one signed, and a session ends when its key is deleted, switched off or replaced, or when the
-root password changes. The CSRF token of a session is a second MAC over the same bytes.
+A cookie holds the access key, the expiry, an 8-byte nonce and a MAC. The MAC key is derived from the cluster secret
+and the user's secret key. Any node can therefore verify a session, and it ends when the access key is deleted,
+deactivated or replaced, or the root password changes. The CSRF token is a second MAC over the same bytes.
 
-Temporary credentials have their sealed token in the cookie: no node keeps that either. The token of a
-user with many groups is longer than a cookie may be, so `split` spreads the value over several.
+For temporary credentials the cookie also holds the session token. The token of a user with many groups exceeds the
+cookie size limit, so `split` spreads the value over several cookies.
 """
 
 from __future__ import annotations
@@ -28,14 +27,14 @@ from node import limits
 _COOKIE = "holdfast_session"
 PURPOSE = "console"
 _FORMAT = 1
-_COOKIE_CHARS = 3800  # browsers keep cookies of 4 KiB
+_COOKIE_CHARS = 3800  # browsers limit a cookie to 4 KiB
 _MAX_COOKIES = 2 + MAX_TOKEN_BYTES * 4 // 3 // _COOKIE_CHARS  # one to round up, one to spare
 _MAX_TOKEN_CHARS = _MAX_COOKIES * _COOKIE_CHARS
 _MAC_BYTES = 32
 NONCE_BYTES = 8
 
 
-class _Claim(msgspec.Struct, frozen=True, array_like=True):
+class _Payload(msgspec.Struct, frozen=True, array_like=True):
     format: int
     access_key: str
     expires_s: int
@@ -44,8 +43,8 @@ class _Claim(msgspec.Struct, frozen=True, array_like=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Claimed:
-    """What a cookie says; nothing of it is proved before `proves`."""
+class SessionClaims:
+    """The decoded contents of a session cookie. They are untrusted until `verify` accepts them."""
 
     access_key: str
     expires_s: float
@@ -54,13 +53,13 @@ class Claimed:
     session_token: str = ""
 
     @property
-    def mark(self) -> bytes:
-        """By which the session is known once it was ended."""
+    def session_id(self) -> bytes:
+        """The ID under which the session is revoked."""
         return self.mac[:16]
 
 
 def cookie_name(scheme: str) -> str:
-    """Under TLS one that browsers take from this very host alone: no neighbour in its domain can set it."""
+    """Returns the cookie name. With TLS it has the __Host- prefix, so that sibling domains cannot set it."""
     return f"__Host-{_COOKIE}" if scheme == "https" else _COOKIE
 
 
@@ -97,32 +96,36 @@ def issue(
     nonce: bytes,
     session_token: str = "",
 ) -> tuple[str, str, float]:
-    """A new session: (cookie value, CSRF token, when it ends in seconds since 1970)."""
+    """Returns (cookie value, CSRF token, expiry in Unix time) of a new session."""
     expires_s = int(now_s + limits.SESSION_S)
-    claim = _Claim(_FORMAT, access_key, expires_s, nonce, session_token)
+    claim = _Payload(_FORMAT, access_key, expires_s, nonce, session_token)
     payload = msgspec.msgpack.encode(claim)
     mac = _mac(keys[0], secret, b"session", payload)
     token = base64.urlsafe_b64encode(payload + mac).decode("ascii").rstrip("=")
     return token, csrf_token(keys[0], secret, payload), float(expires_s)
 
 
-def read(token: str) -> Claimed | None:
-    """The claim of a cookie; None when it is none of ours."""
+def read(token: str) -> SessionClaims | None:
+    """Decodes a cookie value without verifying it. Returns None if it is malformed."""
     if not token or len(token) > _MAX_TOKEN_CHARS or not token.isascii():
         return None
     try:
         data = base64.b64decode(token + "=" * (-len(token) % 4), altchars=b"-_", validate=True)
         payload, mac = data[:-_MAC_BYTES], data[-_MAC_BYTES:]
-        claim = msgspec.msgpack.decode(payload, type=_Claim)
+        claim = msgspec.msgpack.decode(payload, type=_Payload)
     except (binascii.Error, ValueError, msgspec.DecodeError):
         return None
     if claim.format != _FORMAT:
         return None
-    return Claimed(claim.access_key, float(claim.expires_s), payload, mac, claim.session_token)
+    return SessionClaims(
+        claim.access_key, float(claim.expires_s), payload, mac, claim.session_token
+    )
 
 
-def prove(claimed: Claimed, keys: Sequence[bytes], secret: str, *, now_s: float) -> str | None:
-    """The session's CSRF token; None when it has ended or was not signed by this cluster."""
+def verify(
+    claimed: SessionClaims, keys: Sequence[bytes], secret: str, *, now_s: float
+) -> str | None:
+    """Returns the session's CSRF token, or None if the session has expired or its MAC is invalid."""
     if now_s >= claimed.expires_s:
         return None
     for key in keys:
@@ -140,24 +143,24 @@ def _mac(key: bytes, secret: str, purpose: bytes, payload: bytes) -> bytes:
     return hmac.digest(bound, purpose + b"\0" + payload, "sha256")
 
 
-class LoginBrake:
-    """Bounds guessing: each source has a few attempts, and gets one back now and then.
+class LoginThrottle:
+    """Limits password guessing with a token bucket per client address.
 
-    An attempt that succeeded is given back, so people and monitors never meet the brake.
+    A successful login refunds its token, so only failures are throttled.
     """
 
     def __init__(self) -> None:
-        self._sources: OrderedDict[str, tuple[float, float]] = OrderedDict()  # tokens, as of
+        self._sources: OrderedDict[str, tuple[float, float]] = OrderedDict()  # (tokens, time)
 
     def take(self, source: str, now: float) -> float:
-        """0.0: go on (and `give_back` on success); else the seconds until the next attempt is free."""
+        """Takes a token and returns 0.0, or returns the seconds until one is available."""
         tokens = self._tokens(source, now)
         if tokens < 1.0:
             return (1.0 - tokens) * limits.LOGIN_REFILL_S
         self._keep(source, tokens - 1.0, now)
         return 0.0
 
-    def give_back(self, source: str, now: float) -> None:
+    def refund(self, source: str, now: float) -> None:
         self._keep(source, min(self._tokens(source, now) + 1.0, limits.LOGIN_BURST), now)
 
     def _tokens(self, source: str, now: float) -> float:
@@ -172,9 +175,9 @@ class LoginBrake:
 
 
 def source_of(address: str, forwarded: Sequence[str], trusted_proxies: Sequence[str]) -> str:
-    """Whom an attempt counts against: the socket's address, or the one that a trusted proxy names.
+    """Returns the address to throttle: that of the socket, or the one that a trusted proxy forwarded.
 
-    Of IPv6 the network counts: one customer has a whole /64.
+    An IPv6 address is reduced to its /64, because one client controls the entire network.
     """
     if _within(address, trusted_proxies):
         for candidate in reversed(forwarded):

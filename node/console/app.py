@@ -1,7 +1,8 @@
-"""The console's application: pages, its JSON, and the admin API, behind one edge."""
+"""Builds the ASGI application of the console port: pages, their JSON endpoints and the admin API."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from importlib.metadata import version
 from typing import Any
 
@@ -12,19 +13,27 @@ from fastapi.responses import JSONResponse, Response
 from starlette.exceptions import HTTPException
 
 from iam.errors import IamError
-from node.admin_api.access import Access
-from node.admin_api.errors import Fault, NotLoggedIn, translate
-from node.admin_api.ports import ClusterView, Judge, Metrics, Migrations, Store
-from node.admin_api.revoked_sessions import Endings
+from node.admin_api.access import AccessControl
+from node.admin_api.errors import ErrorInfo, NotLoggedIn, translate
+from node.admin_api.ports import (
+    Authorizer,
+    BucketAdmin,
+    ClusterView,
+    Identity,
+    Metrics,
+    Migrations,
+    Settings,
+)
+from node.admin_api.revoked_sessions import RevokedSessions
 from node.admin_api.routes import router as api
-from node.admin_api.s3_port import Storage
-from node.admin_api.services import Identity, Services, Settings
-from node.console.data import data_router
-from node.console.edge import Edge
-from node.console.links import add_links
-from node.console.operations import add_operations
+from node.admin_api.s3_port import S3Client
+from node.admin_api.services import Services
+from node.console.json_api import json_router
+from node.console.middleware import RequestMiddleware
 from node.console.pages import bucket_pages, cluster_pages, identity_pages
-from node.console.pages.frame import PageModule, Pages, is_page, page_router, to_login
+from node.console.pages.rendering import PageModule, Pages, is_page, page_router, to_login
+from node.console.presigned_urls import add_links
+from node.console.s3_operations import add_operations
 from node.errors import HoldfastError
 from node.guard.guard import Guard
 from node.http.asgi import Receive, Scope, Send
@@ -35,16 +44,16 @@ PAGES: tuple[PageModule, ...] = (
     bucket_pages,
     identity_pages,
     cluster_pages,
-)  # as the menu has them
+)  # in menu order
 _CODES = {401: "NotLoggedIn", 404: "NoSuchPage", 405: "MethodNotAllowed"}
-_MESSAGES = {404: "There is no such page.", 405: "This page does not take that method."}
+_MESSAGES = {404: "Page not found.", 405: "This page does not support the request method."}
 
 
 class ConsoleApp(FastAPI):
-    """FastAPI behind the edge."""
+    """A FastAPI application that sends every HTTP request through `RequestMiddleware` first."""
 
-    edge: Edge
-    access: Access
+    edge: RequestMiddleware
+    access: AccessControl
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http":
@@ -52,18 +61,18 @@ class ConsoleApp(FastAPI):
         else:
             await super().__call__(scope, receive, send)
 
-    async def inside(self, scope: Scope, receive: Receive, send: Send) -> None:
+    async def dispatch(self, scope: Scope, receive: Receive, send: Send) -> None:
         await super().__call__(scope, receive, send)
 
 
 def create_console(
-    store: Store,
-    identity: Identity,
-    data: Storage,
-    judge: Judge,
-    documents: Documents,
+    store: Callable[[], BucketAdmin],
+    identity: Callable[[], Identity],
+    data: S3Client,
+    authorizer: Authorizer,
+    documents: Callable[[], Documents],
     view: ClusterView,
-    migrations: Migrations,
+    migrations: Callable[[], Migrations],
     metrics: Metrics,
     clock: Clock,
     rng: Rng,
@@ -72,37 +81,37 @@ def create_console(
     *,
     log: Any = None,
 ) -> ConsoleApp:
-    """The whole console port of one node."""
+    """Returns the application that serves a node's console port."""
     services = Services(
-        store=store,
-        identity=identity,
+        get_store=store,
+        get_identity=identity,
         data=data,
-        judge=judge,
-        endings=Endings(documents, clock),
+        authorizer=authorizer,
+        revoked_sessions=RevokedSessions(documents, clock),
         view=view,
-        migrations=migrations,
+        get_migrations=migrations,
         clock=clock,
         rng=rng,
         settings=settings,
         log=log if log is not None else structlog.get_logger("holdfast.console"),
     )
-    access = Access(services)
+    access = AccessControl(services)
     pages = Pages(services, access, [link for module in PAGES for link in module.NAVIGATION])
     app = ConsoleApp(
         title="Holdfast administration",
         version=version("holdfast"),
         openapi_url=None,  # see _add_schema
-        docs_url=None,  # their pages load scripts from other hosts
+        docs_url=None,  # these pages load third-party scripts
         redoc_url=None,
     )
     app.access = access
-    app.edge = Edge(app.inside, guard, clock, rng, metrics, services.log)
-    _add_faults(app, pages)
+    app.edge = RequestMiddleware(app.dispatch, guard, clock, rng, metrics, services.log)
+    _add_error_handlers(app, pages)
     _add_schema(app)
     # Not include_router: it builds every route a second time, during the first request and on the event loop.
     for router in (
         api.admin_router(services, access),
-        data_router(services, access),
+        json_router(services, access),
         _storage_router(services, access),
         page_router(pages, PAGES),
     ):
@@ -118,19 +127,19 @@ def _add_schema(app: FastAPI) -> None:
     app.add_route(f"{api.PREFIX}/openapi.json", schema, include_in_schema=False)
 
 
-def _storage_router(services: Services, access: Access) -> APIRouter:
+def _storage_router(services: Services, access: AccessControl) -> APIRouter:
     router = APIRouter(prefix="/api")
     add_operations(router, services, access)
     add_links(router, services, access)
     return router
 
 
-def _add_faults(app: FastAPI, pages: Pages) -> None:
-    def answer(request: Request, fault: Fault) -> Response:
+def _add_error_handlers(app: FastAPI, pages: Pages) -> None:
+    def answer(request: Request, fault: ErrorInfo) -> Response:
         if is_page(request.url.path):
             return pages.fault(request, fault)
         headers = {"retry-after": str(fault.retry_after_s)} if fault.retry_after_s else None
-        return JSONResponse(fault.told, status_code=fault.status, headers=headers)
+        return JSONResponse(fault.json_body, status_code=fault.status, headers=headers)
 
     async def foreseen(request: Request, error: Exception) -> Response:
         if isinstance(error, NotLoggedIn) and is_page(request.url.path):
@@ -148,13 +157,13 @@ def _add_faults(app: FastAPI, pages: Pages) -> None:
         )
         if len(error.errors()) > 5:
             problems += f"; and {len(error.errors()) - 5} more"
-        return answer(request, Fault(status=400, code="InvalidRequest", message=problems))
+        return answer(request, ErrorInfo(status=400, code="InvalidRequest", message=problems))
 
     async def unknown(request: Request, error: Exception) -> Response:
         assert isinstance(error, HTTPException)
         code = _CODES.get(error.status_code, "InvalidRequest")
         message = _MESSAGES.get(error.status_code, error.detail)
-        return answer(request, Fault(status=error.status_code, code=code, message=message))
+        return answer(request, ErrorInfo(status=error.status_code, code=code, message=message))
 
     app.add_exception_handler(HoldfastError, foreseen)
     app.add_exception_handler(IamError, foreseen)

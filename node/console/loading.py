@@ -1,7 +1,7 @@
-"""The console's application, loaded when somebody first asks for a page, or some time after the start.
+"""Loads the console application lazily: on the first request, or shortly after startup.
 
-Its pages, models and routes take a sixth of a node's start, and nobody needs them for a node to serve. That is not
-left until somebody asks: by then the disk that has the program may be gone.
+Importing it would take a sixth of the node's startup time, and S3 does not need it. It is also loaded without a
+request, because the disk that holds the program may fail before the first one arrives.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Any
 from node.runtime.ports import Cpu
 
 if TYPE_CHECKING:
-    from node.http.asgi import Receive, Scope, Send  # with all the models
+    from node.http.asgi import Receive, Scope, Send  # imports all the models
 
 
-class LateConsole:
-    """An ASGI application. `make`, called in a thread, imports the real one and gives it."""
+class LazyConsole:
+    """An ASGI application that forwards to the real one, which `make` imports and builds in a thread."""
 
     def __init__(self, make: Callable[[], Any], cpu: Cpu) -> None:
         self._make = make
@@ -29,7 +29,7 @@ class LateConsole:
         await application(scope, receive, send)
 
     async def application(self) -> Any:
-        """Loaded once, whoever asks and goes away meanwhile; tried again where that failed."""
+        """Returns the application, loading it once. A cancelled caller does not stop it; a failure is retried."""
         making = self._making
         if making is None or (making.done() and making.exception() is not None):
             making = self._making = asyncio.ensure_future(self._cpu.run(self._make))

@@ -1,4 +1,4 @@
-"""Uploads and downloads of a browser: plain bytes in, plain bytes out, never more than a little in memory."""
+"""Streams object downloads to the browser and validates the size of uploads."""
 
 from __future__ import annotations
 
@@ -17,49 +17,49 @@ from node.model.objects import ObjectReader
 
 
 class BrokenDownload(HoldfastError):
-    """An object ended early on its way out: the connection must break, too."""
+    """The object's data did not match its size, so the connection must be aborted."""
 
 
 def transfer_s(size_bytes: int) -> float:
-    """How long the slowest client we serve may take over so many bytes."""
+    """Returns the timeout for transferring `size_bytes` at the minimum supported client speed."""
     return limits.TRANSFER_BASE_S + size_bytes / limits.MIN_CLIENT_BYTES_PER_S
 
 
 def announced_size(request: Request) -> int:
-    """The upload's size; it must be known before the first byte."""
+    """Returns the upload's Content-Length, which is required."""
     text = request.headers.get("content-length", "")
     if not (text.isascii() and text.isdigit()) or len(text) > 18:
-        raise CodedError("MissingContentLength", "an upload needs a Content-Length header")
+        raise CodedError("MissingContentLength", "An upload requires a Content-Length header.")
     size = int(text)
     if size > limits.MAX_PUT_BYTES:
-        raise CodedError("RequestTooLarge", "an object that comes in one piece has at most 5 TiB")
+        raise CodedError("RequestTooLarge", "A single upload is limited to 5 TiB.")
     return size
 
 
 def disposition(name: str) -> str:
-    """As a file of this name, whatever is in it."""
+    """Returns a Content-Disposition value that saves the response under `name`, which may be any text."""
     ascii_name = "".join(c if (c.isascii() and c.isalnum()) or c in "._- " else "_" for c in name)
     return f"attachment; filename=\"{ascii_name}\"; filename*=UTF-8''{quote(name, safe='')}"
 
 
-# What a page may show of an object. The browser runs nothing of it: it is in a sandbox without an origin.
-_SHOWN = re.compile(
+# Content types allowed in a preview. A sandbox without an origin keeps the browser from running them.
+_PREVIEW_TYPES = re.compile(
     r"(image/(png|jpeg|gif|webp|avif|bmp|svg\+xml|x-icon)|(audio|video)/[a-z0-9.+-]+|text/plain)",
     re.IGNORECASE,
 )
 _SANDBOX = b"sandbox; default-src 'none'; style-src 'unsafe-inline'; media-src 'self'"
 
 
-def shown_type(stored: str, name: str) -> str:
-    """The type as which an object is shown: its own, or that of its name; text where it is neither picture nor film."""
+def preview_type(stored: str, name: str) -> str:
+    """Returns the preview's content type: a media type from the metadata or the file name, else plain text."""
     for found in (stored.partition(";")[0].strip(), guess_type(name)[0] or ""):
-        if _SHOWN.fullmatch(found) and found != "text/plain":
+        if _PREVIEW_TYPES.fullmatch(found) and found != "text/plain":
             return found
     return "text/plain; charset=utf-8"
 
 
 class Download(Response):
-    """Sends an open object: as a file, or `shown` in a page. Nothing is sent before its first bytes are there."""
+    """Streams an object as an attachment, or as a preview. Headers are sent only once data has been read."""
 
     def __init__(self, reading: ObjectReader, name: str, *, shown: bool = False) -> None:
         super().__init__()
@@ -75,11 +75,11 @@ class Download(Response):
             place = f"bytes {reading.start}-{reading.end - 1}/{size}"
             self._head.append((b"content-range", place.encode()))
         if shown:
-            kind = shown_type(reading.record.headers.get("content-type", ""), name)
+            kind = preview_type(reading.record.headers.get("content-type", ""), name)
             self._head += [(b"content-type", kind.encode()), (b"content-security-policy", _SANDBOX)]
         else:
             self._head += [
-                # Never shown by the browser, whatever the object says it is.
+                # Prevents the browser from rendering it, whatever its stored type.
                 (b"content-type", b"application/octet-stream"),
                 (b"content-disposition", disposition(name).encode("ascii")),
             ]
@@ -91,7 +91,7 @@ class Download(Response):
         except TimeoutError:
             if not bound.expired():
                 raise
-            raise DeadlineExceeded("the client took the object too slowly") from None
+            raise DeadlineExceeded("the client read the object too slowly") from None
         finally:
             await self._reading.close()
 
@@ -104,10 +104,10 @@ class Download(Response):
                 started = True
             left -= len(chunk)
             if left < 0:
-                raise BrokenDownload("the object gave more bytes than it has")
+                raise BrokenDownload("read more bytes than the object's size")
             await send({"type": "http.response.body", "body": bytes(chunk), "more_body": True})
         if left:
-            raise BrokenDownload(f"the object gave {left} bytes too few")
+            raise BrokenDownload(f"the object's data ended {left} bytes early")
         if not started:
             await send(start)
         await send({"type": "http.response.body", "body": b"", "more_body": False})

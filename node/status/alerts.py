@@ -6,13 +6,15 @@ from collections.abc import Mapping, Sequence
 
 from node.admin_api import models
 from node.observe.alerts import Alert
-from node.status.facts import NodeFacts
+from node.status.reports import NodeReport
 
-_GRAVITY: tuple[models.Severity, ...] = ("critical", "warning", "info")
+_SEVERITIES: tuple[models.Severity, ...] = ("critical", "warning", "info")
 
 
-def alerts(facts: Mapping[str, NodeFacts], silent: tuple[models.Silent, ...]) -> models.Alerts:
-    """An alert that fires on any node is not also listed as pending."""
+def alerts(
+    facts: Mapping[str, NodeReport], silent: tuple[models.MissingNode, ...]
+) -> models.Alerts:
+    """Returns the merged alerts. One that fires on any node is not also listed as pending."""
     firing = _merged({node: each.alerts for node, each in facts.items()})
     pending = _merged({node: each.pending_alerts for node, each in facts.items()})
     fired = {(each.name, each.summary) for each in firing}
@@ -23,9 +25,9 @@ def alerts(facts: Mapping[str, NodeFacts], silent: tuple[models.Silent, ...]) ->
     )
 
 
-def _merged(said: Mapping[str, Sequence[Alert]]) -> tuple[models.Alert, ...]:
+def _merged(by_node: Mapping[str, Sequence[Alert]]) -> tuple[models.Alert, ...]:
     found: dict[tuple[str, str, str], tuple[float, tuple[str, ...]]] = {}
-    for node, each in said.items():
+    for node, each in by_node.items():
         for alert in each:
             key = alert.severity, alert.name, alert.summary
             since_s, nodes = found.get(key, (alert.since_s, ()))
@@ -38,7 +40,7 @@ def _merged(said: Mapping[str, Sequence[Alert]]) -> tuple[models.Alert, ...]:
             since_s=found[severity, name, summary][0],
             nodes=found[severity, name, summary][1],
         )
-        for severity in _GRAVITY
+        for severity in _SEVERITIES
         for gravity, name, summary in sorted(found)
         if gravity == severity
     )

@@ -1,4 +1,4 @@
-"""The cluster as this node shows it (node.admin_api.ports.ClusterView): membership, own drives, peers' facts."""
+"""Implements the admin API's `ClusterView` from membership, local drives and the peers' status reports."""
 
 from __future__ import annotations
 
@@ -17,28 +17,36 @@ from node.limits import ADMIN_PAGE, LOCK_ATTEMPT_S
 from node.model.buckets import BucketUsage
 from node.quorum.fan_out import FanOut
 from node.status import alerts as alert_facts
-from node.status import departure
 from node.status import encryption as encryption_facts
 from node.status import history as history_facts
 from node.status import members as member_facts
+from node.status import node_logs as recent_facts
 from node.status import pools as pool_facts
-from node.status import recent as recent_facts
 from node.status import repair as repair_facts
 from node.status import replication as replication_facts
-from node.status.departure import AskStanding, Leave, Standing
-from node.status.facts import Accept, Facts, Pause, ReadLog, ReadTrace, ScrubNow, census_facts
+from node.status import safe_shutdown
 from node.status.notices import notices
+from node.status.reports import (
+    AcceptDrive,
+    PauseRepair,
+    ReadLog,
+    ReadTrace,
+    ScrubNow,
+    StatusExchange,
+    scan_report,
+)
+from node.status.safe_shutdown import GetReadiness, NodeReadiness, Shutdown
 
 if TYPE_CHECKING:
     from node.status.parts import Engine, Node
 
-_standing = msgspec.msgpack.Decoder(Standing)
+_standing = msgspec.msgpack.Decoder(NodeReadiness)
 
 
 class ClusterView:
-    """See the module. Loaded with the console (node.console.loading)."""
+    """Reports cluster status and runs administrative actions. It is loaded lazily, with the console."""
 
-    def __init__(self, node: Node, facts: Facts) -> None:
+    def __init__(self, node: Node, facts: StatusExchange) -> None:
         self._node = node
         self._facts = facts
 
@@ -48,15 +56,15 @@ class ClusterView:
             raise Unavailable("the node is waiting for its cluster")
         return engine
 
-    # ---- facts ----------------------------------------------------------------------------------
+    # ---- status ---------------------------------------------------------------------------------
     def cluster(self) -> models.Cluster:
         node = self._node
-        self._facts.looked()
+        self._facts.mark_viewed()
         engine = node.engine
         topology = engine.topology if engine is not None else None
         ready, details = self._node.health.ready()
         now = node.clock.monotonic()
-        facts = {name: (now - at, said) for name, (at, said) in self._facts.heard.items()}
+        facts = {name: (now - at, report) for name, (at, report) in self._facts.heard.items()}
         facts[node.settings.node] = (0.0, self._facts.own())
         durability: Any = topology.durability if topology else node.settings.durability or "strict"
         return models.Cluster(
@@ -72,21 +80,22 @@ class ClusterView:
                 details.get("reasons", ()),
                 replication=self._replication_problem(),
                 inventory=max(
-                    (said.inventory_problem for said in self._facts.living().values()), default=""
+                    (report.inventory_problem for report in self._facts.online_reports().values()),
+                    default="",
                 ),
             ),
             nodes=member_facts.nodes(node, facts),
             sets=member_facts.sets(engine.cluster) if engine is not None else (),
             placement=self.pools(),
             repair=self.repair(),
-            lifecycle=repair_facts.lifecycle(self._facts.living().values()),
+            lifecycle=repair_facts.lifecycle(self._facts.online_reports().values()),
             holds=_holds(engine.usages.total) if engine is not None else None,
         )
 
     def repair(self) -> models.Repair:
-        """The deepest queue that any living node reports; what all of them have repaired."""
-        self._facts.looked()
-        facts = self._facts.living()
+        """Returns the repair status: the longest queue of any online node, and the sum of their repairs."""
+        self._facts.mark_viewed()
+        facts = self._facts.online_reports()
         every = list(facts.values())
         queue = max(f.queue for f in every)
         repaired = sum(f.repaired for f in every)
@@ -101,21 +110,22 @@ class ClusterView:
             eta_s=queue / rate if queue and rate > 0 else None,
             paused=any(f.paused for f in every),
             fills=tuple(
-                repair_facts.fill(name, fill) for name, f in facts.items() for fill in f.fills
+                repair_facts.rebuild(name, fill) for name, f in facts.items() for fill in f.fills
             ),
-            census=repair_facts.newest_census(facts),
+            census=repair_facts.newest_scan(facts),
         )
 
     # ---- actions --------------------------------------------------------------------------------
     async def pause_repair(self, paused: bool, *, deadline: float) -> models.Repair:
-        """Stored first, so that no restart forgets it; nodes that are not told now read it themselves."""
+        """Stores the setting first, so that it survives restarts and nodes that miss the notification read it."""
         await self._engine().pause.store(paused, deadline=deadline)
-        await self._facts.tell(Pause(paused), deadline=deadline)
+        await self._facts.broadcast(PauseRepair(paused), deadline=deadline)
         return self.repair()
 
     def _replication_problem(self) -> str:
         return max(
-            (facts.replication_problem for facts in self._facts.living().values()), default=""
+            (facts.replication_problem for facts in self._facts.online_reports().values()),
+            default="",
         )
 
     async def replication(self, bucket: str, *, deadline: float) -> models.Replication:
@@ -123,40 +133,37 @@ class ClusterView:
             self._engine(), bucket, self._replication_problem(), deadline=deadline
         )
 
-    async def census(self, *, deadline: float) -> models.Census:
-        """Taken now, while the caller waits."""
+    async def census(self, *, deadline: float) -> models.RedundancyScan:
         engine = self._engine()
         await engine.census.take(deadline=deadline)
-        facts = census_facts(engine.census, self._node.clock.monotonic())
-        return repair_facts.census(self._node.settings.node, facts)
+        facts = scan_report(engine.census, self._node.clock.monotonic())
+        return repair_facts.redundancy_scan(self._node.settings.node, facts)
 
-    def start_census(self) -> models.Census:
-        """In the background of this node."""
+    def start_census(self) -> models.RedundancyScan:
         self._engine().census.request()
         return self.own_census()
 
-    def own_census(self) -> models.Census:
-        """The last one that this node took, and the progress of the one under way."""
+    def own_census(self) -> models.RedundancyScan:
+        """Returns this node's last redundancy scan and the progress of a running one."""
         engine = self._engine()
-        facts = census_facts(engine.census, self._node.clock.monotonic())
-        return repair_facts.census(self._node.settings.node, facts)
+        facts = scan_report(engine.census, self._node.clock.monotonic())
+        return repair_facts.redundancy_scan(self._node.settings.node, facts)
 
     async def start_scrub(self, *, deadline: float) -> models.Scrub:
-        """Every living node reads its drives from the beginning."""
         self._engine().scrubber.request()
-        await self._facts.tell(ScrubNow(), deadline=deadline)
+        await self._facts.broadcast(ScrubNow(), deadline=deadline)
         return self.scrub()
 
     def scrub(self) -> models.Scrub:
-        self._facts.looked()
-        return repair_facts.scrub(self._facts.living())
+        self._facts.mark_viewed()
+        return repair_facts.scrub(self._facts.online_reports())
 
     async def vault_keys(self) -> models.VaultKeys:
         return await encryption_facts.vault_keys(self._engine())
 
     async def key_step(
-        self, wanted: models.KeyPass, *, rewrap: bool, deadline: float
-    ) -> models.KeyStep:
+        self, wanted: models.KeyScanRequest, *, rewrap: bool, deadline: float
+    ) -> models.KeyScanResult:
         return await encryption_facts.key_step(
             self._engine(), wanted, rewrap=rewrap, deadline=deadline
         )
@@ -180,7 +187,7 @@ class ClusterView:
         )
 
     async def release_lock(self, resource: str, *, deadline: float) -> bool:
-        """False where this node's lock server knows of no such lock."""
+        """Force-releases a lock. Returns False if this node's lock server does not have it."""
         locks, membership = self._engine().locks, self._node.membership
         held = locks.table.by_name(self._node.clock.monotonic(), resource, limit=1)
         if not held or held[0].resource != resource:
@@ -200,7 +207,7 @@ class ClusterView:
             await self._facts.accept(path, rebuild=rebuild)
             return
         recent_facts.check_name(self._node, node)
-        await self._facts.order(node, Accept(path, rebuild), deadline=deadline)
+        await self._facts.send(node, AcceptDrive(path, rebuild), deadline=deadline)
 
     # ---- pools ----------------------------------------------------------------------------------
     def pools(self) -> models.Pools:
@@ -217,7 +224,7 @@ class ClusterView:
             ),
             change=pool_facts.change(cluster),
             awaited=engine.pools.awaited if engine else (),
-            move=pool_facts.move(self._facts.living())
+            move=pool_facts.move(self._facts.online_reports())
             if cluster and cluster.former_weights
             else None,
         )
@@ -239,31 +246,31 @@ class ClusterView:
         return self.pools()
 
     # ---- nodes ------------------------------------------------------------------------------------
-    async def standing(self, node: str, *, deadline: float) -> models.Standing:
-        return await self._standing(node, AskStanding(), deadline)
+    async def standing(self, node: str, *, deadline: float) -> models.NodeReadiness:
+        return await self._standing(node, GetReadiness(), deadline)
 
     async def end_node(
         self, node: str, *, anew: bool, force: bool, deadline: float
-    ) -> models.Standing:
-        return await self._standing(node, Leave(anew, force), deadline)
+    ) -> models.NodeReadiness:
+        return await self._standing(node, Shutdown(anew, force), deadline)
 
     async def _standing(
-        self, name: str, order: AskStanding | Leave, deadline: float
-    ) -> models.Standing:
+        self, name: str, order: GetReadiness | Shutdown, deadline: float
+    ) -> models.NodeReadiness:
         if name == self._node.settings.node:
-            said = await departure.answer(self._node, order, deadline=deadline)
+            report = await safe_shutdown.handle(self._node, order, deadline=deadline)
         else:
-            said = _standing.decode(
-                await recent_facts.ask(self._node, self._facts, name, order, deadline)
+            report = _standing.decode(
+                await recent_facts.call_node(self._node, self._facts, name, order, deadline)
             )
-        return models.Standing(
+        return models.NodeReadiness(
             node=name,
-            incarnation=said.incarnation,
-            takes_writes=not said.hindrances,
-            hindrances=said.hindrances,
+            incarnation=report.incarnation,
+            takes_writes=not report.hindrances,
+            hindrances=report.hindrances,
         )
 
-    # ---- what happened last -----------------------------------------------------------------------
+    # ---- logs, metrics and alerts -----------------------------------------------------------------
     async def log(
         self, node: str, after: int | None, level: models.LogLevel, *, deadline: float
     ) -> models.Log:
@@ -277,7 +284,7 @@ class ClusterView:
         order = ReadTrace(after, failed, slow)
         return await recent_facts.trace(self._node, self._facts, node, order, deadline=deadline)
 
-    async def diagnosis(self, node: str, *, deadline: float) -> models.Diagnosis:
+    async def diagnosis(self, node: str, *, deadline: float) -> models.SupportBundle:
         return await recent_facts.diagnose(self._node, self._facts, node, deadline=deadline)
 
     async def history(self, node: str, *, coarse: bool, deadline: float) -> models.History:
@@ -286,17 +293,17 @@ class ClusterView:
         )
 
     def alerts(self) -> models.Alerts:
-        self._facts.looked()
-        living = self._facts.living()
+        self._facts.mark_viewed()
+        online = self._facts.online_reports()
         alive = self._node.membership.alive()
         silent = tuple(
-            models.Silent(
-                node=name, reason="it has not said yet" if name in alive else "it is dark"
+            models.MissingNode(
+                node=name, reason="no status report yet" if name in alive else "offline"
             )
             for name in self._node.settings.node_names
-            if name not in living
+            if name not in online
         )
-        return alert_facts.alerts(living, silent)
+        return alert_facts.alerts(online, silent)
 
     def config(self) -> tuple[models.ConfigValue, ...]:
         return tuple(
@@ -305,10 +312,10 @@ class ClusterView:
         )
 
 
-def _holds(total: BucketUsage | None) -> models.Holds | None:
+def _holds(total: BucketUsage | None) -> models.ClusterUsage | None:
     if total is None:
         return None
-    return models.Holds(
+    return models.ClusterUsage(
         objects=total.objects + total.older_versions,
         size_bytes=total.size_bytes + total.older_bytes,
     )

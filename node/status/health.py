@@ -1,4 +1,4 @@
-"""The snapshot that the health pages of a node are judged from: membership and own drives, no peer asked."""
+"""Builds the snapshot that the /health endpoints evaluate, from membership and local drives, without peer calls."""
 
 from __future__ import annotations
 
@@ -11,29 +11,29 @@ if TYPE_CHECKING:
 
 
 def snapshot(node: Node) -> Snapshot:
-    """What this node knows now (node.observe.health says what it means)."""
+    """Returns the current snapshot, for `node.observe.health` to evaluate."""
     engine, me = node.engine, node.settings.node
     members = node.settings.node_names if engine is None else engine.cluster.nodes
     names = members if me in members else (*members, me)
-    # Heartbeats have a lane of their own: a peer that beats but is not linked yet answers no read.
+    # Heartbeats use a separate channel: a peer that sends them but is not yet connected cannot serve reads.
     linked = (peer for peer in node.membership.alive() if peer in names and node.peers.linked(peer))
     alive = frozenset((me, *linked))
     differences = node.handshake.differences()
     hindrance = ""
     if differences:
         peer, why = next(iter(differences.items()))
-        hindrance = f"{peer} disagrees with this node: {'; '.join(why)}"
+        hindrance = f"configuration mismatch with {peer}: {'; '.join(why)}"
     if engine is None or not engine.started:
         faults = () if node.trust is None else node.trust.faults.values()
         awaited = (*faults, *node.forming.waiting_for)
         hindrance = f"waiting for the cluster: {awaited[0]}" if awaited else "starting"
         return Snapshot(me=me, nodes=names, alive=alive, sets=(), hindrance=hindrance)
     if me not in members:
-        hindrance = "this node was taken out of the cluster: stop it"
+        hindrance = "this node was removed from the cluster: stop it"
     cluster = engine.cluster
     shapes, offline = [], {}
     for view in cluster.views:
-        online = cluster.online(view) - cluster.filling(view)
+        online = cluster.online(view) - cluster.rebuilding_slots(view)
         counts = {member.node: len(member.slots) for member in view.members}
         shapes.append(SetShape(index=view.index, k=view.geometry.k, drives=counts))
         for member in view.members:

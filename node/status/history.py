@@ -1,4 +1,4 @@
-"""The last hours of all nodes that answer, put together; whose part is missing is said."""
+"""Collects the recent metrics of all responding nodes and merges them into one set of time series."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from node.admin_api import models
-from node.observe.catalog import CALL_BOUNDS_S, REQUEST_BOUNDS_S
+from node.observe.families import CALL_BOUNDS_S, REQUEST_BOUNDS_S
 from node.observe.history import HistoryPage, Step
 from node.observe.samples import quantile
 from node.quorum.fan_out import FanOut
 from node.rpc.methods import Method
-from node.status.facts import Facts, ReadHistory
-from node.status.recent import check_name
+from node.status.node_logs import check_name
+from node.status.reports import ReadHistory, StatusExchange
 
-HISTORY_ASK_S = 1.5  # what a chart waits for the other nodes' parts
+HISTORY_ASK_S = 1.5  # how long a chart waits for the other nodes
 
 if TYPE_CHECKING:
     from node.status.parts import Node
@@ -26,9 +26,9 @@ _page = msgspec.msgpack.Decoder(HistoryPage)
 
 
 async def history(
-    node: Node, facts: Facts, only: str, *, coarse: bool, deadline: float
+    node: Node, facts: StatusExchange, only: str, *, coarse: bool, deadline: float
 ) -> models.History:
-    """Of the node `only`, or of all. Nobody waits for one that is dark or silent."""
+    """Returns the metrics of the node `only`, or of all nodes. Does not wait for offline or unresponsive nodes."""
     me, order = node.settings.node, ReadHistory(coarse)
     if only:
         check_name(node, only)
@@ -45,31 +45,31 @@ async def history(
     if me in wanted:
         pages[me] = facts.history(order)
     silent = tuple(
-        models.Silent(node=name, reason=_reason(name in alive, fan_out.errors.get(name)))
+        models.MissingNode(node=name, reason=_reason(name in alive, fan_out.errors.get(name)))
         for name in wanted
         if name not in pages
     )
-    return together(wanted, pages, silent, now_s=node.clock.now())
+    return merge(wanted, pages, silent, now_s=node.clock.now())
 
 
 def _reason(alive: bool, error: BaseException | None) -> str:
     if not alive:
-        return "it is dark"
-    return f"it did not say: {error}" if error is not None else "it does not answer"
+        return "offline"
+    return f"request failed: {error}" if error is not None else "not responding"
 
 
-def together(
+def merge(
     wanted: Sequence[str],
     pages: Mapping[str, HistoryPage],
-    silent: tuple[models.Silent, ...],
+    silent: tuple[models.MissingNode, ...],
     *,
     now_s: float,
 ) -> models.History:
-    """Rows from the first step that any of them has to the last one. `now_s`: of the clock that they are shown by."""
+    """Merges the nodes' time series, aligning each node's clock to `now_s`."""
     step_s = max((page.step_s for page in pages.values()), default=1)
     rows: dict[int, list[Step]] = {}
     for page in pages.values():
-        ahead = round((page.now_s - now_s) / step_s) * step_s  # of a clock that is wrong
+        ahead = round((page.now_s - now_s) / step_s) * step_s  # clock offset, in full steps
         for step in page.steps:
             rows.setdefault(step.at_s - ahead, []).append(step)
     times = range(min(rows), max(rows) + 1, step_s) if rows else range(0)

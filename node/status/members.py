@@ -1,4 +1,4 @@
-"""The nodes, their drives and the sets of drives as the console and the command line show them."""
+"""Builds the admin API's status of nodes, drives and erasure sets."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from node.cluster.membership import Status
 from node.config.volumes import site_names
 from node.guard.breaker import BreakerState
 from node.quorum.sets import DRIVES_ONLINE, Cluster
-from node.status.facts import DriveFacts, NodeFacts
+from node.status.reports import DriveReport, NodeReport
 
 if TYPE_CHECKING:
     from node.status.parts import Node
@@ -31,21 +31,23 @@ _STATES: dict[Status, models.NodeState] = {
 }
 
 
-def nodes(node: Node, heard: Mapping[str, tuple[float, NodeFacts]]) -> tuple[models.Node, ...]:
-    """The listed ones, and members that are not listed any more.
+def nodes(node: Node, reports: Mapping[str, tuple[float, NodeReport]]) -> tuple[models.Node, ...]:
+    """Returns the status of every node that is configured or is still a cluster member.
 
-    `heard`: the age in seconds of what each node has said of itself, and that; of `node` itself too.
+    `reports` maps each node, including this one, to the age of its status report in seconds and the report.
     """
     cluster = node.forming.cluster
     members = () if cluster is None else cluster.nodes
     sites = site_names(node.settings.volumes)
     names = dict.fromkeys((*node.settings.node_names, *members))
-    return tuple(_node(node, name, sites.get(name, ""), heard.get(name)) for name in names)
+    return tuple(_node(node, name, sites.get(name, ""), reports.get(name)) for name in names)
 
 
-def _node(node: Node, name: str, site: str, heard: tuple[float, NodeFacts] | None) -> models.Node:
-    facts = heard[1] if heard else None
-    slow = node.engine is not None and node.engine.cluster.speeds.is_slow(name)
+def _node(
+    node: Node, name: str, site: str, reports: tuple[float, NodeReport] | None
+) -> models.Node:
+    facts = reports[1] if reports else None
+    slow = node.engine is not None and node.engine.cluster.latencies.is_slow(name)
     if name == node.settings.node:
         return models.Node(
             name=name,
@@ -69,7 +71,7 @@ def _node(node: Node, name: str, site: str, heard: tuple[float, NodeFacts] | Non
         rtt_ms=state.rtt_s * 1000,
         lag_ms=state.lag_s * 1000,
         since_s=state.since_s,
-        facts_age_s=heard[0] if heard else None,
+        facts_age_s=reports[0] if reports else None,
         breakers={
             target.klass: _BREAKERS[target.breaker.state]
             for target in node.guard.targets("peer")
@@ -80,33 +82,33 @@ def _node(node: Node, name: str, site: str, heard: tuple[float, NodeFacts] | Non
 
 
 def _drives(
-    node: Node, name: str, facts: NodeFacts | None, *, alive: bool
+    node: Node, name: str, facts: NodeReport | None, *, alive: bool
 ) -> tuple[models.Drive, ...]:
-    """In listed order; `alive`: what the node says of their state still holds."""
+    """Returns a node's drives in configured order. Their reported state is used only if the node is online."""
     sets = _set_of_drives(node, name)
-    said = {drive.index: _current(node, name, drive) for drive in facts.drives} if facts else {}
+    report = {drive.index: _current(node, name, drive) for drive in facts.drives} if facts else {}
     paths = [v.path for v in node.settings.volumes if v.node == name]
     now = node.clock.now()
     return tuple(
-        _drive(name, index, path, sets.get(index), said.get(index), alive=alive, now=now)
+        _drive(name, index, path, sets.get(index), report.get(index), alive=alive, now=now)
         for index, path in enumerate(paths)
     )
 
 
-def _current(node: Node, name: str, drive: DriveFacts) -> DriveFacts:
-    """A peer's facts may be seconds old, while its heartbeats already say that a drive has started."""
+def _current(node: Node, name: str, drive: DriveReport) -> DriveReport:
+    """Updates a peer's drive report, which may be seconds old, if heartbeats show that the drive has started."""
     if name == node.settings.node or drive.state != "starting":
         return drive
-    if node.membership.said(name, DRIVES_ONLINE) >> drive.index & 1:
+    if node.membership.published_by(name, DRIVES_ONLINE) >> drive.index & 1:
         return msgspec.structs.replace(drive, state="online", problem="")
     return drive
 
 
-def _remedy(said: DriveFacts) -> Literal["", "accept", "rebuild"]:
-    """What is wrong with a drive is said with the command that helps, where there is one."""
-    if said.state == "unformatted":
+def _remedy(report: DriveReport) -> Literal["", "accept", "rebuild"]:
+    """Returns the `holdfast drive` subcommand that fixes the drive's problem, or "" if there is none."""
+    if report.state == "unformatted":
         return "accept"
-    named = re.search(r"`holdfast drive (accept|rebuild)", said.problem)
+    named = re.search(r"`holdfast drive (accept|rebuild)", report.problem)
     return "" if named is None else "accept" if named[1] == "accept" else "rebuild"
 
 
@@ -115,27 +117,27 @@ def _drive(
     index: int,
     path: str,
     set_index: int | None,
-    said: DriveFacts | None,
+    report: DriveReport | None,
     *,
     alive: bool,
     now: float,
 ) -> models.Drive:
-    if said is None:
+    if report is None:
         return models.Drive(index=index, path=path, drive_id="", set=set_index, state="unknown")
-    remedy = _remedy(said) if alive else ""
+    remedy = _remedy(report) if alive else ""
     return models.Drive(
         index=index,
         path=path,
-        drive_id=said.drive_id,
+        drive_id=report.drive_id,
         set=set_index,
-        state=said.state if alive else "unknown",
-        total_bytes=said.total_bytes,
-        free_bytes=said.free_bytes,
-        scrub_age_s=max(now - said.scrubbed_s, 0.0) if said.scrubbed_s else None,
-        scrubbing=said.scrubbing,
-        scrub_faults=said.scrub_faults,
-        full=said.full,
-        problem=said.problem if alive else "",
+        state=report.state if alive else "unknown",
+        total_bytes=report.total_bytes,
+        free_bytes=report.free_bytes,
+        scrub_age_s=max(now - report.scrubbed_s, 0.0) if report.scrubbed_s else None,
+        scrubbing=report.scrubbing,
+        scrub_faults=report.scrub_faults,
+        full=report.full,
+        problem=report.problem if alive else "",
         remedy=remedy,
         command=f"holdfast drive {remedy} {node}:{path}" if remedy else "",
     )
@@ -152,14 +154,14 @@ def _set_of_drives(node: Node, name: str) -> dict[int, int]:
     }
 
 
-def sets(cluster: Cluster) -> tuple[models.Set, ...]:
+def sets(cluster: Cluster) -> tuple[models.ErasureSet, ...]:
     found = []
     for view in cluster.views:
         online = cluster.online(view)
-        rebuilt = len(online - cluster.filling(view))
+        rebuilt = len(online - cluster.rebuilding_slots(view))
         geometry = view.geometry
         found.append(
-            models.Set(
+            models.ErasureSet(
                 index=view.index,
                 online=len(online),
                 rebuilding=len(online) - rebuilt,

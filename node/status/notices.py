@@ -1,4 +1,4 @@
-"""What a node tells its operator to do, on the console and in `holdfast status`."""
+"""Collects the notices for operators that appear in the console and in `holdfast status`."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ if TYPE_CHECKING:
 def notices(
     node: Node, not_ready: Iterable[str], *, replication: str, inventory: str
 ) -> tuple[str, ...]:
-    """One sentence each. `not_ready`: why this node is not; `replication`, `inventory`: why one waits, or ""."""
+    """Returns one sentence per problem. The arguments are the reasons why the node or a job is blocked, if any."""
     found = [*not_ready, *_trust(node), *_links(node), *_lists(node), *node.forming.waiting_for]
     if node.forming.cluster is not None:
         found += [
-            f"{new} is listed in the place of {old}: start it, give every node the same list, and run "
-            f"`holdfast node replace {old} {new}`"
+            f"{new} is configured instead of {old}: start it, set the same HOLDFAST_VOLUMES "
+            f"on every node, and run `holdfast node replace {old} {new}`"
             for old, new in replacements(node.settings, node.forming.cluster)
         ]
     found += node.metrics.notices()
     found += _vault(node)
     if replication:
-        found.append(f"replication waits: {replication}")
+        found.append(f"replication is blocked: {replication}")
     if inventory:
-        found.append(f"an inventory waits: {inventory}")
+        found.append(f"an inventory report is blocked: {inventory}")
     return tuple(dict.fromkeys(found))
 
 
@@ -43,7 +43,7 @@ def _trust(node: Node) -> list[str]:
 
 
 def _links(node: Node) -> list[str]:
-    """Why links do not stand, where nothing else says it: a dark node is unreachable, of course."""
+    """Describes peer connection failures, except those that an offline node or a TLS fault already explains."""
     faults = {} if node.trust is None else node.trust.faults
     explained = node.peers.peers if node.settings.node in faults else faults
     return [
@@ -57,8 +57,8 @@ def _links(node: Node) -> list[str]:
 def _lists(node: Node) -> list[str]:
     mine = node.membership.published(LISTED)
     return [
-        f"{state.name} has other drives or sites in its HOLDFAST_VOLUMES than this node: give every node the "
-        "same list, and restart them one by one"
+        f"{state.name} has different drives or sites in HOLDFAST_VOLUMES than this node: set "
+        "the same value on every node, and restart them one at a time"
         for state in node.membership.states()
         if state.status is Status.UP and state.versions.get(LISTED, mine) != mine
     ]

@@ -1,4 +1,4 @@
-"""The pools of the cluster as the console and the command line show them: what is listed, holds, comes or goes."""
+"""Builds the admin API's status of pools: state, capacity and rebalancing progress."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from node.admin_api import models
 from node.cluster.topology import parity_for
 from node.config.settings import ConfiguredPool
 from node.drives.format import Format, Pool
-from node.status.facts import DriveFacts, NodeFacts
+from node.status.reports import DriveReport, NodeReport
 
 
 def pools(
     cluster: Format | None,
     listed: tuple[ConfiguredPool, ...],
-    drives: Mapping[str, tuple[DriveFacts, ...]],
+    drives: Mapping[str, tuple[DriveReport, ...]],
 ) -> tuple[models.Pool, ...]:
-    """`drives`: what is known of each node's."""
+    """Returns the cluster's pools, then the configured ones that are not yet added. `drives` is keyed by node."""
     found = []
     shares = cluster.weights if cluster is not None else ()
     total = sum(shares)
@@ -31,7 +31,7 @@ def pools(
                     parity=pool.parity,
                     state=_state(cluster, number),
                     share=shares[number] / total,
-                    **_room(pool, drives),
+                    **_capacity(pool, drives),
                 )
             )
     members = cluster.nodes if cluster is not None else ()
@@ -43,7 +43,7 @@ def pools(
                     drives_per_node=each.drives_per_node,
                     parity=parity_for(each, None),
                     state="listed",
-                    **_room(each, drives),
+                    **_capacity(each, drives),
                 )
             )
     return tuple(found)
@@ -65,8 +65,8 @@ def _state(cluster: Format, number: int) -> models.PoolState:
     return "draining" if before[number] else "empty"
 
 
-def _room(
-    pool: Pool | ConfiguredPool, drives: Mapping[str, tuple[DriveFacts, ...]]
+def _capacity(
+    pool: Pool | ConfiguredPool, drives: Mapping[str, tuple[DriveReport, ...]]
 ) -> dict[str, int]:
     known = [drive for node in pool.nodes for drive in drives.get(node, ())]
     return {
@@ -75,11 +75,11 @@ def _room(
     }
 
 
-def move(facts: Mapping[str, NodeFacts]) -> models.Move:
-    """Of all living nodes together: each moves the keys of its sets."""
+def move(facts: Mapping[str, NodeReport]) -> models.RebalanceProgress:
+    """Returns the combined rebalancing progress of the nodes, each of which moves the keys of its erasure sets."""
     every = [(node, each.move) for node, each in facts.items()]
     left, rate = sum(m.keys_left for _, m in every), sum(m.rate for _, m in every)
-    return models.Move(
+    return models.RebalanceProgress(
         moved=sum(m.moved for _, m in every),
         left=left,
         bytes=sum(m.moved_bytes for _, m in every),

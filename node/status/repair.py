@@ -1,22 +1,22 @@
-"""Repair, a census, the filling of drives and lifecycle rules as the console and the command line show them."""
+"""Converts node status reports to the admin API's models of redundancy scans, scrubs, rebuilds and lifecycle."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
 from node.admin_api import models
-from node.status.facts import CensusFacts, FillFacts, NodeFacts
+from node.status.reports import NodeReport, RebuildReport, ScanReport
 
 
-def census(node: str, facts: CensusFacts) -> models.Census:
-    """As it is shown; `expected` of a walk is an upper bound, and so is the time left."""
+def redundancy_scan(node: str, facts: ScanReport) -> models.RedundancyScan:
+    """Returns the model of a node's redundancy scan. The expected keys and the time left are upper bounds."""
     total: dict[int, int] = {}
     for each in facts.sets:
         for shards, objects in each.by_shards.items():
             total[shards] = total.get(shards, 0) + objects
     rate = facts.keys / facts.seconds if facts.seconds > 0 else 0.0
     left = max(facts.expected - facts.keys, 0)
-    return models.Census(
+    return models.RedundancyScan(
         node=node,
         running=facts.seconds >= 0,
         problem=facts.problem,
@@ -31,7 +31,7 @@ def census(node: str, facts: CensusFacts) -> models.Census:
         tombstones=sum(each.tombstones for each in facts.sets),
         finished_s=facts.finished_s or None,
         sets=tuple(
-            models.SetCensus(
+            models.SetRedundancy(
                 index=each.index,
                 n=each.n,
                 k=each.k,
@@ -54,18 +54,18 @@ def _in_order(by_shards: Mapping[int, int]) -> dict[str, int]:
     return {str(shards): by_shards[shards] for shards in sorted(by_shards) if by_shards[shards]}
 
 
-def newest_census(facts: Mapping[str, NodeFacts]) -> models.Census | None:
-    """The last census of any of these nodes, or one that is under way; None: there never was one."""
+def newest_scan(facts: Mapping[str, NodeReport]) -> models.RedundancyScan | None:
+    """Returns the newest finished or running redundancy scan of any node, or None."""
     known = [
-        census(node, each.census)
+        redundancy_scan(node, each.census)
         for node, each in facts.items()
         if each.census.finished_s or each.census.seconds >= 0
     ]
     return max(known, key=lambda each: (each.finished_s or 0.0, each.running), default=None)
 
 
-def scrub(facts: Mapping[str, NodeFacts]) -> models.Scrub:
-    """Of the drives of these nodes."""
+def scrub(facts: Mapping[str, NodeReport]) -> models.Scrub:
+    """Returns the scrub progress of every drive of these nodes."""
     return models.Scrub(
         drives=tuple(
             models.ScrubbedDrive(
@@ -84,8 +84,8 @@ def scrub(facts: Mapping[str, NodeFacts]) -> models.Scrub:
     )
 
 
-def lifecycle(facts: Iterable[NodeFacts]) -> models.Lifecycle:
-    """Of all of these nodes; one of them works at a time."""
+def lifecycle(facts: Iterable[NodeReport]) -> models.Lifecycle:
+    """Returns the combined lifecycle progress of the nodes. Only one of them runs the job at a time."""
     each = [one.lifecycle for one in facts]
     return models.Lifecycle(
         bucket=max((one.bucket for one in each), default=""),
@@ -98,10 +98,10 @@ def lifecycle(facts: Iterable[NodeFacts]) -> models.Lifecycle:
     )
 
 
-def fill(node: str, facts: FillFacts) -> models.Fill:
+def rebuild(node: str, facts: RebuildReport) -> models.DriveRebuild:
     rate = facts.keys / facts.seconds if facts.seconds > 0 else 0.0
     left = max(facts.expected - facts.keys, 0)
-    return models.Fill(
+    return models.DriveRebuild(
         node=node,
         path=facts.path,
         keys=facts.keys,

@@ -1,4 +1,4 @@
-"""What a node says of the replication of a bucket. Any node can: it reads the outboxes and the walk's document."""
+"""Builds a bucket's replication status. Any node can, because it reads the shared queues and resync state."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 async def replication(
     engine: Engine, bucket: str, problem: str, *, deadline: float
 ) -> models.Replication:
-    """`problem`: of the node that sends. NoSuchBucket, and ReplicationConfigurationNotFoundError without rules."""
+    """Returns the bucket's status. `problem` comes from the sending node. Raises if the bucket has no rules."""
     info = await engine.objects.head_bucket(bucket, deadline=deadline)
     if REPLICATION not in info.settings:
         raise CodedError(

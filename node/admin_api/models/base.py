@@ -1,16 +1,16 @@
-"""What all of them have in common."""
+"""The base class and the error response of the admin API's JSON models."""
 
 from __future__ import annotations
 
 from pydantic import BaseModel, ConfigDict
 
 
-class Facts(BaseModel):
+class ApiModel(BaseModel):
     model_config = ConfigDict(frozen=True, populate_by_name=True)
 
 
-class Fault(Facts):
-    """Every error of the API."""
+class ErrorResponse(ApiModel):
+    """The body of every error response."""
 
     code: str
     message: str

@@ -1,15 +1,17 @@
-"""Buckets and objects."""
+"""JSON models for buckets, quotas and object listings."""
 
 from __future__ import annotations
 
 from pydantic import Field
 
-from node.admin_api.models.base import Facts
+from node.admin_api.models.base import ApiModel
 
 
-class Bucket(Facts):
-    """What it holds is None while the drives do not know, and, as its owner and quota, nothing for who may not list
-    what is in it. `quota_…`: 0 where there is no limit. `public` is None if it is not known."""
+class Bucket(ApiModel):
+    """A bucket with its usage and quota. Unknown values are None, and a quota of 0 means no limit.
+
+    Usage, owner and quota are omitted for callers who may not list the bucket.
+    """
 
     name: str
     created_s: float
@@ -23,37 +25,37 @@ class Bucket(Facts):
     public: bool | None = None
 
 
-class Buckets(Facts):
+class Buckets(ApiModel):
     buckets: tuple[Bucket, ...]
 
 
-class NewBucket(Facts):
+class NewBucket(ApiModel):
     name: str
 
 
-class BucketQuota(Facts):
-    """What a bucket may hold, older versions included; 0: no limit."""
+class BucketQuota(ApiModel):
+    """The limits of a bucket, including noncurrent versions. 0 means no limit."""
 
     size_bytes: int = Field(default=0, ge=0, lt=1 << 63)
     objects: int = Field(default=0, ge=0, lt=1 << 63)
 
 
-class Object(Facts):
+class Object(ApiModel):
     key: str
     size: int
     etag: str
     modified_s: float
 
 
-class Objects(Facts):
-    """One page; `next_after` continues it."""
+class Objects(ApiModel):
+    """One page of a listing. Pass `next_after` as `after` to get the next page."""
 
     prefixes: tuple[str, ...]
     objects: tuple[Object, ...]
     next_after: str | None
 
 
-class Rewrite(Facts):
+class ObjectRewrite(ApiModel):
     """The changes to make when an object is written again. Everything else is kept.
 
     `version`: the version to restore. `accept_standard_class`: a transitioned object may return to STANDARD.
@@ -66,7 +68,7 @@ class Rewrite(Facts):
     accept_standard_class: bool = False
 
 
-class Stored(Facts):
+class UploadResult(ApiModel):
     key: str
     size: int
     etag: str

@@ -1,4 +1,4 @@
-"""Nodes, drives, sets and pools, and what may be done with them."""
+"""JSON models for the status of nodes, drives, erasure sets and pools, and for requests that change them."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from typing import Literal
 
 from pydantic import Field
 
-from node.admin_api.models.base import Facts
-from node.admin_api.models.repair import Holds, Lifecycle, Repair
+from node.admin_api.models.base import ApiModel
+from node.admin_api.models.repair import ClusterUsage, Lifecycle, Repair
 
 BreakerName = Literal["closed", "half-open", "open"]
 
@@ -15,12 +15,12 @@ BreakerName = Literal["closed", "half-open", "open"]
 NodeState = Literal["up", "suspect", "dead", "unknown"]
 
 
-class Drive(Facts):
-    """`state`: a node.drives.gate.DriveState in lower case, or "unknown" for a dark node's drive.
+class Drive(ApiModel):
+    """The status of a drive. `state` is a `DriveState` in lower case, or "unknown" if its node is offline.
 
-    `scrub_age_s`: since the last full pass over it, or since it was taken in; None: not known. `full`: it refused
-    new data lately, which would have left less than its reserve free. `problem`: why it does not serve, and what helps.
-    `remedy`: what the cluster can do about it when it is asked to, and `command` asks for that.
+    `scrub_age_s` is the time since the last complete scrub, or since the drive was added. `full` means that it
+    recently rejected a write to protect its reserved space. `problem` explains why it is not in service, `remedy`
+    names the action that fixes this, and `command` runs that action.
     """
 
     index: int
@@ -39,10 +39,10 @@ class Drive(Facts):
     command: str = ""
 
 
-class Node(Facts):
-    """`facts_age_s`: how old what is said of its drives is; None: nothing was ever heard of them.
+class Node(ApiModel):
+    """The status of a node. `facts_age_s` is the age of its last status report, or None if none was received.
 
-    `slow`: it takes much longer than the others, so they are preferred to it. `site`: "" where none are named.
+    `slow` means that it responds much more slowly than the other nodes, which are then preferred.
     """
 
     name: str
@@ -59,10 +59,12 @@ class Node(Facts):
     drives: tuple[Drive, ...] = ()
 
 
-class Set(Facts):
-    """Tolerances count drives that may go dark from now on: below 0, that many are missing.
+class ErasureSet(ApiModel):
+    """The status of an erasure set. A tolerance is how many more drives may fail; a negative one, how many are
+    missing.
 
-    `rebuilding` of the `online` drives are still being rebuilt. Tolerances and margin do not count them.
+    `margin` is the write redundancy. It and the tolerances exclude the `rebuilding` drives, which `online`
+    includes.
     """
 
     index: int
@@ -83,8 +85,8 @@ PoolState = Literal["listed", "joining", "active", "draining", "empty"]
 ChangeName = Literal["", "starting", "moving"]
 
 
-class Pool(Facts):
-    """`number`: from 1, None while it is only listed. `share`: of the keys, 0 to 1."""
+class Pool(ApiModel):
+    """A pool. `number` starts at 1 and is None until the pool is added. `share` is its fraction of the keys."""
 
     number: int | None = None
     nodes: tuple[str, ...]
@@ -96,8 +98,8 @@ class Pool(Facts):
     free_bytes: int = 0
 
 
-class Move(Facts):
-    """Objects on the way to their new pools. `left`: at the most."""
+class RebalanceProgress(ApiModel):
+    """Progress of moving objects between pools. `left` is an upper bound."""
 
     moved: int
     left: int
@@ -107,10 +109,10 @@ class Move(Facts):
     problem: str = ""
 
 
-class Pools(Facts):
-    """`change`: whether the nodes of a new pool are starting, or objects are moving.
+class Pools(ApiModel):
+    """All pools, and the pool change in progress.
 
-    `awaited`: what a new pool waits for. `feature_level`: the lowest of all listed nodes.
+    `awaited` lists the conditions that block a new pool. `feature_level` is the lowest of all configured nodes.
     """
 
     pools: tuple[Pool, ...] = ()
@@ -118,35 +120,35 @@ class Pools(Facts):
     feature_level: int = 1
     change: ChangeName = ""
     awaited: tuple[str, ...] = ()
-    move: Move | None = None
+    move: RebalanceProgress | None = None
 
 
-class NewPool(Facts):
-    """The first listed pool that is no part of the cluster. `parity` left out: the default of its geometry."""
+class NewPool(ApiModel):
+    """Adds the first configured pool that is not yet in the cluster. `parity` defaults to that of its geometry."""
 
     parity: int | None = None
 
 
-class PoolToDrain(Facts):
-    """`force`: even where the other pools may lack room."""
+class PoolToDrain(ApiModel):
+    """Drains a pool. `force` proceeds even if the other pools may not have enough free space."""
 
     force: bool = False
 
 
-class NodeToReplace(Facts):
+class NodeToReplace(ApiModel):
     old: str
     new: str
 
 
-class NodeToEnd(Facts):
-    """`force`: also where the cluster cannot be written to without it."""
+class NodeToStop(ApiModel):
+    """Stops or restarts a node. `force` proceeds even if the cluster loses write quorum."""
 
     node: str
     force: bool = False
 
 
-class Standing(Facts):
-    """A node as it sees itself. `incarnation` grows with each start; `hindrances`: why it takes no writes."""
+class NodeReadiness(ApiModel):
+    """A node's own readiness. `incarnation` grows with each start. `hindrances` lists why it rejects writes."""
 
     node: str
     incarnation: int
@@ -154,8 +156,8 @@ class Standing(Facts):
     hindrances: tuple[str, ...] = ()
 
 
-class Cluster(Facts):
-    """`holds` is None while the drives do not know."""
+class Cluster(ApiModel):
+    """The status of the cluster as one node sees it. `holds` is the total usage, or None while that is unknown."""
 
     cluster_id: str
     node: str
@@ -166,14 +168,14 @@ class Cluster(Facts):
     write_ready: bool
     notices: tuple[str, ...] = ()
     nodes: tuple[Node, ...] = ()
-    sets: tuple[Set, ...] = ()
+    sets: tuple[ErasureSet, ...] = ()
     placement: Pools = Pools()
     repair: Repair = Repair()
     lifecycle: Lifecycle = Lifecycle()
-    holds: Holds | None = None
+    holds: ClusterUsage | None = None
 
 
-class Lock(Facts):
+class Lock(ApiModel):
     resource: str
     holder: str
     age_s: float
@@ -181,33 +183,33 @@ class Lock(Facts):
     mode: str = ""
 
 
-class Locks(Facts):
+class Locks(ApiModel):
     locks: tuple[Lock, ...]
 
 
-class ConfigValue(Facts):
-    """`value` of a secret is shown as stars."""
+class ConfigValue(ApiModel):
+    """An effective setting and its source. Secrets are masked."""
 
     name: str
     value: str
     origin: str
 
 
-class Config(Facts):
+class Config(ApiModel):
     values: tuple[ConfigValue, ...]
 
 
-class Diagnosis(Facts):
-    """Texts by the names of their files: settings, health, metrics, logs, requests, the machine."""
+class SupportBundle(ApiModel):
+    """A node's support bundle by file name: settings, health, metrics, logs, requests and system information."""
 
     node: str
     files: dict[str, str]
 
 
-class DriveToAccept(Facts):
+class DriveToAccept(ApiModel):
     node: str
     path: str
 
 
-class ResourceToRelease(Facts):
+class ResourceToRelease(ApiModel):
     resource: str

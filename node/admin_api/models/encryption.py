@@ -1,20 +1,20 @@
-"""Master keys in Vault, and the versions of them that objects use."""
+"""JSON models for Vault master keys and for scans that count or rewrap the objects encrypted with them."""
 
 from __future__ import annotations
 
-from node.admin_api.models.base import Facts
+from node.admin_api.models.base import ApiModel
 
 
-class VaultKeys(Facts):
-    """The ids of the transit keys. `problem` says why Vault did not list them; they may be usable nevertheless."""
+class VaultKeys(ApiModel):
+    """The IDs of Vault's transit keys. `problem` explains why they could not be listed; they may still be usable."""
 
     configured: bool = False
     keys: tuple[str, ...] = ()
     problem: str = ""
 
 
-class KeyPosition(Facts):
-    """A version or an open multipart upload, by its id."""
+class KeyScanCursor(ApiModel):
+    """A scan position: an object version or an incomplete multipart upload."""
 
     bucket: str
     is_upload: bool
@@ -22,26 +22,23 @@ class KeyPosition(Facts):
     id: str
 
 
-class KeyPass(Facts):
-    """One step of a pass over all buckets. `after` is the `next` of the previous step."""
+class KeyScanRequest(ApiModel):
+    """Requests one step of a scan over all buckets. `after` is the `next` of the previous step."""
 
     name: str
-    after: KeyPosition | None = None
+    after: KeyScanCursor | None = None
 
 
-class KeyFailure(KeyPosition):
+class KeyFailure(KeyScanCursor):
     reason: str
 
 
-class KeyStep(Facts):
-    """`in_use` counts versions and uploads by the key version that they were found under.
-
-    `older_nodes`: some node may still write under the previous version for minutes after a rotation.
-    """
+class KeyScanResult(ApiModel):
+    """The result of one scan step. `in_use` counts object versions and uploads by master key version."""
 
     newest_version: int
     in_use: dict[int, int]
     older_nodes: bool = False
     rewrapped: int = 0
     failures: tuple[KeyFailure, ...] = ()
-    next: KeyPosition | None = None
+    next: KeyScanCursor | None = None

@@ -1,31 +1,31 @@
-"""What the nodes did in the last hours, and what is wrong now."""
+"""JSON models for recent performance metrics and active alerts."""
 
 from __future__ import annotations
 
 from typing import Literal
 
-from node.admin_api.models.base import Facts
+from node.admin_api.models.base import ApiModel
 
 Severity = Literal["critical", "warning", "info"]
 
 
-class Silent(Facts):
-    """A node whose part is missing, and why."""
+class MissingNode(ApiModel):
+    """A node whose data is missing from a response, with the reason."""
 
     node: str
     reason: str
 
 
-class History(Facts):
-    """Columns of equal length, a row for each step: `at_s` (wall clock) is its beginning, `step_s` its length.
+class History(ApiModel):
+    """Time series of equal length. Each row covers `step_s` seconds from `at_s` (Unix time).
 
-    `heard`: how many nodes a row is of. Figures are of these together, and None where there is none, or where nothing
-    happened that could be measured. Latencies are those to the first byte of an answer, syncs those of drives.
+    `heard` is the number of nodes in a row. Values combine these nodes and are None without data. `answer_*` is the
+    time to first byte, and `sync_*` is the sync latency of the drives.
     """
 
     step_s: int
     nodes: tuple[str, ...]
-    silent: tuple[Silent, ...] = ()
+    silent: tuple[MissingNode, ...] = ()
     at_s: tuple[int, ...] = ()
     heard: tuple[int, ...] = ()
     requests_per_s: tuple[float | None, ...] = ()
@@ -38,8 +38,8 @@ class History(Facts):
     sync_p99_s: tuple[float | None, ...] = ()
 
 
-class Alert(Facts):
-    """`nodes`: that say so. `runbook`: what it means, where to look first and what to do, as Markdown."""
+class Alert(ApiModel):
+    """An alert and the `nodes` that report it. `runbook` is its section of the manual, in Markdown."""
 
     name: str
     severity: Severity
@@ -49,12 +49,9 @@ class Alert(Facts):
     runbook: str = ""
 
 
-class Alerts(Facts):
-    """The gravest first. `silent`: nodes that say nothing of themselves; what is wrong there is not known.
-
-    `pending`: alerts whose condition holds, but not yet for long enough to fire.
-    """
+class Alerts(ApiModel):
+    """Active alerts, most severe first. The alerts of the `silent` nodes are unknown."""
 
     alerts: tuple[Alert, ...] = ()
     pending: tuple[Alert, ...] = ()
-    silent: tuple[Silent, ...] = ()
+    silent: tuple[MissingNode, ...] = ()

@@ -1,4 +1,4 @@
-"""Users, keys, policies, accounts and master keys."""
+"""JSON models for users, groups, roles, access keys, policies, accounts and master keys."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from typing import Literal
 
 from pydantic import Field
 
-from node.admin_api.models.base import Facts
+from node.admin_api.models.base import ApiModel
 
 
-class User(Facts):
-    """`policies`, `groups` and `keys` are None for who may not ask for them. `canonical_id`: as ACLs name the user."""
+class User(ApiModel):
+    """An IAM user. Lists that the caller may not read are None. `canonical_id` identifies the user in ACLs."""
 
     name: str
     enabled: bool
@@ -22,8 +22,8 @@ class User(Facts):
     canonical_id: str
 
 
-class Group(Facts):
-    """`members` and `policies` are None for who may not ask for them."""
+class Group(ApiModel):
+    """An IAM group. Lists that the caller may not read are None."""
 
     name: str
     created_s: float
@@ -32,16 +32,16 @@ class Group(Facts):
     inline_policies: tuple[str, ...] | None = None
 
 
-class Groups(Facts):
+class Groups(ApiModel):
     groups: tuple[Group, ...]
 
 
-class NewGroup(Facts):
+class NewGroup(ApiModel):
     name: str
 
 
-class Role(Facts):
-    """`trust` (who may take it on) and `policies` are None for who may not ask for them."""
+class Role(ApiModel):
+    """An IAM role. `trust` is its trust policy. Values that the caller may not read are None."""
 
     name: str
     created_s: float
@@ -52,12 +52,12 @@ class Role(Facts):
     inline_policies: tuple[str, ...] | None = None
 
 
-class Roles(Facts):
+class Roles(ApiModel):
     roles: tuple[Role, ...]
 
 
-class NewRole(Facts):
-    """`trust`: the document, or a text that holds it."""
+class NewRole(ApiModel):
+    """Creates a role. `trust` is the trust policy, as an object or a JSON string."""
 
     name: str
     trust: dict[str, object] | str
@@ -65,32 +65,32 @@ class NewRole(Facts):
     max_session_s: int = Field(default=3600, ge=3600, le=43200)
 
 
-class Users(Facts):
+class Users(ApiModel):
     users: tuple[User, ...]
 
 
-class NewUser(Facts):
+class NewUser(ApiModel):
     name: str
 
 
-class UserChange(Facts):
+class UserChange(ApiModel):
     enabled: bool
 
 
-class NewKey(Facts):
-    """Left out: random ones are made."""
+class NewKey(ApiModel):
+    """Creates an access key. Omitted values are generated."""
 
     access_key: str = ""
     secret_key: str = ""
 
 
-class Key(Facts):
+class Key(ApiModel):
     access_key: str
     secret_key: str
 
 
-class KeyFacts(Facts):
-    """An access key without its secret. `used_s`: when it was last used, within a quarter of an hour; None: never."""
+class AccessKeyInfo(ApiModel):
+    """An access key without its secret. `used_s` is its last recorded use, accurate to 15 minutes."""
 
     access_key: str
     enabled: bool
@@ -98,13 +98,16 @@ class KeyFacts(Facts):
     used_s: float | None = None
 
 
-class Keys(Facts):
-    keys: tuple[KeyFacts, ...]
+class Keys(ApiModel):
+    keys: tuple[AccessKeyInfo, ...]
 
 
-class Import(Facts):
-    """What an import does, one line each. `lost`: what is in the archive and has no counterpart here; `conflicts`:
-    what exists here and means something else; `differences`: rights that differ from those at MinIO."""
+class ImportResult(ApiModel):
+    """The result of an import, one line per item.
+
+    `lost` items have no equivalent in Holdfast, `conflicts` already exist with another meaning, and `differences`
+    are permissions that differ from those in MinIO.
+    """
 
     done: tuple[str, ...]
     lost: tuple[str, ...]
@@ -112,19 +115,19 @@ class Import(Facts):
     differences: tuple[str, ...] = ()
 
 
-class MasterKey(Facts):
-    """A key that wraps the keys of encrypted objects. It is never shown."""
+class MasterKey(ApiModel):
+    """A key that wraps the data keys of encrypted objects. The key material is never returned."""
 
     name: str
     versions: int = 1
 
 
-class MasterKeys(Facts):
+class MasterKeys(ApiModel):
     master_keys: tuple[MasterKey, ...]
 
 
-class Account(Facts):
-    """An owner of buckets beside the first account. `id` is its canonical id, as S3 shows it."""
+class Account(ApiModel):
+    """An account other than the default one. `id` is its S3 canonical ID."""
 
     id: str
     account_id: str
@@ -133,15 +136,15 @@ class Account(Facts):
     created_s: float
 
 
-class Accounts(Facts):
+class Accounts(ApiModel):
     accounts: tuple[Account, ...]
 
 
-class NewAccount(Facts):
+class NewAccount(ApiModel):
     name: str
 
 
-class AccountKey(Facts):
+class AccountKey(ApiModel):
     """A new account with its access key."""
 
     id: str
@@ -151,40 +154,40 @@ class AccountKey(Facts):
     secret_key: str
 
 
-class Policy(Facts):
-    """`document`: the policy's JSON; a text that holds it is taken as well. None for who may not read it."""
+class Policy(ApiModel):
+    """A managed policy. `document` is an object or a JSON string, or None if the caller may not read it."""
 
     name: str
     document: dict[str, object] | str | None
     built_in: bool = False
 
 
-class Policies(Facts):
+class Policies(ApiModel):
     policies: tuple[Policy, ...]
 
 
-class PolicyText(Facts):
-    """A document, or a text that holds it."""
+class PolicyText(ApiModel):
+    """A policy document, as an object or a JSON string."""
 
     document: dict[str, object] | str
 
 
-class PolicyDoubts(Facts):
-    """One sentence for each action that no request asks for."""
+class PolicyWarnings(ApiModel):
+    """Warnings about a policy: one for each unknown action."""
 
     doubts: tuple[str, ...] = ()
 
 
-class PolicyWords(Facts):
-    """What may stand in a policy."""
+class PolicyCompletions(ApiModel):
+    """Autocomplete values for the policy editor."""
 
     actions: tuple[str, ...]
     conditions: tuple[str, ...]
     resources: tuple[str, ...]
 
 
-class Question(Facts):
-    """May the `name` do `actions` to `resources`? `document`: with this policy too; without a name with it alone."""
+class SimulationRequest(ApiModel):
+    """Simulates `actions` on `resources` for the principal `name`, the policy `document`, or both together."""
 
     kind: Literal["user", "group", "role"] = "user"
     name: str = ""
@@ -193,25 +196,25 @@ class Question(Facts):
     resources: tuple[str, ...] = ()
 
 
-class Decision(Facts):
-    """`implicitDeny`: nothing allows it."""
+class Decision(ApiModel):
+    """One result of a simulation. `implicitDeny` means that no policy allows the action."""
 
     action: str
     resource: str
     decision: Literal["allowed", "explicitDeny", "implicitDeny"]
 
 
-class Decisions(Facts):
+class Decisions(ApiModel):
     decisions: tuple[Decision, ...]
 
 
-class Credentials(Facts):
+class Credentials(ApiModel):
     access_key: str = Field(max_length=256)
     secret_key: str = Field(max_length=256)
 
 
-class Session(Facts):
-    """`csrf` goes into the X-CSRF-Token header of every change."""
+class Session(ApiModel):
+    """A console session. Send `csrf` in the X-CSRF-Token header of every request that changes data."""
 
     name: str
     root: bool

@@ -1,4 +1,4 @@
-"""Buckets that move in from other endpoints."""
+"""JSON models for migrating buckets from other S3 endpoints."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from typing import Literal
 
 from pydantic import Field
 
-from node.admin_api.models.base import Facts
+from node.admin_api.models.base import ApiModel
 
 MigrationState = Literal["working", "resting", "waiting", "paused", "ending"]
 
 
-class NewMigration(Facts):
-    """`target`: an endpoint of HOLDFAST_REPLICATION_TARGETS. `into` "": a bucket of the same name.
+class NewMigration(ApiModel):
+    """Starts a migration from `target`, a name in HOLDFAST_REPLICATION_TARGETS. `into` defaults to `bucket`.
 
     `accept_losses` names the settings that may be lost. `accept` covers every loss except versioning, object lock
     and encryption.
@@ -25,16 +25,16 @@ class NewMigration(Facts):
     accept_losses: tuple[str, ...] = ()
 
 
-class MigrationLoss(Facts):
-    """A setting that is not carried over. `name` accepts it; `critical`: nothing but its name does."""
+class MigrationLoss(ApiModel):
+    """A setting that cannot be migrated. A `critical` loss must be accepted by its `name`."""
 
     name: str
     text: str
     critical: bool = False
 
 
-class MigrationPlan(Facts):
-    """What would come along of a bucket's settings, and what would not, with the reason."""
+class MigrationPlan(ApiModel):
+    """The bucket settings that a migration would copy, and those that it would lose, with the reasons."""
 
     bucket: str
     source: str
@@ -44,7 +44,7 @@ class MigrationPlan(Facts):
     losses: tuple[MigrationLoss, ...] = ()
 
 
-class MigrationTask(Facts):
+class MigrationTask(ApiModel):
     """Options of a task. `accept_losses` names differences that are not to be reported; `prefix` limits a repair.
 
     `target` and `source_bucket` name the source for comparing a bucket whose migration has ended.
@@ -56,10 +56,10 @@ class MigrationTask(Facts):
     source_bucket: str = ""
 
 
-class MigrationTotals(Facts):
-    """What a second listing of the source counted: all `versions`, and the current `objects`.
+class MigrationTotals(ApiModel):
+    """The source's totals from a second listing: all `versions`, and the current `objects`.
 
-    Of the versions, `copied` are here, and clients here have replaced or deleted `superseded`.
+    Of the versions, `copied` exist in this cluster, and its clients have overwritten or deleted `superseded`.
     """
 
     versions: int = 0
@@ -72,8 +72,8 @@ class MigrationTotals(Facts):
     superseded_bytes: int = 0
 
 
-class MigrationReport(Facts):
-    """What one task found. `etags` counts versions with another ETag here, `unnamed` the findings beyond `named`."""
+class MigrationReport(ApiModel):
+    """The result of a task. `etags` counts versions whose ETag changed, `unnamed` the differences beyond `named`."""
 
     begun_s: float
     finished_s: float
@@ -90,11 +90,12 @@ class MigrationReport(Facts):
     totals: MigrationTotals | None = None
 
 
-class Migration(Facts):
-    """A bucket that is migrated. `versions` and bytes: of the task under way, done so far.
+class Migration(ApiModel):
+    """The status of a migration. `versions` and `size_bytes` are the progress of the current task.
 
-    `counted`: what is expected is all that there is. `unproven`: why it cannot be finished yet, "" when it can.
-    `accepted`: the names of accepted losses. `recheck`: the migration had ended, and the bucket is compared again.
+    `counted` means that the expected totals are final, and `whole` that everything has been copied. `waits` is why
+    the task is blocked, and `unproven` why the migration cannot be finished yet. `accepted` names the accepted
+    losses. `recheck` means that a finished migration is being verified again.
     """
 
     bucket: str
@@ -120,17 +121,17 @@ class Migration(Facts):
     reports: dict[str, MigrationReport] = Field(default_factory=dict)
 
 
-class Migrations(Facts):
+class Migrations(ApiModel):
     migrations: tuple[Migration, ...] = ()
 
 
-class MigrationSources(Facts):
-    """Buckets at an endpoint."""
+class MigrationSources(ApiModel):
+    """The buckets at a source endpoint."""
 
     buckets: tuple[str, ...] = ()
 
 
-class MigrationEnd(Facts):
-    """`force`: also where it is not proven to be whole."""
+class FinishMigration(ApiModel):
+    """Finishes a migration. `force` proceeds even if verification has not passed."""
 
     force: bool = False

@@ -1,17 +1,17 @@
-"""Repair, censuses, scrubs, and what lifecycle rules did."""
+"""JSON models for repair, redundancy scans ("census"), scrubs, drive rebuilds and lifecycle progress."""
 
 from __future__ import annotations
 
 from pydantic import Field
 
-from node.admin_api.models.base import Facts
+from node.admin_api.models.base import ApiModel
 
 
-class SetCensus(Facts):
-    """`by_shards`: number of whole shards (of `n`) that were found -> number of objects.
+class SetRedundancy(ApiModel):
+    """The scan result of one erasure set. `by_shards` counts objects by their number of intact shards.
 
-    `unreadable`: objects with fewer than their k. `silent`: drives that did not answer all that they were asked.
-    `unasked`: objects of `by_shards` that lack nothing but what those may have.
+    `unreadable` counts objects with fewer than k shards. `silent` lists drives that failed to respond. `unasked`
+    counts the objects in `by_shards` whose only missing shards belong to those drives.
     """
 
     index: int
@@ -28,11 +28,11 @@ class SetCensus(Facts):
     unasked: dict[str, int] = Field(default_factory=dict)
 
 
-class Census(Facts):
-    """The last count of shards, and how far the one under way is.
+class RedundancyScan(ApiModel):
+    """The result of the last redundancy scan, and the progress of a running one.
 
-    `complete`: every catalog was read. `whole`: complete, and nothing lacks a shard. `expected` is an upper
-    bound of the keys to count, and so is `eta_s` of the time left.
+    `complete` means that every catalog was read, and `whole` that, in addition, no shard is missing. `expected` and
+    `eta_s` are upper bounds.
     """
 
     objects: int
@@ -41,7 +41,7 @@ class Census(Facts):
     whole: bool = False
     tombstones: int = 0
     finished_s: float | None = None
-    sets: tuple[SetCensus, ...] = ()
+    sets: tuple[SetRedundancy, ...] = ()
     node: str = ""
     running: bool = False
     problem: str = ""
@@ -51,8 +51,8 @@ class Census(Facts):
     eta_s: float | None = None
 
 
-class ScrubbedDrive(Facts):
-    """A drive whose every byte is read, or was: `keys` of about `expected`. `finished_s`: of the last full pass."""
+class ScrubbedDrive(ApiModel):
+    """Scrub progress of a drive: `keys` of about `expected`. `finished_s` is the end of the last complete pass."""
 
     drive: str
     online: bool = True
@@ -64,14 +64,14 @@ class ScrubbedDrive(Facts):
     finished_s: float | None = None
 
 
-class Scrub(Facts):
-    """What was read of every drive that is heard; a fault is repaired by itself."""
+class Scrub(ApiModel):
+    """Scrub progress of the drives of all reporting nodes. Faults are repaired automatically."""
 
     drives: tuple[ScrubbedDrive, ...]
 
 
-class Fill(Facts):
-    """A replaced drive that is being filled; `expected` keys at the most. `problem`: why it waits; "": it does not."""
+class DriveRebuild(ApiModel):
+    """Rebuild progress of a replaced drive. `expected` is an upper bound. `problem` is set while it is blocked."""
 
     node: str
     path: str
@@ -82,8 +82,8 @@ class Fill(Facts):
     problem: str = ""
 
 
-class Repair(Facts):
-    """`eta_s`: an honest estimate, None when there is none. `census`: the newest any living node knows."""
+class Repair(ApiModel):
+    """Cluster-wide repair status. `undecided` counts in-doubt writes. `census` is the newest redundancy scan."""
 
     queue: int = 0
     oldest_s: float = 0.0
@@ -93,16 +93,15 @@ class Repair(Facts):
     rate_per_s: float = 0.0
     eta_s: float | None = None
     paused: bool = False
-    fills: tuple[Fill, ...] = ()
-    census: Census | None = None
+    fills: tuple[DriveRebuild, ...] = ()
+    census: RedundancyScan | None = None
 
 
-class Lifecycle(Facts):
-    """What the lifecycle rules of buckets did since the nodes started.
+class Lifecycle(ApiModel):
+    """Lifecycle activity since the nodes started. `bucket` is the bucket being processed.
 
-    `bucket`: where it works now. `protected`: versions that were due and are held or retained. `finished_s`: wall
-    clock of when nothing was left to do last; None: never yet. `cold_objects` and `cold_bytes`: whose data lies at
-    other endpoints.
+    `protected` counts due versions under retention or legal hold. `finished_s` is the Unix time at which all due
+    work was last complete. `cold_objects` and `cold_bytes` count the data in cold storage.
     """
 
     bucket: str = ""
@@ -114,12 +113,12 @@ class Lifecycle(Facts):
     cold_bytes: int = 0
 
 
-class Holds(Facts):
-    """All buckets together, older versions included; bytes as clients count them."""
+class ClusterUsage(ApiModel):
+    """Logical usage of all buckets, including noncurrent versions."""
 
     objects: int
     size_bytes: int
 
 
-class Pause(Facts):
+class Pause(ApiModel):
     paused: bool

@@ -1,20 +1,20 @@
-"""What is on its way to other endpoints."""
+"""JSON models for the status of bucket replication."""
 
 from __future__ import annotations
 
-from node.admin_api.models.base import Facts
+from node.admin_api.models.base import ApiModel
 
 
-class Destination(Facts):
-    """Where a bucket replicates to, as TARGET/BUCKET. `waiting`: versions; `oldest_s`: since when the oldest does."""
+class Destination(ApiModel):
+    """A replication destination (TARGET/BUCKET), its number of pending versions, and the age of the oldest."""
 
     name: str
     waiting: int = 0
     oldest_s: float | None = None
 
 
-class Resync(Facts):
-    """The last walk over a bucket's versions; see node.buckets.replication_scans.Walk. None: not yet."""
+class Resync(ApiModel):
+    """Progress of the last resync scan of a bucket. A time is None until the scan reaches that point."""
 
     begun_s: float | None = None
     everything: bool = False
@@ -23,8 +23,8 @@ class Resync(Facts):
     finished_s: float | None = None
 
 
-class Replication(Facts):
-    """Of one bucket. `problem`: why versions wait."""
+class Replication(ApiModel):
+    """The replication status of one bucket. `problem` is set while replication is blocked."""
 
     bucket: str
     destinations: tuple[Destination, ...] = ()

@@ -1,1 +1,1 @@
-"""The admin API under /admin/v1."""
+"""The FastAPI routes of /admin/v1, grouped by topic. `router.py` assembles them."""

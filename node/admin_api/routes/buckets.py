@@ -1,4 +1,4 @@
-"""Buckets as the console and the command line show them: what they hold, and what they may hold."""
+"""Admin API routes that list buckets with their usage, set quotas and import bucket settings."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from fastapi import APIRouter, Depends, Request
 from iam.model import owner_shown
 from node import limits
 from node.admin_api import models
-from node.admin_api.access import Access, Visitor
+from node.admin_api.access import AccessControl, Requester
 from node.admin_api.services import Services, deadline_of
 from node.buckets.quota import quota_of, set_quota
 from node.errors import HoldfastError
@@ -18,26 +18,28 @@ from node.model.buckets import BucketInfo, BucketUsage, Quota
 from node.model.names import check_bucket_name
 
 
-async def described(
+async def with_usage(
     services: Services, found: Sequence[BucketInfo], deadline: float
 ) -> tuple[models.Bucket, ...]:
-    """With what they hold, if that is known: the buckets are shown in any case."""
+    """Returns the buckets with their usage. Buckets are still returned if the usage is unavailable."""
     usage: dict[str, BucketUsage] = {}
     if found:
         try:
             usage = await services.store.usage([each.name for each in found], deadline=deadline)
         except HoldfastError as error:
-            services.log.info("nobody knows what buckets hold", error=str(error))
+            services.log.info("bucket usage unavailable", error=str(error))
     return tuple(
         [await bucket_of(services, each, usage.get(each.name), deadline) for each in found]
     )
 
 
-async def seen(request: Request, services: Services, visitor: Visitor) -> models.Buckets:
-    """The buckets that the visitor may know of; what each holds, where he may list that."""
+async def visible_buckets(
+    request: Request, services: Services, requester: Requester
+) -> models.Buckets:
+    """Returns the buckets visible to the requester, with details for those that they may list."""
     deadline = deadline_of(request)
-    found = await services.data.buckets(request.scope, visitor.caller, deadline=deadline)
-    looked_into = await described(services, [info for info, looks in found if looks], deadline)
+    found = await services.data.buckets(request.scope, requester.caller, deadline=deadline)
+    looked_into = await with_usage(services, [info for info, looks in found if looks], deadline)
     known = {bucket.name: bucket for bucket in looked_into}
     names = (models.Bucket(name=b.name, created_s=b.created_s, owner="") for b, _ in found)
     return models.Buckets(buckets=tuple(known.get(each.name, each) for each in names))
@@ -65,39 +67,41 @@ async def bucket_of(
     )
 
 
-def add_bucket_routes(router: APIRouter, services: Services, access: Access) -> None:
-    """To the admin API."""
-    store = services.store
+def add_bucket_routes(router: APIRouter, services: Services, access: AccessControl) -> None:
 
     @router.get("/buckets", dependencies=[Depends(access.admin("ListBuckets"))])
     async def buckets(request: Request, after: str = "") -> models.Buckets:
-        """Buckets of all owners in order of their names; `after` continues behind the last one of a full page."""
+        """Lists the buckets of all owners by name. To get the next page, pass the last name as `after`."""
         deadline = deadline_of(request)
-        found = [each for each in await store.list_buckets(deadline=deadline) if each.name > after]
+        found = [
+            each
+            for each in await services.store.list_buckets(deadline=deadline)
+            if each.name > after
+        ]
         page = sorted(found, key=lambda each: each.name)[: limits.ADMIN_PAGE]
-        return models.Buckets(buckets=await described(services, page, deadline))
+        return models.Buckets(buckets=await with_usage(services, page, deadline))
 
     @router.put("/buckets/{bucket}/quota", dependencies=[Depends(access.admin("SetBucketQuota"))])
     async def limit(request: Request, bucket: str, wanted: models.BucketQuota) -> models.Bucket:
-        """What the bucket may hold from now on. What is there stays, also where that is more."""
+        """Sets a bucket's quota. Existing objects are kept even if they exceed it."""
         check_bucket_name(bucket)
         quota = Quota(size_bytes=wanted.size_bytes, objects=wanted.objects)
         deadline = deadline_of(request)
-        changed = await store.configure_bucket(
+        changed = await services.store.configure_bucket(
             bucket, lambda settings: set_quota(settings, quota), deadline=deadline
         )
-        return (await described(services, [changed], deadline))[0]
+        return (await with_usage(services, [changed], deadline))[0]
 
     @router.post("/buckets/import", dependencies=[Depends(access.admin("ListBuckets"))])
     async def take_in(
         request: Request, dry_run: bool = False, partial: bool = False, all_locked: bool = False
-    ) -> models.Import:
-        """Make buckets with the settings of an archive of MinIO (the body), or give these to those that are here.
+    ) -> models.ImportResult:
+        """Creates or updates buckets with the settings in a MinIO export archive (the body).
 
-        `partial`: also where something has no counterpart here. `all_locked`: trust an archive that marks every bucket
-        as versioned and locked.
+        `partial` skips unsupported settings. `all_locked` trusts an archive that marks every bucket as versioned
+        and locked.
         """
-        visitor = await access.visitor(request)
+        requester = await access.authenticate(request)
         archive, deadline = await request.body(), deadline_of(request)
         directory = await services.identity.directory(deadline=deadline)
 
@@ -105,13 +109,13 @@ def add_bucket_routes(router: APIRouter, services: Services, access: Access) -> 
             await services.identity.changes.create_master_key(name, deadline=deadline)
 
         options = ImportOptions(
-            quotas=access.may(request, visitor, "admin:SetBucketQuota"),
+            quotas=access.may(request, requester, "admin:SetBucketQuota"),
             master_keys=frozenset(key.name for key in directory.master_keys),
-            create_key=create_key if access.may(request, visitor, "kms:CreateKey") else None,
+            create_key=create_key if access.may(request, requester, "kms:CreateKey") else None,
             all_locked=all_locked,
             partial=partial,
         )
         found = await services.data.import_settings(
-            request.scope, visitor.caller, archive, options, dry_run=dry_run, deadline=deadline
+            request.scope, requester.caller, archive, options, dry_run=dry_run, deadline=deadline
         )
-        return models.Import(done=found.done, lost=found.lost)
+        return models.ImportResult(done=found.done, lost=found.lost)

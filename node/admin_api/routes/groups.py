@@ -1,4 +1,4 @@
-"""Groups and roles of the caller's account, under /admin/v1. Judged as users are: see node.admin_api.routes.identities."""
+"""Admin API routes for the groups and roles of the caller's account, authorized as the matching IAM actions."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from iam import policies as policy_changes
 from iam.model import Group as StoredGroup
 from iam.model import Role as StoredRole
 from node.admin_api import models
-from node.admin_api.access import Access
-from node.admin_api.ports import Allowed
+from node.admin_api.access import AccessControl
+from node.admin_api.ports import AuthorizedDirectory
 from node.admin_api.routes.identities import inline_names, page
 
 
-# ---- as they are shown ------------------------------------------------------------------------------
-def group_of(allowed: Allowed, group: StoredGroup) -> models.Group:
-    """With its members and policies for those who may ask for them."""
+# ---- conversion to JSON models ----------------------------------------------------------------------
+def group_of(allowed: AuthorizedDirectory, group: StoredGroup) -> models.Group:
+    """Returns the group's model, without the members and policies that the caller may not list."""
     sees_members = allowed.may("iam:GetGroup", GroupName=group.name)
     sees_policies = allowed.may("iam:ListAttachedGroupPolicies", GroupName=group.name)
     return models.Group(
@@ -30,8 +30,8 @@ def group_of(allowed: Allowed, group: StoredGroup) -> models.Group:
     )
 
 
-def role_of(allowed: Allowed, role: StoredRole) -> models.Role:
-    """With who may take it on, and with its policies, for those who may ask for them."""
+def role_of(allowed: AuthorizedDirectory, role: StoredRole) -> models.Role:
+    """Returns the role's model, without the policies that the caller may not read."""
     reads = allowed.may("iam:GetRole", RoleName=role.name)
     sees_policies = allowed.may("iam:ListAttachedRolePolicies", RoleName=role.name)
     return models.Role(
@@ -46,19 +46,17 @@ def role_of(allowed: Allowed, role: StoredRole) -> models.Role:
 
 
 # ---- groups -----------------------------------------------------------------------------------------
-def add_group_routes(router: APIRouter, access: Access) -> None:
-    """To the admin API."""
-
+def add_group_routes(router: APIRouter, access: AccessControl) -> None:
     @router.get("/groups")
     async def groups(request: Request, after: str = "") -> models.Groups:
-        """Groups in order of their names; `after` continues behind the last one of a full page."""
+        """Lists groups by name. To get the next page, pass the last name as `after`."""
         allowed = await access.identities(request, "iam:ListGroups")
         found = page(allowed.directory.groups, after)
         return models.Groups(groups=tuple(group_of(allowed, group) for group in found))
 
     @router.post("/groups", status_code=201)
     async def create(request: Request, new: models.NewGroup) -> models.Group:
-        """A group without members and without policies."""
+        """Creates an empty group."""
         allowed = await access.identities(request, "iam:CreateGroup", GroupName=new.name)
         made = await allowed.change(
             lambda there: directories.add_group(there, new.name, now_s=allowed.now_s)
@@ -67,7 +65,7 @@ def add_group_routes(router: APIRouter, access: Access) -> None:
 
     @router.delete("/groups/{name}", status_code=204)
     async def delete(request: Request, name: str) -> None:
-        """Only a group without members goes."""
+        """Deletes a group. It must have no members."""
         allowed = await access.identities(request, "iam:DeleteGroup", GroupName=name)
         await allowed.change(lambda there: directories.remove_group(there, name))
 
@@ -101,19 +99,17 @@ def add_group_routes(router: APIRouter, access: Access) -> None:
 
 
 # ---- roles ------------------------------------------------------------------------------------------
-def add_role_routes(router: APIRouter, access: Access) -> None:
-    """To the admin API."""
-
+def add_role_routes(router: APIRouter, access: AccessControl) -> None:
     @router.get("/roles")
     async def roles(request: Request, after: str = "") -> models.Roles:
-        """Roles in order of their names; `after` continues behind the last one of a full page."""
+        """Lists roles by name. To get the next page, pass the last name as `after`."""
         allowed = await access.identities(request, "iam:ListRoles")
         found = page(allowed.directory.roles, after)
         return models.Roles(roles=tuple(role_of(allowed, role) for role in found))
 
     @router.post("/roles", status_code=201)
     async def create(request: Request, new: models.NewRole) -> models.Role:
-        """A role without policies; `trust` says who may take it on."""
+        """Creates a role with a trust policy and no permissions."""
         allowed = await access.identities(request, "iam:CreateRole", RoleName=new.name)
         role = StoredRole(
             name=new.name,
@@ -127,7 +123,7 @@ def add_role_routes(router: APIRouter, access: Access) -> None:
 
     @router.delete("/roles/{name}", status_code=204)
     async def delete(request: Request, name: str) -> None:
-        """The sessions of who has taken it on end with it."""
+        """Deletes a role, which ends all its sessions."""
         allowed = await access.identities(request, "iam:DeleteRole", RoleName=name)
         await allowed.change(lambda there: directories.remove_role(there, name))
 

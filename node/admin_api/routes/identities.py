@@ -1,7 +1,7 @@
-"""Users, access keys and policies of the caller's account, under /admin/v1.
+"""Admin API routes for the users, access keys and policies of the caller's account.
 
-Each deed is judged as the action of AWS's IAM that it is. Only that judgement gives the identities out: see
-`Allowed` in `ports`.
+Each route is authorized as the matching IAM action. Handlers can reach the identities only through the resulting
+`AuthorizedDirectory`.
 """
 
 from __future__ import annotations
@@ -18,14 +18,13 @@ from iam.model import Directory, Holder, KeyStatus, Policy, canonical_id
 from iam.model import User as StoredUser
 from node import limits
 from node.admin_api import models
-from node.admin_api.access import Access
-from node.admin_api.ports import Allowed
+from node.admin_api.access import AccessControl
+from node.admin_api.ports import AuthorizedDirectory
 from node.admin_api.services import Services, deadline_of
 from node.identity import archive_import
 
 
-def add_identity_routes(router: APIRouter, services: Services, access: Access) -> None:
-    """To the admin API."""
+def add_identity_routes(router: APIRouter, services: Services, access: AccessControl) -> None:
     _add_users(router, access)
     _add_attached(router, access)
     _add_keys(router, services, access)
@@ -33,16 +32,16 @@ def add_identity_routes(router: APIRouter, services: Services, access: Access) -
     _add_import(router, access)
 
 
-# ---- as they are shown ------------------------------------------------------------------------------
-def inline_names(allowed: Allowed, kind: str, holder: Holder) -> tuple[str, ...] | None:
+# ---- conversion to JSON models ----------------------------------------------------------------------
+def inline_names(allowed: AuthorizedDirectory, kind: str, holder: Holder) -> tuple[str, ...] | None:
     """Returns the names of the inline policies of a "User", "Group" or "Role", or None if listing them is denied."""
     if not allowed.may(f"iam:List{kind}Policies", **{f"{kind}Name": holder.name}):
         return None
     return tuple(policy.name for policy in holder.inline)
 
 
-def user_of(allowed: Allowed, user: StoredUser) -> models.User:
-    """With its policies and keys for those who may ask for them."""
+def user_of(allowed: AuthorizedDirectory, user: StoredUser) -> models.User:
+    """Returns the user's model, without the policies, groups and keys that the caller may not list."""
     sees_policies = allowed.may("iam:ListAttachedUserPolicies", UserName=user.name)
     sees_keys = allowed.may("iam:ListAccessKeys", UserName=user.name)
     sees_groups = allowed.may("iam:ListGroupsForUser", UserName=user.name)
@@ -59,41 +58,41 @@ def user_of(allowed: Allowed, user: StoredUser) -> models.User:
     )
 
 
-def users_of(allowed: Allowed) -> tuple[models.User, ...]:
+def users_of(allowed: AuthorizedDirectory) -> tuple[models.User, ...]:
     users = sorted(allowed.directory.users, key=lambda each: each.name)
     return tuple(user_of(allowed, user) for user in users)
 
 
-def policy_of(allowed: Allowed, policy: Policy) -> models.Policy:
-    """With its document for those who may read it."""
+def policy_of(allowed: AuthorizedDirectory, policy: Policy) -> models.Policy:
+    """Returns the policy's model, with its document if the caller may read it."""
     reads = allowed.may("iam:GetPolicyVersion", PolicyName=policy.name)
     document = json.loads(policy.document) if reads else None
     return models.Policy(name=policy.name, document=document, built_in=policy.built_in)
 
 
-def policies_of(allowed: Allowed) -> tuple[models.Policy, ...]:
+def policies_of(allowed: AuthorizedDirectory) -> tuple[models.Policy, ...]:
     policies = sorted(allowed.directory.policy_index.values(), key=lambda each: each.name)
     return tuple(policy_of(allowed, policy) for policy in policies)
 
 
 def page(names: Any, after: str) -> list[Any]:
-    """ADMIN_PAGE rows behind the name `after`, by name."""
+    """Returns up to ADMIN_PAGE rows whose names sort after `after`, in name order."""
     rows = sorted((row for row in names if row.name > after), key=lambda row: row.name)
     return rows[: limits.ADMIN_PAGE]
 
 
 # ---- users ------------------------------------------------------------------------------------------
-def _add_users(router: APIRouter, access: Access) -> None:
+def _add_users(router: APIRouter, access: AccessControl) -> None:
     @router.get("/users")
     async def users(request: Request, after: str = "") -> models.Users:
-        """Users in order of their names; `after` continues behind the last one of a full page."""
+        """Lists users by name. To get the next page, pass the last name as `after`."""
         allowed = await access.identities(request, "iam:ListUsers")
         found = page(allowed.directory.users, after)
         return models.Users(users=tuple(user_of(allowed, user) for user in found))
 
     @router.post("/users", status_code=201)
     async def create(request: Request, new: models.NewUser) -> models.User:
-        """A user without access keys and without policies."""
+        """Creates a user with no access keys or policies."""
         allowed = await access.identities(request, "iam:CreateUser", UserName=new.name)
         made = await allowed.change(
             lambda directory: directories.add_user(directory, new.name, now_s=allowed.now_s)
@@ -102,7 +101,7 @@ def _add_users(router: APIRouter, access: Access) -> None:
 
     @router.patch("/users/{name}")
     async def update(request: Request, name: str, change: models.UserChange) -> models.User:
-        """Switch a user off or on."""
+        """Enables or disables a user."""
         allowed = await access.identities(request, "iam:SetUserEnabled", UserName=name)
         made = await allowed.change(
             lambda directory: directories.set_user_enabled(directory, name, change.enabled)
@@ -111,12 +110,12 @@ def _add_users(router: APIRouter, access: Access) -> None:
 
     @router.delete("/users/{name}", status_code=204)
     async def delete(request: Request, name: str) -> None:
-        """The user and all its access keys."""
+        """Deletes a user and their access keys."""
         allowed = await access.identities(request, "iam:DeleteUser", UserName=name)
         await allowed.change(lambda directory: directories.remove_user(directory, name))
 
 
-def _add_attached(router: APIRouter, access: Access) -> None:
+def _add_attached(router: APIRouter, access: AccessControl) -> None:
     @router.put("/users/{name}/policies/{policy}", status_code=204)
     async def attach(request: Request, name: str, policy: str) -> None:
         allowed = await access.identities(
@@ -134,9 +133,9 @@ def _add_attached(router: APIRouter, access: Access) -> None:
 
 # ---- access keys ------------------------------------------------------------------------------------
 async def keys_of(
-    allowed: Allowed, services: Services, name: str, *, deadline: float
+    allowed: AuthorizedDirectory, services: Services, name: str, *, deadline: float
 ) -> models.Keys:
-    """Of the user of this name, when each was last used for those who may ask for that."""
+    """Returns a user's access keys, with the time of last use if the caller may read it."""
     user = allowed.directory.user_index.get(name)
     if user is None:
         raise NoSuchUser(name)
@@ -148,7 +147,7 @@ async def keys_of(
 
     return models.Keys(
         keys=tuple(
-            models.KeyFacts(
+            models.AccessKeyInfo(
                 access_key=key.id,
                 enabled=key.status is KeyStatus.ACTIVE,
                 created_s=key.created_s,
@@ -159,16 +158,16 @@ async def keys_of(
     )
 
 
-def _add_keys(router: APIRouter, services: Services, access: Access) -> None:
+def _add_keys(router: APIRouter, services: Services, access: AccessControl) -> None:
     @router.get("/users/{name}/keys")
     async def keys(request: Request, name: str) -> models.Keys:
-        """The access keys of a user, and when each was last used."""
+        """Lists a user's access keys and when each was last used."""
         allowed = await access.identities(request, "iam:ListAccessKeys", UserName=name)
         return await keys_of(allowed, services, name, deadline=deadline_of(request))
 
     @router.post("/users/{name}/keys", status_code=201)
     async def create(request: Request, name: str, new: models.NewKey | None = None) -> models.Key:
-        """An access key. Its secret is in this answer and in no other."""
+        """Creates an access key. Its secret is returned only in this response."""
         allowed = await access.identities(request, "iam:CreateAccessKey", UserName=name)
         wanted = new or models.NewKey()
         key = allowed.new_key(wanted.access_key, wanted.secret_key)
@@ -179,7 +178,7 @@ def _add_keys(router: APIRouter, services: Services, access: Access) -> None:
     async def update(
         request: Request, name: str, access_key: str, change: models.UserChange
     ) -> None:
-        """Switch an access key off or on."""
+        """Activates or deactivates an access key."""
         allowed = await access.identities(request, "iam:UpdateAccessKey", UserName=name)
         status = KeyStatus.ACTIVE if change.enabled else KeyStatus.INACTIVE
         await allowed.change(
@@ -199,7 +198,7 @@ def _add_keys(router: APIRouter, services: Services, access: Access) -> None:
 
 
 def _key_of(directory: Directory, user: str, access_key: str) -> str:
-    """The key's id, when it belongs to this user."""
+    """Returns `access_key`. Raises NoSuchAccessKey unless it belongs to the user."""
     found = directory.key_index.get(access_key)
     if found is None or found[0].name != user:
         raise NoSuchAccessKey(access_key)
@@ -207,7 +206,7 @@ def _key_of(directory: Directory, user: str, access_key: str) -> str:
 
 
 # ---- policies ---------------------------------------------------------------------------------------
-def _add_policies(router: APIRouter, access: Access) -> None:
+def _add_policies(router: APIRouter, access: AccessControl) -> None:
     @router.get("/policies")
     async def policies(request: Request, after: str = "") -> models.Policies:
         allowed = await access.identities(request, "iam:ListPolicies")
@@ -216,9 +215,9 @@ def _add_policies(router: APIRouter, access: Access) -> None:
 
     @router.post("/policies", status_code=201)
     async def put(request: Request, policy: models.Policy, replace: bool = True) -> models.Policy:
-        """Create or replace a policy. With `replace=false`, a name that exists is refused.
+        """Creates or replaces a policy. With `replace=false`, an existing name is rejected.
 
-        What the evaluator does not know is refused here.
+        Elements that the policy evaluator does not support are rejected.
         """
         document = policy.document
         text = document if isinstance(document, str) else json.dumps(document)
@@ -231,7 +230,7 @@ def _add_policies(router: APIRouter, access: Access) -> None:
 
         def store(there: Directory) -> Directory:
             taken = not replace and policy.name in there.policy_index
-            if taken or action(there) != allowed.action:  # another one came first
+            if taken or action(there) != allowed.action:  # lost a race with another request
                 raise PolicyExists(policy.name)
             return policy_changes.put_policy(there, policy.name, text)
 
@@ -244,15 +243,15 @@ def _add_policies(router: APIRouter, access: Access) -> None:
         await allowed.change(lambda directory: policy_changes.remove_policy(directory, name))
 
 
-# ---- from other servers -----------------------------------------------------------------------------
-def _add_import(router: APIRouter, access: Access) -> None:
+# ---- import from MinIO and RustFS -------------------------------------------------------------------
+def _add_import(router: APIRouter, access: AccessControl) -> None:
     @router.post("/identities/import")
     async def take_in(
         request: Request, root: str = "", dry_run: bool = False, partial: bool = False
-    ) -> models.Import:
-        """Take in the identities of an archive (the body) that MinIO or RustFS wrote, all of them or none.
+    ) -> models.ImportResult:
+        """Imports the identities in a MinIO or RustFS export archive (the body) atomically.
 
-        `root`: the name of the root there. `partial`: also where something has no counterpart here.
+        `root` is the name of the source's root user. `partial` skips unsupported items.
         """
         allowed = await access.identities(request, "iam:ListUsers")
         found = await archive_import.import_archive(
@@ -261,16 +260,18 @@ def _add_import(router: APIRouter, access: Access) -> None:
         return _imported(found)
 
     @router.post("/identities/correct")
-    async def correct(request: Request, root: str = "", dry_run: bool = False) -> models.Import:
-        """Replace the policies of an archive (the body) that an earlier version imported with other rights."""
+    async def correct(
+        request: Request, root: str = "", dry_run: bool = False
+    ) -> models.ImportResult:
+        """Reimports the policies in an archive (the body) that an earlier version imported with wrong permissions."""
         allowed = await access.identities(request, "iam:ListUsers")
         archive = await request.body()
         return _imported(await archive_import.correct(allowed, archive, root=root, dry_run=dry_run))
 
 
-def _imported(found: archive_import.ImportResult) -> models.Import:
-    return models.Import(
-        done=tuple(deed.said for deed in found.deeds),
+def _imported(found: archive_import.ImportResult) -> models.ImportResult:
+    return models.ImportResult(
+        done=tuple(step.said for step in found.steps),
         lost=found.lost,
         conflicts=found.conflicts,
         differences=found.differences,

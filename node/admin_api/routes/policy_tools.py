@@ -1,4 +1,4 @@
-"""What helps to write a policy, under /admin/v1: the words that there are, a check, and "can X do Y?"."""
+"""Admin API routes for the policy editor: autocomplete values, validation and simulation."""
 
 from __future__ import annotations
 
@@ -6,32 +6,30 @@ import json
 
 from fastapi import APIRouter, Request
 
-from iam.actions import KNOWN, doubts_of
+from iam.actions import KNOWN, text_warnings
 from iam.condition_keys import WRITTEN
-from iam.effects import parse_new
 from iam.model import iam_arn
+from iam.new_policies import parse_new
 from node.admin_api import models
-from node.admin_api.access import Access
+from node.admin_api.access import AccessControl
 from node.admin_api.services import Services, deadline_of
 
 _BUCKETS = "arn:aws:s3:::"
 
 
-def add_policy_tools(router: APIRouter, services: Services, access: Access) -> None:
-    """To the admin API."""
-
+def add_policy_tools(router: APIRouter, services: Services, access: AccessControl) -> None:
     @router.get("/policies/words")
-    async def words(request: Request) -> models.PolicyWords:
-        """Actions and condition keys that requests here have, and resources that the caller may know of."""
+    async def words(request: Request) -> models.PolicyCompletions:
+        """Lists the supported actions and condition keys, and the resources visible to the caller."""
         allowed = await access.identities(request, "iam:ListPolicies")
-        visitor = await access.visitor(request)
+        requester = await access.authenticate(request)
         buckets = await services.data.buckets(
-            request.scope, visitor.caller, deadline=deadline_of(request)
+            request.scope, requester.caller, deadline=deadline_of(request)
         )
         names = [_BUCKETS + info.name for info, _ in buckets]
         directory = allowed.directory
         users = [user.name for user in directory.users] if allowed.may("iam:ListUsers") else []
-        return models.PolicyWords(
+        return models.PolicyCompletions(
             actions=tuple(sorted(KNOWN.values())),
             conditions=tuple(sorted(WRITTEN)),
             resources=(
@@ -42,17 +40,17 @@ def add_policy_tools(router: APIRouter, services: Services, access: Access) -> N
         )
 
     @router.post("/policies/check")
-    async def check(request: Request, asked: models.PolicyText) -> models.PolicyDoubts:
-        """Whether it could be stored, and which of its actions no request asks for. Stores nothing."""
+    async def check(request: Request, asked: models.PolicyText) -> models.PolicyWarnings:
+        """Validates a policy without saving it, and warns about unknown actions."""
         await access.identities(request, "iam:ListPolicies")
         document = asked.document
         text = document if isinstance(document, str) else json.dumps(document)
         parse_new(text)
-        return models.PolicyDoubts(doubts=doubts_of(text))
+        return models.PolicyWarnings(doubts=text_warnings(text))
 
     @router.post("/policies/simulate")
-    async def simulate(request: Request, asked: models.Question) -> models.Decisions:
-        """What policies would decide for a user, a group or a role, or what a document alone says."""
+    async def simulate(request: Request, asked: models.SimulationRequest) -> models.Decisions:
+        """Simulates the policies of a user, group or role, or a policy document alone."""
         given: dict[str, object] = {
             "ActionNames": list(asked.actions),
             "ResourceArns": list(asked.resources or ("*",)),

@@ -1,7 +1,7 @@
-"""The admin API under /admin/v1: typed JSON for the console and the command line alike.
+"""Assembles the /admin/v1 router and defines its routes for status, repair, pools, nodes, master keys and accounts.
 
-Authorised by an S3 signature or by a console session with its CSRF token; each route needs the action that it
-names: AWS's where AWS has one, else one of `admin:`. The root may everything.
+Requests are authenticated by SigV4, or by a console session with its CSRF token. Each route requires an IAM action:
+the AWS one if it exists, otherwise an `admin:` action. The root user is allowed all of them.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from iam.model import MasterKey as StoredMasterKey
 from iam.model import canonical_id
 from node import limits
 from node.admin_api import models
-from node.admin_api.access import Access
+from node.admin_api.access import AccessControl
 from node.admin_api.routes.buckets import add_bucket_routes
 from node.admin_api.routes.groups import add_group_routes, add_role_routes
 from node.admin_api.routes.identities import add_identity_routes, page
@@ -26,13 +26,13 @@ from node.errors import CodedError
 
 PREFIX = "/admin/v1"
 
-_FAULTS: dict[int | str, dict[str, Any]] = {
-    status: {"model": models.Fault} for status in (400, 401, 403, 404, 409, 503)
+_ERROR_RESPONSES: dict[int | str, dict[str, Any]] = {
+    status: {"model": models.ErrorResponse} for status in (400, 401, 403, 404, 409, 503)
 }
 
 
-def admin_router(services: Services, access: Access) -> APIRouter:
-    router = APIRouter(prefix=PREFIX, responses=_FAULTS)
+def admin_router(services: Services, access: AccessControl) -> APIRouter:
+    router = APIRouter(prefix=PREFIX, responses=_ERROR_RESPONSES)
     _add_cluster(router, services, access)
     _add_recent(router, services, access)
     _add_repair(router, services, access)
@@ -51,34 +51,35 @@ def admin_router(services: Services, access: Access) -> APIRouter:
     return router
 
 
-def cluster_facts(services: Services) -> models.Cluster:
-    """The view's facts, and what identity has to complain about."""
+def cluster_status(services: Services) -> models.Cluster:
+    """Returns the cluster status, with notices about identity problems added."""
     facts = services.view.cluster()
-    identity = services.identity
     notices = list(facts.notices)
-    if facts.ready:  # before that there is no identity to ask
-        if identity.problem:
-            notices.append(identity.problem)
-        if identity.lag_s > limits.IDENTITY_CATCH_UP_TIMEOUT_S:
-            notices.append(f"identities are {identity.lag_s:.0f} s behind: only the root gets in")
+    if facts.ready:  # the identity service has started
+        if services.identity.problem:
+            notices.append(services.identity.problem)
+        if services.identity.lag_s > limits.IDENTITY_CATCH_UP_TIMEOUT_S:
+            notices.append(
+                f"identities are {services.identity.lag_s:.0f} s out of date: only the root user can authenticate"
+            )
     return facts.model_copy(update={"notices": tuple(notices)})
 
 
 # ---- the cluster ------------------------------------------------------------------------------------
-def _add_cluster(router: APIRouter, services: Services, access: Access) -> None:
+def _add_cluster(router: APIRouter, services: Services, access: AccessControl) -> None:
     @router.get("/cluster", dependencies=[Depends(access.admin("GetCluster"))])
     async def cluster() -> models.Cluster:
-        """Nodes, drives, sets, breakers, margins and repair, as this node knows them."""
-        return cluster_facts(services)
+        """Returns this node's view of nodes, drives, erasure sets, circuit breakers and repair."""
+        return cluster_status(services)
 
     @router.get("/config", dependencies=[Depends(access.admin("GetConfig"))])
     async def config() -> models.Config:
-        """Effective settings of this node with the origin of each."""
+        """Returns this node's effective settings and their sources."""
         return models.Config(values=services.view.config())
 
 
 def active_alerts(services: Services) -> models.Alerts:
-    """What nodes say is wrong, with what to do."""
+    """Returns the active and pending alerts with their runbooks."""
     found = services.view.alerts()
     alerts, pending = (
         tuple(each.model_copy(update={"runbook": runbook(each.name)}) for each in some)
@@ -87,17 +88,17 @@ def active_alerts(services: Services) -> models.Alerts:
     return found.model_copy(update={"alerts": alerts, "pending": pending})
 
 
-def _add_recent(router: APIRouter, services: Services, access: Access) -> None:
+def _add_recent(router: APIRouter, services: Services, access: AccessControl) -> None:
     view = services.view
 
     @router.get("/alerts", dependencies=[Depends(access.admin("GetCluster"))])
     async def alerts() -> models.Alerts:
-        """What is wrong now by the rules of alerts.yml, as far as nodes can judge them of themselves."""
+        """Returns the alerts of alerts.yml, which each node evaluates against its own metrics."""
         return active_alerts(services)
 
     @router.get("/history", dependencies=[Depends(access.admin("GetCluster"))])
     async def history(request: Request, node: str = "", hours: bool = False) -> models.History:
-        """Requests, errors, latencies and bytes of the last half hour, with `hours` of the last twelve."""
+        """Returns requests, errors, latency and throughput for the last 30 minutes, or 12 hours with `hours`."""
         return await view.history(node, coarse=hours, deadline=deadline_of(request))
 
     @router.get("/logs", dependencies=[Depends(access.admin("GetLogs"))])
@@ -107,7 +108,7 @@ def _add_recent(router: APIRouter, services: Services, access: Access) -> None:
         after: int | None = None,
         level: models.LogLevel = "debug",
     ) -> models.Log:
-        """The last log lines of a node, of this one where none is named; `level`: the lowest."""
+        """Returns recent log lines of a node (default: this one) at `level` or above."""
         return await view.log(node, after, level, deadline=deadline_of(request))
 
     @router.get("/trace", dependencies=[Depends(access.admin("GetTrace"))])
@@ -118,201 +119,203 @@ def _add_recent(router: APIRouter, services: Services, access: Access) -> None:
         failed: bool = False,
         slow: bool = False,
     ) -> models.Trace:
-        """The last S3 requests of a node; with `failed` or `slow` only those that were one of what is wanted."""
+        """Returns recent S3 requests of a node. `failed` and `slow` select requests that match either filter."""
         return await view.trace(
             node, after, failed=failed, slow=slow, deadline=deadline_of(request)
         )
 
 
-def _add_repair(router: APIRouter, services: Services, access: Access) -> None:
+def _add_repair(router: APIRouter, services: Services, access: AccessControl) -> None:
     view = services.view
 
     @router.get("/heal", dependencies=[Depends(access.admin("GetRepair"))])
     async def heal() -> models.Repair:
-        """What repair has to do and how far it is."""
+        """Returns the repair backlog and progress."""
         return view.repair()
 
     @router.post("/heal", dependencies=[Depends(access.admin("PauseRepair"))])
     async def pause(request: Request, wanted: models.Pause) -> models.Repair:
-        """Pause repair on every node, or let it go on."""
+        """Pauses or resumes repair on all nodes."""
         return await view.pause_repair(wanted.paused, deadline=deadline_of(request))
 
     @router.get("/heal/census", dependencies=[Depends(access.admin("GetCensus"))])
-    async def census(request: Request) -> models.Census:
-        """Count the shards of every object now. Reads every catalog: for small clusters, others take it
-        in the background."""
+    async def census(request: Request) -> models.RedundancyScan:
+        """Runs a redundancy scan and waits for it. It reads every catalog, so use POST on large clusters."""
         return await view.census(deadline=deadline_of(request))
 
     @router.post("/heal/census", dependencies=[Depends(access.admin("StartCensus"))])
-    async def start_census() -> models.Census:
-        """Count in the background of this node; answers at once, with the last census."""
+    async def start_census() -> models.RedundancyScan:
+        """Starts a redundancy scan in the background on this node and returns the previous result."""
         return view.start_census()
 
     @router.get("/heal/census/progress", dependencies=[Depends(access.admin("GetCensus"))])
-    async def progress() -> models.Census:
-        """How far the background census of this node is, and the last one."""
+    async def progress() -> models.RedundancyScan:
+        """Returns the progress of this node's redundancy scan and its last result."""
         return view.own_census()
 
     @router.post("/heal/scrub", dependencies=[Depends(access.admin("StartScrub"))])
     async def start_scrub(request: Request) -> models.Scrub:
-        """Read every byte on every drive now, in the background; what is wrong is repaired."""
+        """Starts a background scrub, which reads all data on all drives and repairs any corruption."""
         return await view.start_scrub(deadline=deadline_of(request))
 
     @router.get("/heal/scrub", dependencies=[Depends(access.admin("GetScrub"))])
     async def scrub() -> models.Scrub:
-        """How far each drive is, and what was found on it."""
+        """Returns the scrub progress and fault count of each drive."""
         return view.scrub()
 
 
-def _add_replication(router: APIRouter, services: Services, access: Access) -> None:
+def _add_replication(router: APIRouter, services: Services, access: AccessControl) -> None:
     view = services.view
 
     @router.get("/replication/{bucket}", dependencies=[Depends(access.admin("GetReplication"))])
     async def replication(request: Request, bucket: str) -> models.Replication:
-        """What waits for the bucket's other endpoints, and how far a resync is."""
+        """Returns a bucket's replication backlog and resync progress."""
         return await view.replication(bucket, deadline=deadline_of(request))
 
     @router.post(
         "/replication/{bucket}/resync", dependencies=[Depends(access.admin("StartResync"))]
     )
     async def resync(request: Request, bucket: str) -> models.Replication:
-        """Have everything sent that the rules want and that is not there yet. Answers at once."""
-        await view.replication(bucket, deadline=deadline_of(request))  # or there are no rules
+        """Starts replicating all matching versions that the destinations are missing. Does not wait for it."""
+        await view.replication(bucket, deadline=deadline_of(request))  # fails without rules
         await services.store.resync(bucket, deadline=deadline_of(request))
         return await view.replication(bucket, deadline=deadline_of(request))
 
 
-def _add_locks_and_drives(router: APIRouter, services: Services, access: Access) -> None:
+def _add_locks_and_drives(router: APIRouter, services: Services, access: AccessControl) -> None:
     view = services.view
 
     @router.get("/locks", dependencies=[Depends(access.admin("ListLocks"))])
     async def locks(after: str = "") -> models.Locks:
-        """Locks that this node's lock server knows, by name; `after` continues behind the last one of a full page."""
+        """Lists this node's lock table by name. To get the next page, pass the last name as `after`."""
         return models.Locks(locks=view.locks(after))
 
     async def release(request: Request, resource: str) -> None:
         if not await view.release_lock(resource, deadline=deadline_of(request)):
-            raise CodedError("NoSuchLock", f"nobody holds {resource}")
+            raise CodedError("NoSuchLock", f"no lock is held on {resource}")
 
     @router.delete("/locks", status_code=204, dependencies=[Depends(access.admin("ReleaseLock"))])
     async def delete_lock(request: Request, resource: str) -> None:
-        """Release a lock by force. Safe for data: no commit relies on its lock."""
+        """Force-releases a lock. This cannot corrupt data, because commits do not rely on locks."""
         await release(request, resource)
 
     @router.post(
         "/locks/release", status_code=204, dependencies=[Depends(access.admin("ReleaseLock"))]
     )
     async def release_lock(request: Request, wanted: models.ResourceToRelease) -> None:
-        """The same with the resource in the body."""
+        """Force-releases the lock named in the body."""
         await release(request, wanted.resource)
 
     @router.post(
         "/drives/accept", status_code=204, dependencies=[Depends(access.admin("AcceptDrive"))]
     )
     async def accept(request: Request, wanted: models.DriveToAccept) -> None:
-        """Take an empty directory into the cluster as a drive; repair fills it."""
+        """Accepts an empty directory as a drive and starts rebuilding it."""
         await view.accept_drive(wanted.node, wanted.path, deadline=deadline_of(request))
 
     @router.post(
         "/drives/rebuild", status_code=204, dependencies=[Depends(access.admin("RebuildDrive"))]
     )
     async def rebuild(request: Request, wanted: models.DriveToAccept) -> None:
-        """Take a drive whose catalog is damaged or gone as a new, empty one; its old content is moved aside."""
+        """Rebuilds a drive whose catalog is corrupt or missing. Its old contents are moved aside."""
         await view.accept_drive(
             wanted.node, wanted.path, rebuild=True, deadline=deadline_of(request)
         )
 
 
-def _add_pools(router: APIRouter, services: Services, access: Access) -> None:
+def _add_pools(router: APIRouter, services: Services, access: AccessControl) -> None:
     view = services.view
 
     @router.get("/pools", dependencies=[Depends(access.admin("ListPools"))])
     async def pools() -> models.Pools:
-        """Pools with their room and share, and how far a change of them is."""
+        """Lists pools with their capacity and share of objects, and the progress of any pool change."""
         return view.pools()
 
     @router.post("/pools", dependencies=[Depends(access.admin("AddPool"))])
     async def add(request: Request, wanted: models.NewPool) -> models.Pools:
-        """Take in the first listed pool that is no part of the cluster yet; objects move there by and by."""
+        """Adds the first configured pool that is not yet in the cluster. Objects are rebalanced in the background."""
         return await view.add_pool(wanted.parity, deadline=deadline_of(request))
 
     @router.post("/pools/{number}/drain", dependencies=[Depends(access.admin("DrainPool"))])
     async def drain(
         request: Request, number: int, wanted: models.PoolToDrain | None = None
     ) -> models.Pools:
-        """Move all objects of a pool to the others."""
+        """Moves all objects of a pool to the other pools."""
         force = wanted is not None and wanted.force
         return await view.drain_pool(number, force=force, deadline=deadline_of(request))
 
     @router.delete("/pools/{number}", dependencies=[Depends(access.admin("RemovePool"))])
     async def remove(request: Request, number: int) -> models.Pools:
-        """Take a pool out that was drained and is empty."""
+        """Removes a drained, empty pool."""
         return await view.remove_pool(number, deadline=deadline_of(request))
 
 
-def _add_nodes(router: APIRouter, services: Services, access: Access) -> None:
+def _add_nodes(router: APIRouter, services: Services, access: AccessControl) -> None:
     view = services.view
 
     @router.get("/nodes/standing", dependencies=[Depends(access.admin("GetStanding"))])
-    async def standing(request: Request, node: str) -> models.Standing:
-        """Whether a node takes writes, and since which start of it, asked of itself."""
+    async def standing(request: Request, node: str) -> models.NodeReadiness:
+        """Returns a node's incarnation and whether it accepts writes, as reported by that node."""
         return await view.standing(node, deadline=deadline_of(request))
 
     @router.get("/nodes/diagnosis", dependencies=[Depends(access.admin("GetDiagnosis"))])
-    async def diagnosis(request: Request, node: str) -> models.Diagnosis:
-        """What a node knows of itself, for a bug report: without secrets."""
+    async def diagnosis(request: Request, node: str) -> models.SupportBundle:
+        """Returns a node's support bundle, with secrets redacted."""
         return await view.diagnosis(node, deadline=deadline_of(request))
 
     @router.post(
         "/nodes/restart", status_code=202, dependencies=[Depends(access.admin("RestartNode"))]
     )
-    async def restart(request: Request, wanted: models.NodeToEnd) -> models.Standing:
-        """Have a node end as at SIGTERM and start anew. It is back when its incarnation is another than answered."""
+    async def restart(request: Request, wanted: models.NodeToStop) -> models.NodeReadiness:
+        """Restarts a node gracefully. It has restarted when its incarnation differs from the one returned."""
         return await view.end_node(
             wanted.node, anew=True, force=wanted.force, deadline=deadline_of(request)
         )
 
     @router.post("/nodes/stop", status_code=202, dependencies=[Depends(access.admin("StopNode"))])
-    async def stop(request: Request, wanted: models.NodeToEnd) -> models.Standing:
-        """Have a node end as at SIGTERM, with exit code 0."""
+    async def stop(request: Request, wanted: models.NodeToStop) -> models.NodeReadiness:
+        """Stops a node gracefully, as SIGTERM does, with exit code 0."""
         return await view.end_node(
             wanted.node, anew=False, force=wanted.force, deadline=deadline_of(request)
         )
 
     @router.post("/nodes/replace", dependencies=[Depends(access.admin("ReplaceNode"))])
     async def replace(request: Request, wanted: models.NodeToReplace) -> models.Pools:
-        """Give the slots of a dead node to a new one; repair fills its drives."""
+        """Assigns the slots of an offline node to a new node and starts rebuilding its drives."""
         return await view.replace_node(wanted.old, wanted.new, deadline=deadline_of(request))
 
 
 # ---- master keys and accounts ---------------------------------------------------------------------
-def _add_master_keys(router: APIRouter, services: Services, access: Access) -> None:
-    identity = services.identity
+def _add_master_keys(router: APIRouter, services: Services, access: AccessControl) -> None:
 
     def shown(key: StoredMasterKey) -> models.MasterKey:
         return models.MasterKey(name=key.name, versions=len(key.versions))
 
     @router.get("/master-keys", dependencies=[Depends(access.admin("kms:ListKeys"))])
     async def master_keys(request: Request) -> models.MasterKeys:
-        directory = await identity.directory(deadline=deadline_of(request))
+        directory = await services.identity.directory(deadline=deadline_of(request))
         return models.MasterKeys(master_keys=tuple(map(shown, directory.master_keys)))
 
     @router.post(
         "/master-keys", status_code=201, dependencies=[Depends(access.admin("kms:CreateKey"))]
     )
     async def create(request: Request, new: models.MasterKey) -> models.MasterKey:
-        """A key for buckets and objects that name it. One that is there already stays as it is."""
+        """Creates a master key. An existing key of the same name is left unchanged."""
         return shown(
-            await identity.changes.create_master_key(new.name, deadline=deadline_of(request))
+            await services.identity.changes.create_master_key(
+                new.name, deadline=deadline_of(request)
+            )
         )
 
     @router.post(
         "/master-keys/rotate", dependencies=[Depends(access.admin("kms:RotateKeyOnDemand"))]
     )
     async def rotate(request: Request, wanted: models.MasterKey) -> models.MasterKey:
-        """New objects are wrapped by a new version; what the older ones wrapped opens as before."""
+        """Adds a key version for new objects. Existing objects remain readable."""
         return shown(
-            await identity.changes.rotate_master_key(wanted.name, deadline=deadline_of(request))
+            await services.identity.changes.rotate_master_key(
+                wanted.name, deadline=deadline_of(request)
+            )
         )
 
     @router.get("/master-keys/vault", dependencies=[Depends(access.admin("kms:ListKeys"))])
@@ -321,23 +324,22 @@ def _add_master_keys(router: APIRouter, services: Services, access: Access) -> N
         return await services.view.vault_keys()
 
     @router.post("/master-keys/usage", dependencies=[Depends(access.admin("kms:DescribeKey"))])
-    async def usage(request: Request, wanted: models.KeyPass) -> models.KeyStep:
+    async def usage(request: Request, wanted: models.KeyScanRequest) -> models.KeyScanResult:
         """Counts the next objects under a Vault key by key version. Repeat it until `next` is null."""
         return await services.view.key_step(wanted, rewrap=False, deadline=deadline_of(request))
 
     @router.post("/master-keys/rewrap", dependencies=[Depends(access.admin("kms:ReEncryptFrom"))])
-    async def rewrap(request: Request, wanted: models.KeyPass) -> models.KeyStep:
+    async def rewrap(request: Request, wanted: models.KeyScanRequest) -> models.KeyScanResult:
         """Rewraps the next objects with the newest version of a Vault key. Repeat it until `next` is null."""
         return await services.view.key_step(wanted, rewrap=True, deadline=deadline_of(request))
 
 
-def _add_accounts(router: APIRouter, services: Services, access: Access) -> None:
-    identity = services.identity
+def _add_accounts(router: APIRouter, services: Services, access: AccessControl) -> None:
 
     @router.get("/accounts", dependencies=[Depends(access.admin("organizations:ListAccounts"))])
     async def accounts(request: Request, after: str = "") -> models.Accounts:
-        """Owners beside the first account, in order of their names."""
-        directory = await identity.directory(deadline=deadline_of(request))
+        """Lists accounts by name, except the default account."""
+        directory = await services.identity.directory(deadline=deadline_of(request))
         return models.Accounts(
             accounts=tuple(
                 models.Account(
@@ -357,8 +359,10 @@ def _add_accounts(router: APIRouter, services: Services, access: Access) -> None
         dependencies=[Depends(access.admin("organizations:CreateAccount"))],
     )
     async def create(request: Request, new: models.NewAccount) -> models.AccountKey:
-        """An owner with an access key that may all in its account. The secret is in this answer and in no other."""
-        made = await identity.changes.create_account(new.name, deadline=deadline_of(request))
+        """Creates an account with an access key that has full access to it. The secret is returned only once."""
+        made = await services.identity.changes.create_account(
+            new.name, deadline=deadline_of(request)
+        )
         key = made.access_keys[0]
         return models.AccountKey(
             id=canonical_id(made.name),
@@ -374,5 +378,5 @@ def _add_accounts(router: APIRouter, services: Services, access: Access) -> None
         dependencies=[Depends(access.admin("organizations:CloseAccount"))],
     )
     async def delete(request: Request, name: str) -> None:
-        """Its keys go. Its buckets stay, for root, or for the account when it is made again."""
-        await identity.changes.delete_account(name, deadline=deadline_of(request))
+        """Deletes an account and its keys. Its buckets remain accessible to root, and to the account if recreated."""
+        await services.identity.changes.delete_account(name, deadline=deadline_of(request))

@@ -1,1 +1,1 @@
-"""The pages that the server renders, and the login."""
+"""The console's server-rendered pages, grouped by menu section, and the login pages."""

@@ -1,4 +1,4 @@
-"""The pages of the cluster: its condition, what is wrong, its load, its records, locks, migration and replication."""
+"""Console pages for cluster health, alerts, metrics, logs, locks, migration and replication."""
 
 from __future__ import annotations
 
@@ -9,50 +9,50 @@ from fastapi import Request
 from fastapi.responses import Response
 
 from node.admin_api import models, runbooks
-from node.admin_api.routes.router import active_alerts, cluster_facts
+from node.admin_api.routes.router import active_alerts, cluster_status
 from node.admin_api.services import Services, deadline_of
-from node.console import verdict
-from node.console.pages.frame import Link, PageRouter, Pages, clock_time
+from node.console import health_summary
+from node.console.pages.rendering import MenuEntry, PageRouter, Pages, clock_time
 from node.errors import CodedError, HoldfastError
 from node.model.replication import REPLICATION
 
 NAVIGATION = (
-    Link(group="Cluster", title="Condition", path="/cluster", icon="cluster", action="admin:GetCluster"),
-    Link(group="Cluster", title="Alerts", path="/alerts", icon="bell", action="admin:GetCluster"),
-    Link(group="Cluster", title="Load", path="/load", icon="chart", action="admin:GetCluster"),
-    Link(group="Cluster", title="Logs", path="/logs", icon="log", action="admin:GetLogs"),
-    Link(group="Cluster", title="Migration", path="/migrations", icon="move", action="admin:GetMigration"),
-    Link(group="Cluster", title="Locks", path="/locks", icon="lock", action="admin:ListLocks"),
+    MenuEntry(group="Cluster", title="Health", path="/cluster", icon="cluster", action="admin:GetCluster"),
+    MenuEntry(group="Cluster", title="Alerts", path="/alerts", icon="bell", action="admin:GetCluster"),
+    MenuEntry(group="Cluster", title="Metrics", path="/load", icon="chart", action="admin:GetCluster"),
+    MenuEntry(group="Cluster", title="Logs", path="/logs", icon="log", action="admin:GetLogs"),
+    MenuEntry(group="Cluster", title="Migration", path="/migrations", icon="move", action="admin:GetMigration"),
+    MenuEntry(group="Cluster", title="Locks", path="/locks", icon="lock", action="admin:ListLocks"),
 )  # fmt: skip
-_REPLICATED = 20  # buckets of one page: each is asked for
+_REPLICATED = 20  # buckets shown; each needs its own status query
 
 
 def add_pages(router: PageRouter, pages: Pages) -> None:
-    _add_condition(router, pages)
+    _add_health(router, pages)
     _add_alerts(router, pages)
-    _add_records(router, pages)
+    _add_metrics_and_logs(router, pages)
     _add_migrations(router, pages)
     _add_locks(router, pages)
 
 
-def _add_condition(router: PageRouter, pages: Pages) -> None:
+def _add_health(router: PageRouter, pages: Pages) -> None:
     access, services = pages.access, pages.services
 
     async def rendered(request: Request, template: str) -> Response:
-        visitor = await access.admin("GetCluster")(request)
-        facts = cluster_facts(services)
+        requester = await access.admin("GetCluster")(request)
+        status = cluster_status(services)
 
         def may(action: str) -> bool:
-            return access.may(request, visitor, f"admin:{action}")
+            return access.may(request, requester, f"admin:{action}")
 
         return pages.render(
             request,
             template,
-            visitor,
-            facts=facts,
+            requester,
+            status=status,
             alerts=services.view.alerts(),
-            verdict=verdict.judge(facts),
-            stale_s=verdict.STALE_S,
+            summary=health_summary.summarize(status),
+            stale_s=health_summary.STALE_S,
             may=may,
             as_of=clock_time(services.clock.now()),
         )
@@ -63,7 +63,7 @@ def _add_condition(router: PageRouter, pages: Pages) -> None:
 
     @router.page("/cluster/part")
     async def part(request: Request) -> Response:
-        """What the page exchanges every two seconds."""
+        """Renders the fragment that the page reloads every two seconds."""
         return await rendered(request, "_cluster.html")
 
 
@@ -71,11 +71,16 @@ def _add_alerts(router: PageRouter, pages: Pages) -> None:
     access, services = pages.access, pages.services
 
     async def rendered(request: Request, template: str) -> Response:
-        visitor = await access.admin("GetCluster")(request)
+        requester = await access.admin("GetCluster")(request)
         found = active_alerts(services)
         nodes = len(services.view.cluster().nodes)
         return pages.render(
-            request, template, visitor, found=found, nodes=nodes, shown=runbooks.shown
+            request,
+            template,
+            requester,
+            found=found,
+            nodes=nodes,
+            render_markdown=runbooks.render_markdown,
         )
 
     @router.page("/alerts")
@@ -88,15 +93,15 @@ def _add_alerts(router: PageRouter, pages: Pages) -> None:
 
     @router.page("/manual/{page}")
     async def manual(request: Request, page: str) -> Response:
-        """The manual, as it came with the program."""
-        visitor = await access.admin("GetCluster")(request)
+        """Renders a page of the bundled manual."""
+        requester = await access.admin("GetCluster")(request)
         text = runbooks.page(page)
         if text is None:
-            raise CodedError("NoSuchPage", "The manual has no such page.")
-        return pages.render(request, "manual.html", visitor, text=text, title=page.capitalize())
+            raise CodedError("NoSuchPage", "Manual page not found.")
+        return pages.render(request, "manual.html", requester, text=text, title=page.capitalize())
 
 
-def _add_records(router: PageRouter, pages: Pages) -> None:
+def _add_metrics_and_logs(router: PageRouter, pages: Pages) -> None:
     access, services = pages.access, pages.services
 
     def nodes() -> tuple[models.Node, ...]:
@@ -104,21 +109,23 @@ def _add_records(router: PageRouter, pages: Pages) -> None:
 
     @router.page("/load")
     async def load(request: Request, node: str = "", hours: bool = False) -> Response:
-        """Charts of the last half hour, or of twelve hours; their figures come from /admin/v1/history."""
-        visitor = await access.admin("GetCluster")(request)
-        return pages.render(request, "load.html", visitor, nodes=nodes(), chosen=node, hours=hours)
+        """Renders the metrics page. Its script draws the charts from /admin/v1/history."""
+        requester = await access.admin("GetCluster")(request)
+        return pages.render(
+            request, "load.html", requester, nodes=nodes(), chosen=node, hours=hours
+        )
 
     @router.page("/logs")
     async def logs(request: Request, view: str = "log") -> Response:
-        """The last lines and requests of all nodes; a script asks each of them for what is new."""
+        """Renders the log viewer. Its script polls every node for new log lines or requests."""
         requests = view == "requests"
-        visitor = await access.admin("GetTrace" if requests else "GetLogs")(request)
-        return pages.render(request, "logs.html", visitor, nodes=nodes(), requests=requests)
+        requester = await access.admin("GetTrace" if requests else "GetLogs")(request)
+        return pages.render(request, "logs.html", requester, nodes=nodes(), requests=requests)
 
 
 # ---- migration and replication -------------------------------------------------------------------------
 async def _replicated(services: Services, deadline: float) -> tuple[list[Any], int]:
-    """What is known of buckets that are replicated, and of how many more nothing is shown."""
+    """Returns the status of the first replicated buckets, and the number of buckets omitted."""
     every = await services.store.list_buckets(deadline=deadline)
     names = sorted(info.name for info in every if REPLICATION in info.settings)
     shown = names[:_REPLICATED]
@@ -126,34 +133,34 @@ async def _replicated(services: Services, deadline: float) -> tuple[list[Any], i
         *(services.view.replication(name, deadline=deadline) for name in shown),
         return_exceptions=True,
     )
-    told = []
+    statuses = []
     for name, each in zip(shown, found, strict=True):
         if isinstance(each, HoldfastError):
             each = models.Replication(bucket=name, problem=str(each))
         if isinstance(each, BaseException):
             raise each
-        told.append(each)
-    return told, len(names) - len(shown)
+        statuses.append(each)
+    return statuses, len(names) - len(shown)
 
 
 def _add_migrations(router: PageRouter, pages: Pages) -> None:
     access, services = pages.access, pages.services
 
     async def rendered(request: Request, template: str) -> Response:
-        visitor = await access.admin("GetMigration")(request)
+        requester = await access.admin("GetMigration")(request)
         deadline = deadline_of(request)
-        sees = access.may(request, visitor, "admin:GetReplication")
+        sees = access.may(request, requester, "admin:GetReplication")
         replicated, more = await _replicated(services, deadline) if sees else ([], 0)
         return pages.render(
             request,
             template,
-            visitor,
+            requester,
             migrations=await services.migrations.migrations(deadline=deadline),
             replicated=replicated,
             more=more,
-            may_steer=access.may(request, visitor, "admin:StartMigration"),
-            may_finish=access.may(request, visitor, "admin:FinishMigration"),
-            may_resync=access.may(request, visitor, "admin:StartResync"),
+            may_steer=access.may(request, requester, "admin:StartMigration"),
+            may_finish=access.may(request, requester, "admin:FinishMigration"),
+            may_resync=access.may(request, requester, "admin:StartResync"),
         )
 
     @router.page("/migrations")
@@ -169,10 +176,10 @@ def _add_locks(router: PageRouter, pages: Pages) -> None:
     access, services = pages.access, pages.services
 
     async def rendered(request: Request, template: str) -> Response:
-        visitor = await access.admin("ListLocks")(request)
-        may_release = access.may(request, visitor, "admin:ReleaseLock")
+        requester = await access.admin("ListLocks")(request)
+        may_release = access.may(request, requester, "admin:ReleaseLock")
         locks = services.view.locks()
-        return pages.render(request, template, visitor, locks=locks, may_release=may_release)
+        return pages.render(request, template, requester, locks=locks, may_release=may_release)
 
     @router.page("/locks")
     async def locks(request: Request) -> Response:

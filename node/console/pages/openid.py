@@ -1,7 +1,7 @@
-"""Logging in by the OpenID Connect issuers that HOLDFAST_OPENID_LOGINS names (node.identity.openid_login).
+"""Console login through the OpenID Connect providers in HOLDFAST_OPENID_LOGINS.
 
-The issuer sends the browser back here with a code; what a role then gives the person is decided by STS. The cookie of
-the session is for this site alone, so the browser is led on by a page of ours, not by the issuer's redirect.
+The provider redirects the browser back with a code, and STS assigns a role. The session cookie is SameSite=Strict
+and is not sent after a cross-site redirect, so a console page performs the final navigation.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from fastapi.responses import RedirectResponse, Response
 
 from iam.errors import AuthError
 from node import limits
-from node.admin_api.access import Access
+from node.admin_api.access import AccessControl
 from node.admin_api.errors import TooManyAttempts
 from node.admin_api.services import Services, deadline_of
-from node.console.pages.frame import PageRouter, Pages, is_ours
+from node.console.pages.rendering import PageRouter, Pages, is_local_path
 from node.errors import ClientError, CodedError, Unavailable
 from node.identity.callers import Credential
 from node.identity.openid_login import PURPOSE, CodeFlow, LoginResult
@@ -30,68 +30,68 @@ _NEXT_BYTES = 2560  # a longer address would not fit into the ticket's cookie
 
 def add_openid_pages(router: PageRouter, pages: Pages) -> None:
     access, services = pages.access, pages.services
-    flow = services.judge.logins
+    flow = services.authorizer.logins
     if flow is None or not flow.names:
         return
-    pages.ways_in += [(f"Log in with {name}", f"{_PATH}/{name}") for name in flow.names]
+    pages.login_options += [(f"Log in with {name}", f"{_PATH}/{name}") for name in flow.names]
 
     @router.page(f"{_PATH}/{{name}}")
     async def begin(request: Request, name: str, next: str = "/") -> Response:
-        """To the issuer. `next`: the page of ours that somebody wanted to see."""
+        """Redirects to the provider. `next` is the console page to open after login."""
         begun = await flow.begin(
             name,
-            _back(request, access, name),
-            next if is_ours(next) and len(next.encode()) <= _NEXT_BYTES else "/",
+            _redirect_uri(request, access, name),
+            next if is_local_path(next) and len(next.encode()) <= _NEXT_BYTES else "/",
             services.identity.session_keys(PURPOSE),
             deadline=deadline_of(request),
         )
         response = RedirectResponse(begun.address, status_code=303)
-        _keep(request, response, access, begun.ticket)
+        _set_ticket_cookie(request, response, access, begun.ticket)
         return response
 
     @router.page(f"{_PATH}/{{name}}/back")
     async def end(request: Request, name: str) -> Response:
-        """Where the issuer sends the browser."""
-        proof = await _proved(request, services, access, flow, name)
+        """Handles the provider's callback and starts the session."""
+        proof = await _complete_login(request, services, access, flow, name)
         credential, token = await _role(request, services, proof)
-        cookie, _, _ = access.begin(credential.caller, credential.secret, token)
-        services.log.info("logged in", user=credential.caller.name, issuer=name)
+        cookie, _, _ = access.start_session(credential.caller, credential.secret, token)
+        services.log.info("console login succeeded", user=credential.caller.name, issuer=name)
         response = pages.render(request, "openid.html", None, then=proof.then)
         access.set_cookie(request, response, cookie)
-        _keep(request, response, access, "")
+        _set_ticket_cookie(request, response, access, "")
         return response
 
 
-async def _proved(
-    request: Request, services: Services, access: Access, flow: CodeFlow, name: str
+async def _complete_login(
+    request: Request, services: Services, access: AccessControl, flow: CodeFlow, name: str
 ) -> LoginResult:
-    """Attempts count as those with access keys do: each asks the issuer something."""
+    """Completes the code flow. Attempts are throttled like other logins, because each one calls the provider."""
     now = services.clock.monotonic()
     source = access.source(request)
-    if wait_s := services.brake.take(source, now):
+    if wait_s := services.throttle.take(source, now):
         raise TooManyAttempts(wait_s)
     try:
         proof = await flow.end(
             name,
             request.cookies.get(_cookie(request, access), ""),
-            _back(request, access, name),
+            _redirect_uri(request, access, name),
             request.query_params,
             services.identity.session_keys(PURPOSE),
             deadline=deadline_of(request),
         )
     except Unavailable:
-        services.brake.give_back(source, now)
+        services.throttle.refund(source, now)
         raise
-    services.brake.give_back(source, now)
+    services.throttle.refund(source, now)
     return proof
 
 
 async def _role(request: Request, services: Services, proof: LoginResult) -> tuple[Credential, str]:
-    """The first of the login's roles that lets the person in."""
+    """Assumes the first of the login's roles whose trust policy allows the user."""
     name = _session_name(proof.name)
     for role in proof.roles:
         try:
-            return await services.judge.take_role(
+            return await services.authorizer.take_role(
                 request.scope, proof.token, role, name, deadline=deadline_of(request)
             )
         except (AuthError, ClientError) as error:
@@ -99,7 +99,7 @@ async def _role(request: Request, services: Services, proof: LoginResult) -> tup
                 raise
     raise CodedError(
         "AccessDenied",
-        f"You are {proof.name}, and no role here is for you: {', '.join(proof.roles)}",
+        f"You authenticated as {proof.name}, but may not assume any of these roles: {', '.join(proof.roles)}",
     )
 
 
@@ -113,17 +113,19 @@ def _session_name(person: str) -> str:
     return f"{name[: _SESSION_NAME_CHARS - len(digest) - 1]}-{digest}"
 
 
-def _back(request: Request, access: Access, name: str) -> str:
-    """As the browser names this console; the issuer refuses addresses that it does not know."""
+def _redirect_uri(request: Request, access: AccessControl, name: str) -> str:
+    """Returns the redirect URI, built from the Host header. The provider rejects unregistered URIs."""
     return f"{access.scheme(request)}://{request.headers.get('host', '')}{_PATH}/{name}/back"
 
 
-def _cookie(request: Request, access: Access) -> str:
+def _cookie(request: Request, access: AccessControl) -> str:
     return f"__Host-{_COOKIE}" if access.scheme(request) == "https" else _COOKIE
 
 
-def _keep(request: Request, response: Response, access: Access, ticket: str) -> None:
-    """Lax: it has to come along when the issuer leads the browser back."""
+def _set_ticket_cookie(
+    request: Request, response: Response, access: AccessControl, ticket: str
+) -> None:
+    """Sets the login ticket cookie. It is SameSite=Lax, so that the provider's redirect includes it."""
     response.set_cookie(
         _cookie(request, access),
         ticket,

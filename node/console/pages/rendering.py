@@ -90,8 +90,8 @@ def _compiled_templates() -> jinja2.Environment:
         "size": health_summary.size,
         "time": clock_time,
         "iso": lambda seconds: clock_time(seconds).replace(" ", "T") + "Z",
-        "part": lambda text: quote(text, safe=""),
-        "doubts": lambda document: text_warnings(json.dumps(document)),
+        "segment": lambda text: quote(text, safe=""),
+        "warnings": lambda document: text_warnings(json.dumps(document)),
         "pretty": lambda document: json.dumps(document, indent=2, ensure_ascii=False),
     }
     templates.globals |= {"query": query, "admin_page": limits.ADMIN_PAGE}
@@ -120,7 +120,7 @@ class Pages:
     ) -> HTMLResponse:
         shown = {
             "node": self.services.settings.node,
-            "visitor": requester,
+            "requester": requester,
             "csrf": requester.csrf if requester else "",
             "menu": self._menu(request, requester) if requester else (),
         }

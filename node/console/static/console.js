@@ -1,52 +1,51 @@
-/* The console's main module: every page loads it.
+/* The console's main module, loaded by every page.
 
-HOW A PAGE IS ADDED
+HOW TO ADD A PAGE
 
-1. A module beside node/console/pages/rendering.py, as cluster_pages.py, has
-     NAVIGATION   its links in the menu, each with the permission that shows it,
-     add_pages    its routes: each asks who may see it, and renders a template.
-   node/console/app.py names the module in PAGES.
-2. The template extends layout.html and fills the blocks `title`, `here` (the path of its link in the menu), `main`, and
-   where it needs them `styles` (a sheet of its own beside console.css) and `module` (its script):
+1. Add a module to node/console/pages, like cluster_pages.py, and list it in PAGES in node/console/app.py. It defines
+     NAVIGATION   its menu entries, each with the permission that makes it visible
+     add_pages    its routes, each of which authorizes the request and renders a template
+2. The template extends layout.html and defines the blocks `title`, `here` (the path of its menu entry) and `main`.
+   The blocks `styles` and `module` (its script) are optional:
      {% block module %}<script type="module" src="/static/locks.js"></script>{% endblock %}
-3. What a page shows at once is rendered by the server. A page that only sends forms and buttons needs no script:
-     <form data-api="POST /admin/v1/users">                   fields are sent as JSON; {name} in the path takes a field
-     <button data-api="DELETE /admin/v1/…" data-confirm="…">  asks first; data-typed="NAME" has the name typed
-     data-body='{"json": 1}'   data-then="/where/to"   data-done="What a message says"   data-show="Heading of the answer"
-     <form data-edits>                                        edits stored text, and sends nothing while it is untouched
-     <div data-refresh="/cluster/part">                       exchanged every two seconds; says how old it is
-     <time datetime="2026-12-22T18:00:00Z">                   shown in the reader's own time zone
-4. A script of its own imports what it needs. Nothing here takes HTML: text stays text.
+3. The server renders the initial content. Simple forms and buttons need no script:
+     <form data-api="POST /admin/v1/users">                   sends its fields as JSON; {name} in the path is a field
+     <button data-api="DELETE /admin/v1/…" data-confirm="…">  confirms first; data-typed="NAME" requires typing NAME
+     data-body='{"json": 1}'   data-then="/next/page"   data-done="Toast text"   data-show="Title of a response dialog"
+     <form data-edits>                                        is not submitted unless it was changed
+     <div data-refresh="/cluster/part">                       reloads every two seconds, and shows its age if that fails
+     <time datetime="2026-12-22T18:00:00Z">                   is shown in the user's time zone
+4. Page scripts use these helpers, which treat strings as text and never as HTML:
      dom.js       h("tr", {class: "x"}, "text", element), icon("trash")
-     http.js      ask("GET", "/api/…") gives JSON or raises a Fault, which says what to do; CSRF and time limits are in it
-     messages.js  complain(fault), toast("Stored"), sure({...}) asks, dialog(title, content)
-     format.js    bytes, count, when, ago, duration
-     live.js      keepFresh(element, read): reads again and again, and says how old things are when nobody answers
-   Components are in console.css: table in .scroll, form.stack, form.row, .badge, .tabs, .card, .facts, .panel.
-   Without inline scripts and styles: the content security policy refuses them.
+     http.js      call("GET", "/api/…") returns JSON or throws an ApiError; it adds the CSRF token and a timeout
+     messages.js  showError(error), toast("Saved"), confirmAction({...}), dialog(title, content)
+     format.js    bytes, count, when, duration
+     live.js      autoRefresh(element, read)
+   console.css has the components: table in .scroll, form.stack, form.row, .badge, .tabs, .card, .facts, .panel.
+   The content security policy blocks inline scripts and styles.
 */
-import { ask } from "./http.js";
-import { exchange } from "./exchange.js";
+import { call } from "./http.js";
+import { replaceFragment } from "./fragments.js";
 import { localise } from "./format.js";
-import { keepFresh } from "./live.js";
-import { complain, dialog, settled, sure, toast, unchanged } from "./messages.js";
+import { autoRefresh } from "./live.js";
+import { showError, dialog, clearErrors, confirmAction, toast, unchanged } from "./messages.js";
 import { h } from "./dom.js";
 
 // ---- forms and buttons: data-api="METHOD /path/{field}" ---------------------------------------------
 async function send(element, fields) {
   const { api, confirm, typed, body, show, done, then } = element.dataset;
   const [method, template] = api.split(/ (.*)/);
-  if (confirm && !(await sure({ text: confirm, typed, action: element.textContent.trim() }))) return;
+  if (confirm && !(await confirmAction({ text: confirm, typed, action: element.textContent.trim() }))) return;
   const path = template.replace(/\{(\w+)\}/g, (_, name) => {
     const value = fields[name];
     delete fields[name];
     return encodeURIComponent(value);
   });
   const sent = body ? JSON.parse(body) : Object.keys(fields).length ? fields : undefined;
-  settled();
-  const answer = await ask(method, path, sent);
+  clearErrors();
+  const response = await call(method, path, sent);
   if (show) {
-    const rows = Object.entries(answer).flatMap(([name, value]) => [h("dt", {}, name), h("dd", { class: "mono" }, String(value))]);
+    const rows = Object.entries(response).flatMap(([name, value]) => [h("dt", {}, name), h("dd", { class: "mono" }, String(value))]);
     dialog(show, h("dl", { class: "facts" }, ...rows)).addEventListener("close", () => location.reload());
   } else if (then) {
     location.assign(then);
@@ -63,7 +62,7 @@ async function sendOnce(element, fields, button) {
   try {
     await send(element, fields);
   } catch (error) {
-    complain(error);
+    showError(error);
   } finally {
     button.disabled = false;
   }
@@ -83,11 +82,11 @@ document.addEventListener("click", (event) => {
   if (button) sendOnce(button, {}, button);
 });
 
-// ---- parts that the server renders anew --------------------------------------------------------------
+// ---- auto-refreshing fragments --------- --------------------------------------------------------------
 for (const part of document.querySelectorAll("[data-refresh]")) {
-  keepFresh(part, async () => {
-    const html = await ask("GET", part.dataset.refresh, undefined, { timeout: 5000 });
-    exchange(part, html); // from our own templates, which escape what they are given
+  autoRefresh(part, async () => {
+    const html = await call("GET", part.dataset.refresh, undefined, { timeout: 5000 });
+    replaceFragment(part, html); // safe: the console's templates escape all values
     localise(part);
   });
 }

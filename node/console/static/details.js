@@ -1,38 +1,38 @@
-// One object at the side: what it looks like, and all that is known and can be changed of it.
+// The object details panel: preview, properties, metadata, tags, retention and versions.
 import { remove, undelete } from "./deleting.js";
 import { button, h, icon, tracked } from "./dom.js";
 import { bytes, local, when } from "./format.js";
-import { ask, checkCurrent, Fault, faultOf } from "./http.js";
-import { complain, dialog, settled, sure, toast, unchanged } from "./messages.js";
+import { call, checkCurrent, ApiError, errorOf } from "./http.js";
+import { showError, dialog, clearErrors, confirmAction, toast, unchanged } from "./messages.js";
 import { address, all, api, ifSet, LONG_MS, one, s3, x } from "./s3.js";
 import { decodeText } from "./text.js";
 import { versionsOfKey } from "./versions.js";
 
-const SHOWN_BYTES = 256 << 10; // of a text
+const TEXT_PREVIEW_BYTES = 256 << 10;
 
-/** Opens the panel; `changed` is called when the listing is no longer true. */
+/** Opens the panel. `changed` is called when the listing must be reloaded. */
 export function showDetails(bucket, key, changed) {
   const name = key.replace(/\/$/, "").split("/").at(-1) || key;
-  const inside = h("div", {}, h("p", { class: "dim" }, "Reading…"));
+  const inside = h("div", {}, h("p", { class: "dim" }, "Loading…"));
   const panel = dialog(name, inside, { kind: "panel" });
   const object = { bucket, key, name, changed, close: () => panel.close(), again: () => draw(object, inside) };
   draw(object, inside);
   return panel;
 }
 
-/** Does something, and says what went wrong or that it is done. */
-const doing = (object, done, work) => async (event) => {
+/** Returns an event handler that runs `work`, then shows the message `done` or the error. */
+const actionHandler = (object, done, work) => async (event) => {
   event?.preventDefault();
   const pressed = event?.submitter ?? event?.currentTarget;
   if (pressed) pressed.disabled = true;
-  settled();
+  clearErrors();
   try {
     if ((await work(event)) === false) return;
     object.changed();
     await object.again();
     toast(done);
   } catch (error) {
-    complain(error);
+    showError(error);
   } finally {
     if (pressed) pressed.disabled = false;
   }
@@ -46,25 +46,25 @@ async function draw(object, inside) {
   } catch (error) {
     if (error.status !== 404) {
       inside.replaceChildren();
-      return complain(error);
+      return showError(error);
     }
-    const note = h("p", {}, "It was deleted. An older version can be restored where the bucket keeps them.");
+    const note = h("p", {}, "This object was deleted. If the bucket has versioning, you can restore a previous version.");
     return inside.replaceChildren(note, await versions(object).catch(unreadable));
   }
   const version = head["x-amz-version-id"];
   const url = address(`${api(bucket)}/object`, { key });
   const size = Number(head["content-length"]);
-  const facts = [
+  const properties = [
     ["Size", bytes(size)],
-    ["Modified", when(Date.parse(head["last-modified"]) / 1000)],
+    ["Last modified", when(Date.parse(head["last-modified"]) / 1000)],
     ["Type", head["content-type"]],
     ["ETag", h("code", {}, (head.etag ?? "").replaceAll('"', ""))],
     ["Key", h("code", {}, key)],
-    ["Encryption", head["x-amz-server-side-encryption"] ?? "none"],
+    ["Encryption", head["x-amz-server-side-encryption"] ?? "None"],
     ["Master key", head["x-amz-server-side-encryption-aws-kms-key-id"]],
     ["Storage class", head["x-amz-storage-class"]],
-    ["Version", version && h("code", {}, version)],
-    ["Copies", head["x-amz-replication-status"]?.toLowerCase()],
+    ["Version ID", version && h("code", {}, version)],
+    ["Replication status", head["x-amz-replication-status"]?.toLowerCase()],
   ].filter(([, value]) => value);
   const bar = h(
     "div",
@@ -78,17 +78,17 @@ async function draw(object, inside) {
   inside.replaceChildren(
     bar,
     await preview(object, head["content-type"] ?? "", size) ?? "",
-    h("dl", { class: "facts" }, facts.flatMap(([what, value]) => [h("dt", {}, what), h("dd", {}, value)])),
+    h("dl", { class: "facts" }, properties.flatMap(([what, value]) => [h("dt", {}, what), h("dd", {}, value)])),
     part("Metadata", () => metadata(object, head)),
     part("Tags", () => tags(object)),
-    part("Retention and legal hold", () => keeping(object)),
+    part("Retention and legal hold", () => objectLock(object)),
     part("Versions", () => versions(object)),
   );
 }
 
 const unreadable = (error) => h("p", { class: "bad" }, `This could not be read: ${error.message}`);
 
-/** A part that is read when somebody opens it. */
+/** Returns a collapsible section that loads its content when it is opened. */
 function part(title, read) {
   const place = h("div", {});
   const shown = h("details", {}, h("summary", {}, title), place);
@@ -103,7 +103,7 @@ function part(title, read) {
   return shown;
 }
 
-// ---- preview: in a sandbox, so that nothing of it runs here ------------------------------------------------------
+// ---- preview (sandboxed, so object content cannot run) ----- ------------------------------------------------------
 async function preview({ bucket, key, name }, type, size) {
   if (!size) return "";
   const url = address(`${api(bucket)}/object`, { key, show: "1" });
@@ -113,15 +113,15 @@ async function preview({ bucket, key, name }, type, size) {
   if (kind === "video" || is(/\.(mp4|webm|mov|mkv)$/i)) return h("div", { class: "preview" }, h("video", { src: url, controls: true, preload: "metadata", "aria-label": name }));
   if (kind === "audio" || is(/\.(mp3|ogg|wav|flac|m4a)$/i)) return h("div", { class: "preview" }, h("audio", { src: url, controls: true, preload: "metadata", "aria-label": name }));
   if (type.startsWith("application/pdf") || is(/\.pdf$/i)) {
-    // From S3's own origin, and as nothing but a PDF: browsers show none in a sandbox.
-    const link = await ask("POST", `${api(bucket)}/links`, { key, show_pdf: true }).catch(() => null);
+    // Browsers do not show PDFs in a sandbox, so load it from the S3 origin with the PDF content type forced.
+    const link = await call("POST", `${api(bucket)}/links`, { key, show_pdf: true }).catch(() => null);
     return link && h("div", { class: "preview" }, h("iframe", { src: link.url, title: `Preview of ${name}` }));
   }
   if (kind !== "text" && !is(/\.(txt|md|json|jsonl|csv|tsv|log|ya?ml|xml|html?|toml|ini|cfg|py|js|ts|css|sh|sql|rs|go|c|h|java)$/i) && !/json|xml|yaml|javascript/.test(type)) return "";
-  const answer = await fetch(url, { headers: { Range: `bytes=0-${SHOWN_BYTES - 1}` } });
-  if (!answer.ok) return complain(await faultOf(answer)), "";
-  const { text, encoding } = decodeText(new Uint8Array(await answer.arrayBuffer()), type, size > SHOWN_BYTES);
-  const notes = [size > SHOWN_BYTES && `The first ${bytes(SHOWN_BYTES)} of ${bytes(size)}`, encoding !== "utf-8" && `Decoded as ${encoding}`].filter(Boolean);
+  const response = await fetch(url, { headers: { Range: `bytes=0-${TEXT_PREVIEW_BYTES - 1}` } });
+  if (!response.ok) return showError(await errorOf(response)), "";
+  const { text, encoding } = decodeText(new Uint8Array(await response.arrayBuffer()), type, size > TEXT_PREVIEW_BYTES);
+  const notes = [size > TEXT_PREVIEW_BYTES && `The first ${bytes(TEXT_PREVIEW_BYTES)} of ${bytes(size)}`, encoding !== "utf-8" && `Decoded as ${encoding}`].filter(Boolean);
   const rest = notes.length > 0 && h("small", {}, notes.join(" · "));
   return h("div", { class: "preview" }, h("pre", { tabindex: 0, "aria-label": `Preview of ${name}` }, text), rest);
 }
@@ -134,35 +134,35 @@ function share({ bucket, key, name }) {
   const make = async (event) => {
     event.preventDefault();
     try {
-      const { url, expires_s } = await ask("POST", `${api(bucket)}/links`, { key, expires_s: Number(lasts.value), save: save.checked });
-      const field = h("input", { readonly: true, value: url, "aria-label": "Link", onfocus: (e) => e.target.select() });
+      const { url, expires_s } = await call("POST", `${api(bucket)}/links`, { key, expires_s: Number(lasts.value), save: save.checked });
+      const field = h("input", { readonly: true, value: url, "aria-label": "Presigned URL", onfocus: (e) => e.target.select() });
       const copy = button("Copy", async () => {
         field.select();
         await navigator.clipboard?.writeText(url).catch(() => {}) ?? document.execCommand("copy");
-        toast("The link is copied");
+        toast("Presigned URL copied");
       }, { symbol: "copy" });
-      result.replaceChildren(h("div", { class: "link" }, field, copy), h("p", { class: "hint" }, `Whoever has it may read this object until ${local(expires_s)}, unless your access key ends before.`));
+      result.replaceChildren(h("div", { class: "link" }, field, copy), h("p", { class: "hint" }, `Anyone with this URL can read the object until ${local(expires_s)}, or until your credentials expire or are revoked.`));
       result.hidden = false;
       field.focus();
     } catch (error) {
-      complain(error);
+      showError(error);
     }
   };
   dialog(`Share ${name}`, h(
     "form", { class: "stack", onsubmit: make },
-    h("label", {}, "The link works for", lasts),
-    h("label", { class: "check" }, save, "Save it as a file instead of showing it"),
+    h("label", {}, "Expires after", lasts),
+    h("label", { class: "check" }, save, "Download the object instead of displaying it"),
     result,
-    h("div", { class: "choices" }, h("button", {}, "Make a link")),
+    h("div", { class: "choices" }, h("button", {}, "Create presigned URL")),
   ));
 }
 
-// ---- metadata and tags: pairs of a name and a value -----------------------------------------------------------------
+// ---- metadata and tags: key-value pairs ----------- -----------------------------------------------------------------
 /** Returns {element, read}. `read` returns a Map, or null if the user changed nothing. `fold` normalizes names. */
 function pairs(given, what, fold = (name) => name) {
   const rows = h("div", { class: "pairs" });
   const add = (...texts) => {
-    const inputs = ["Name", "Value"].map((label, at) => h("input", { "aria-label": `${label} of the ${what}`, placeholder: label, value: texts[at], autocomplete: "off" }));
+    const inputs = ["Key", "Value"].map((label, at) => h("input", { "aria-label": `${label} of the ${what}`, placeholder: label, value: texts[at], autocomplete: "off" }));
     const row = h("div", {}, inputs, button(`Remove this ${what}`, () => row.remove(), { kind: "bare", symbol: "close", alone: true }));
     row.values = inputs.map((input, at) => tracked(input, texts[at]));
     rows.append(row);
@@ -174,8 +174,8 @@ function pairs(given, what, fold = (name) => name) {
     if (JSON.stringify(typed) === JSON.stringify(given)) return null;
     const found = new Map();
     for (const [name, value] of typed) {
-      if (!name) throw new Fault(`The value “${value}” has no name.`);
-      if (found.has(fold(name))) throw new Fault(`The name “${name}” is used twice.`);
+      if (!name) throw new ApiError(`The value “${value}” has no key.`);
+      if (found.has(fold(name))) throw new ApiError(`The key “${name}” is used twice.`);
       found.set(fold(name), value);
     }
     return found;
@@ -183,43 +183,43 @@ function pairs(given, what, fold = (name) => name) {
   return { element: h("div", { class: "stack" }, rows, h("p", {}, more)), read };
 }
 
-const saving = (object, done, work, ...fields) => h("form", { class: "stack", onsubmit: doing(object, done, work) }, fields, h("div", { class: "choices" }, h("button", { class: "small" }, "Save")));
+const saveForm = (object, done, work, ...fields) => h("form", { class: "stack", onsubmit: actionHandler(object, done, work) }, fields, h("div", { class: "choices" }, h("button", { class: "small" }, "Save")));
 
 /** Writes the object again with `changes`; the node keeps all its other properties. Returns false if the user cancels. */
 async function rewrite({ bucket, key }, changes) {
-  const send = (body) => ask("POST", address(`${api(bucket)}/rewrite`, { key }), body, { timeout: LONG_MS });
+  const send = (body) => call("POST", address(`${api(bucket)}/rewrite`, { key }), body, { timeout: LONG_MS });
   try {
     return await send(changes);
   } catch (error) {
     if (error.code !== "StorageClassNotKept") throw error;
-    return (await sure({ title: "Change the storage class?", text: error.message, action: "Continue" })) && send({ ...changes, accept_standard_class: true });
+    return (await confirmAction({ title: "Change the storage class?", text: error.message, action: "Continue" })) && send({ ...changes, accept_standard_class: true });
   }
 }
 
 /** Asks before a version in compliance mode is copied, because the copy cannot be deleted either. */
-function sureToCopyRetention(head) {
+function confirmCopyRetention(head) {
   const until = Date.parse(head["x-amz-object-lock-retain-until-date"]);
   if (head["x-amz-object-lock-mode"] !== "COMPLIANCE" || until < Date.now()) return true;
   const text = `The new version keeps the retention in compliance mode. No user can delete it before ${local(until / 1000)}.`;
-  return sure({ title: "Create a locked version?", text, action: "Continue" });
+  return confirmAction({ title: "Create a locked version?", text, action: "Continue" });
 }
 
 function metadata(object, head) {
   const stored = new Map(Object.entries(head).filter(([name]) => name.startsWith("x-amz-meta-")).map(([name, value]) => [name.slice(11), value]));
   const type = h("input", { value: head["content-type"] ?? "", autocomplete: "off" });
   const typedType = tracked(type, null);
-  const edited = pairs([...stored], "value", (name) => name.toLowerCase());
+  const edited = pairs([...stored], "metadata entry", (name) => name.toLowerCase());
   const save = async () => {
     const wanted = edited.read() ?? stored;
     if (wanted === stored && typedType() === null) return unchanged();
-    if (!(await sureToCopyRetention(head))) return false;
+    if (!(await confirmCopyRetention(head))) return false;
     return rewrite(object, {
       content_type: typedType(),
       metadata: Object.fromEntries([...wanted].filter(([name, value]) => stored.get(name) !== value)),
       removed_metadata: [...stored.keys()].filter((name) => !wanted.has(name)),
     });
   };
-  return saving(object, "Metadata stored", save, h("label", {}, "Content type", type), edited.element);
+  return saveForm(object, "Metadata saved", save, h("label", {}, "Content type", type), edited.element);
 }
 
 async function tags(object) {
@@ -233,12 +233,12 @@ async function tags(object) {
     await checkCurrent(read, given);
     return s3(bucket, "PutObjectTagging", { key }, x("Tagging", x("TagSet", [...wanted].map(([name, value]) => x("Tag", x("Key", name), x("Value", value))))));
   };
-  return saving(object, "Tags stored", save, edited.element);
+  return saveForm(object, "Tags saved", save, edited.element);
 }
 
 // ---- retention ------------------------------------------------------------------------------------------------------------
 /** Each half is read by its own operation, because HeadObject silently omits what the user may not read. */
-async function keeping(object) {
+async function objectLock(object) {
   const halves = await Promise.all([["Retention", retention], ["Legal hold", legalHold]].map(([title, half]) =>
     half(object).catch((error) => ({ elements: h("p", { class: "dim" }, `${title} could not be read: ${error.message}`) }))));
   const [elements, editable] = [halves.map((half) => half.elements), halves.filter((half) => half.save)];
@@ -248,7 +248,7 @@ async function keeping(object) {
     for (const half of edited) if ((await half.save()) === false) return false;
     return edited.length > 0 || unchanged();
   };
-  return saving(object, "Stored", save, elements);
+  return saveForm(object, "Saved", save, elements);
 }
 
 async function retention({ bucket, key }) {
@@ -259,9 +259,9 @@ async function retention({ bucket, key }) {
   const date = h("input", { type: "date", value: until.slice(0, 10) });
   const typedDate = tracked(date, null);
   const save = async () => {
-    if (Boolean(mode.value) !== Boolean(date.value) && (mode.value || typedDate())) throw new Fault("A retention needs both a mode and a date.");
+    if (Boolean(mode.value) !== Boolean(date.value) && (mode.value || typedDate())) throw new ApiError("Specify both a retention mode and a date.");
     const text = `No user, not even the root user, can delete this version or shorten its retention before the end of ${date.value}.`;
-    if (mode.value === "COMPLIANCE" && !(await sure({ title: "Apply compliance mode?", text, action: "Save changes" }))) return false;
+    if (mode.value === "COMPLIANCE" && !(await confirmAction({ title: "Apply compliance mode?", text, action: "Save changes" }))) return false;
     const wanted = mode.value && [x("Mode", mode.value), x("RetainUntilDate", typedDate() === null ? until : `${date.value}T23:59:59Z`)];
     return s3(bucket, "PutObjectRetention", { key }, x("Retention", wanted));
   };
@@ -294,34 +294,34 @@ async function versions(object) {
   };
   const more = button("Show more versions", async () => {
     more.disabled = true;
-    await load().catch(complain);
+    await load().catch(showError);
     more.disabled = false;
   }, { kind: "quiet small" });
   await load();
   return h("div", {}, list, more);
 }
 
-/** While versioning is suspended, a restored copy replaces the null version for good. */
-async function sureToRestore({ bucket, key }, version) {
-  if (!(await sureToCopyRetention(await s3(bucket, "HeadObject", { key, versionId: version })))) return false;
+/** While versioning is suspended, a restored copy replaces the null version permanently. */
+async function confirmRestore({ bucket, key }, version) {
+  if (!(await confirmCopyRetention(await s3(bucket, "HeadObject", { key, versionId: version })))) return false;
   const status = await s3(bucket, "GetBucketVersioning").then((found) => one(found, "Status"), () => "");
   const text = "If versioning is suspended, the restored copy permanently replaces the version with the ID null.";
-  return status === "Enabled" || sure({ title: "Restore this version?", text, action: "Restore" });
+  return status === "Enabled" || confirmAction({ title: "Restore this version?", text, action: "Restore" });
 }
 
 function versionRow(object, { version, latest, gone, size, modified }) {
   const { bucket, key } = object;
   const moment = local(modified);
-  const restored = async () => (gone ? undelete(bucket, key, version) : (await sureToRestore(object, version)) && rewrite(object, { version }));
+  const restored = async () => (gone ? undelete(bucket, key, version) : (await confirmRestore(object, version)) && rewrite(object, { version }));
   const drop = async () => {
-    const text = `The version of ${moment} goes for good.`;
-    return (await sure({ title: "Delete this version?", text })) && ask("DELETE", address(`${api(bucket)}/object`, { key, version }));
+    const text = `The version of ${moment} will be permanently deleted.`;
+    return (await confirmAction({ title: "Delete this version?", text })) && call("DELETE", address(`${api(bucket)}/object`, { key, version }));
   };
   return h(
     "li", {},
     h("span", {}, moment, " ", latest && h("span", { class: gone ? "badge warn" : "badge good" }, gone ? "deleted" : "current"), !latest && gone && h("span", { class: "badge" }, "deleted"), h("br"), h("small", {}, gone ? "" : bytes(size))),
     !gone && h("a", { class: "button bare small", href: address(`${api(bucket)}/object`, { key, version }), download: true, "aria-label": `Download the version of ${moment}` }, icon("download")),
-    (gone ? latest : !latest) && button(gone ? "Undo" : "Restore", doing(object, "Restored", restored), { kind: "quiet small", "aria-label": gone ? "Undo the deletion" : `Restore the version of ${moment}` }),
-    !gone && button(`Delete the version of ${moment}`, doing(object, "Deleted", drop), { kind: "bare small", symbol: "trash", alone: true }),
+    (gone ? latest : !latest) && button(gone ? "Undo" : "Restore", actionHandler(object, "Restored", restored), { kind: "quiet small", "aria-label": gone ? "Undo the deletion" : `Restore the version of ${moment}` }),
+    !gone && button(`Delete the version of ${moment}`, actionHandler(object, "Deleted", drop), { kind: "bare small", symbol: "trash", alone: true }),
   );
 }

@@ -1,4 +1,4 @@
-// Elements from values. Whatever is given as text becomes text, so that no name of a key is ever markup.
+// Builds DOM elements. Strings always become text nodes, so an object key can never inject markup.
 
 /** h("a", {href: "/", class: "x", onclick: f}, "text", element, null) */
 export function h(name, properties = {}, ...children) {
@@ -15,7 +15,7 @@ export function h(name, properties = {}, ...children) {
 
 const SVG = "http://www.w3.org/2000/svg";
 
-/** One of static/icons.svg. It says nothing to a screen reader: give its button a text or an aria-label. */
+/** Returns an icon from icons.svg. Screen readers ignore it, so give its button a text or an aria-label. */
 export function icon(name) {
   const svg = document.createElementNS(SVG, "svg");
   svg.setAttribute("class", "icon");
@@ -26,10 +26,10 @@ export function icon(name) {
   return svg;
 }
 
-/** A button: `label` is read and shown; with `alone` the icon is shown instead. */
+/** Returns a button. With `alone`, only the icon is visible and `label` is its accessible name. */
 export function button(label, onclick, { kind = "quiet", symbol = "", alone = false, ...more } = {}) {
-  const said = alone ? { "aria-label": label, title: label } : {};
-  return h("button", { type: "button", class: kind, onclick, ...said, ...more }, symbol && icon(symbol), alone ? null : label);
+  const labels = alone ? { "aria-label": label, title: label } : {};
+  return h("button", { type: "button", class: kind, onclick, ...labels, ...more }, symbol && icon(symbol), alone ? null : label);
 }
 
 /** Returns a function that reads an input. An untouched input yields `stored`, even if it cannot hold that text (a line break). */

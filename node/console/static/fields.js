@@ -1,7 +1,7 @@
 /* The fields of one rule in a settings form.
 
 A field is {name, label, hint, start, options, when, ...attributes of its input}. `options` makes it a list: an object
-{value: text}, or a function of the stored rule and the form's context. `when(rule)` says whether the field applies. */
+{value: text}, or a function of the stored rule and the form's context. `when(rule)` returns whether the field applies. */
 import { button, h, tracked } from "./dom.js";
 
 /** Returns the values of a rule that the user has just added. */
@@ -25,7 +25,7 @@ export function ruleFields(fields, rule, what, context) {
   });
   const labels = rows.map((row) => row.element);
   const element = what
-    ? h("fieldset", {}, h("legend", { class: "spoken" }, what), h("div", { class: "rule" }, labels, button(`Remove this ${what}`, () => element.remove(), { kind: "danger small wide" })))
+    ? h("fieldset", {}, h("legend", { class: "sr-only" }, what), h("div", { class: "rule" }, labels, button(`Remove this ${what}`, () => element.remove(), { kind: "danger small wide" })))
     : h("div", { class: "rule" }, labels);
   element.read = () => ({ ...rule, ...Object.fromEntries(rows.map((row) => [row.name, row.value()])) });
   const showApplicable = () => {

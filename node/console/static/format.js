@@ -1,4 +1,4 @@
-// Figures and times as people read them.
+// Formats sizes, counts, durations and times for display.
 
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
@@ -18,12 +18,10 @@ export function duration(seconds) {
   return `${Math.round(seconds / 86_400)} days`;
 }
 
-export const ago = (seconds) => `${duration(Date.now() / 1000 - seconds)} ago`;
-
 const shown = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
 export const local = (seconds) => shown.format(new Date(seconds * 1000));
 
-/** A moment in seconds since 1970 as an element; the exact one is its title. */
+/** Returns a <time> element for a Unix time, with the exact time as its tooltip. */
 export function when(seconds) {
   const element = document.createElement("time");
   element.dateTime = element.title = new Date(seconds * 1000).toISOString();
@@ -31,7 +29,7 @@ export function when(seconds) {
   return element;
 }
 
-/** What the server wrote in UTC, in the reader's own time zone. */
+/** Converts the UTC times that the server rendered to the user's time zone. */
 export function localise(root) {
   for (const element of root.querySelectorAll("time[datetime]:not([title])")) {
     element.title = element.dateTime;

@@ -1,74 +1,74 @@
-// Questions to this node: JSON there and back, with the session's CSRF token and a bound on each.
+// Sends JSON requests to this node, with the session's CSRF token and a timeout.
 
 const csrf = document.querySelector('meta[name="csrf"]')?.content ?? "";
-const PATIENCE_MS = 30_000;
+const TIMEOUT_MS = 30_000;
 
-/** What went wrong, what to do about it, and by which id the node's log knows it. */
-export class Fault extends Error {
+/** An error with advice for the user and the request ID for searching the node's log. */
+export class ApiError extends Error {
   constructor(message, { status = 0, code = "", advice = "", request = "" } = {}) {
     super(message);
     Object.assign(this, { status, code, advice, request });
   }
 }
 
-export async function faultOf(answer) {
-  const text = await answer.text().catch(() => "");
-  let told = {};
+export async function errorOf(response) {
+  const text = await response.text().catch(() => "");
+  let body = {};
   try {
-    told = JSON.parse(text);
+    body = JSON.parse(text);
   } catch {
-    told = { message: answer.status < 500 ? text.slice(0, 300) : "" };
+    body = { message: response.status < 500 ? text.slice(0, 300) : "" };
   }
-  return new Fault(told.message || `The node answered ${answer.status}.`, {
-    status: answer.status,
-    code: told.code ?? "",
-    advice: told.advice ?? "",
-    request: answer.headers.get("x-request-id") ?? "",
+  return new ApiError(body.message || `The node returned status ${response.status}.`, {
+    status: response.status,
+    code: body.code ?? "",
+    advice: body.advice ?? "",
+    request: response.headers.get("x-request-id") ?? "",
   });
 }
 
-/** Headers that a change needs. */
-export const proof = () => ({ "X-CSRF-Token": csrf });
+/** Returns the headers that every modifying request requires. */
+export const csrfHeaders = () => ({ "X-CSRF-Token": csrf });
 
 export function toLogin() {
   location.assign(`/login?next=${encodeURIComponent(location.pathname + location.search)}`);
-  return new Promise(() => {}); // the page ends here
+  return new Promise(() => {}); // never resolves, because the page is unloading
 }
 
-/** JSON or text; null for an answer without a body. A string is sent as it is, anything else as JSON;
-`more` are further headers; `onheaders` is called with those of the answer. Raises Fault. */
-export async function ask(method, path, body, { signal, timeout = PATIENCE_MS, type = "application/json", more = {}, onheaders } = {}) {
-  const headers = { ...proof(), ...more };
+/** Returns the response as JSON or text, or null if it is empty. A string body is sent unchanged, anything else as JSON.
+`more` adds request headers, and `onheaders` receives the response headers. Throws ApiError. */
+export async function call(method, path, body, { signal, timeout = TIMEOUT_MS, type = "application/json", more = {}, onheaders } = {}) {
+  const headers = { ...csrfHeaders(), ...more };
   if (body !== undefined) headers["Content-Type"] = type;
-  const bounds = [AbortSignal.timeout(timeout), ...(signal ? [signal] : [])];
-  let answer;
+  const signals = [AbortSignal.timeout(timeout), ...(signal ? [signal] : [])];
+  let response;
   try {
-    answer = await fetch(path, {
+    response = await fetch(path, {
       method,
       headers,
       body: body === undefined || typeof body === "string" ? body : JSON.stringify(body),
-      signal: AbortSignal.any(bounds),
+      signal: AbortSignal.any(signals),
     });
-    if (answer.status === 401 && !path.endsWith("/login")) return await toLogin();
-    if (!answer.ok) throw await faultOf(answer);
-    onheaders?.(answer.headers);
-    if (answer.status === 204) return null;
-    const json = answer.headers.get("content-type")?.startsWith("application/json");
-    return await (json ? answer.json() : answer.text());
+    if (response.status === 401 && !path.endsWith("/login")) return await toLogin();
+    if (!response.ok) throw await errorOf(response);
+    onheaders?.(response.headers);
+    if (response.status === 204) return null;
+    const json = response.headers.get("content-type")?.startsWith("application/json");
+    return await (json ? response.json() : response.text());
   } catch (error) {
-    if (error instanceof Fault || signal?.aborted) throw error;
-    throw new Fault("This node does not answer.", {
+    if (error instanceof ApiError || signal?.aborted) throw error;
+    throw new ApiError("This node is not responding.", {
       code: "NoAnswer",
       advice:
         method === "GET"
           ? "Try again, or open the console of another node."
-          : "The change may have been made all the same: look before you repeat it.",
+          : "The change may have been applied. Check before you try again.",
     });
   }
 }
 
-/** Raises a Fault if `read` no longer returns what the form was built from. A save replaces the whole setting. */
+/** Throws if `read` no longer returns what the form was built from. A save replaces the whole setting. */
 export async function checkCurrent(read, shown) {
   if (JSON.stringify(await read()) === JSON.stringify(shown)) return;
-  throw new Fault("This setting was changed elsewhere after the page was loaded. Nothing was saved.", { advice: "Reload the page and repeat your edit." });
+  throw new ApiError("This setting was changed elsewhere after the page was loaded. Nothing was saved.", { advice: "Reload the page and repeat your edit." });
 }

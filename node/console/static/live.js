@@ -1,11 +1,11 @@
-// Things that change by themselves: read again and again, and dated when nobody answers.
+// Refreshes part of a page periodically, and marks it as stale when a refresh fails.
 import { h } from "./dom.js";
 import { duration } from "./format.js";
 
-/** Calls `read`, which draws into `element`, every `everyMs` while the page is looked at, and at once on a "refresh" event.
+/** Calls `read`, which renders into `element`, every `everyMs` while the page is visible and on a "refresh" event.
 
-What could not be read anew stays, is greyed, and says how old it is. Gives a function that ends it. */
-export function keepFresh(element, read, everyMs = 2000) {
+If it fails, the old content is dimmed and its age is shown. Returns a function that stops refreshing. */
+export function autoRefresh(element, read, everyMs = 2000) {
   let asOf = Date.now(), timer, ended = false, reading = false;
   const age = h("p", { class: "problem", role: "status", hidden: true });
   element.before(age);
@@ -22,7 +22,7 @@ export function keepFresh(element, read, everyMs = 2000) {
         age.hidden = true;
       } catch (error) {
         element.classList.add("stale");
-        age.textContent = `${error.message} What you see is as of ${duration((Date.now() - asOf) / 1000)} ago. ${error.advice ?? ""}`;
+        age.textContent = `${error.message} Last updated ${duration((Date.now() - asOf) / 1000)} ago. ${error.advice ?? ""}`;
         age.hidden = false;
       }
       reading = false;

@@ -1,9 +1,9 @@
-// Charts of the last minutes or hours, from what the nodes remember.
+// Draws the charts of the Metrics page from the nodes' in-memory history.
 import uPlot from "/static/vendor/uplot.js";
-import { ask } from "./http.js";
+import { call } from "./http.js";
 import { h } from "./dom.js";
 import { bytes } from "./format.js";
-import { keepFresh } from "./live.js";
+import { autoRefresh } from "./live.js";
 
 const charts = document.getElementById("charts");
 const range = document.getElementById("range");
@@ -16,22 +16,22 @@ const speed = (value) => (value === null ? "–" : `${bytes(value)}/s`);
 const clock = (seconds) => new Date(seconds * 1000).toLocaleTimeString([], { hour: "2-digit", minute: "2-digit", ...(seconds % 60 && { second: "2-digit" }) });
 
 const CHARTS = [
-  { title: "Requests a second", show: rate, lines: [["answered", "requests_per_s", "--link"], ["failed (5xx)", "failed_per_s", "--bad"]] },
-  { title: "Time to the first byte", show: time, lines: [["median", "answer_median_s", "--link"], ["99th percentile", "answer_p99_s", "--warn"]] },
-  { title: "Bytes of clients", show: speed, lines: [["in", "received_per_s", "--accent"], ["out", "sent_per_s", "--warn"]] },
-  { title: "Syncs of the drives", show: time, lines: [["median", "sync_median_s", "--link"], ["99th percentile", "sync_p99_s", "--warn"]] },
+  { title: "Requests per second", show: rate, lines: [["total", "requests_per_s", "--link"], ["failed (5xx)", "failed_per_s", "--bad"]] },
+  { title: "Time to first byte", show: time, lines: [["median", "answer_median_s", "--link"], ["99th percentile", "answer_p99_s", "--warn"]] },
+  { title: "Client throughput", show: speed, lines: [["received", "received_per_s", "--accent"], ["sent", "sent_per_s", "--warn"]] },
+  { title: "Drive sync latency", show: time, lines: [["median", "sync_median_s", "--link"], ["99th percentile", "sync_p99_s", "--warn"]] },
 ];
 
 const colour = (name) => getComputedStyle(document.documentElement).getPropertyValue(name).trim();
 let drawn = [];
 
 function draw(found) {
-  const told = found.silent.length
-    ? h("p", { class: "warn" }, `Missing here: ${found.silent.map((each) => `${each.node} (${each.reason})`).join(", ")}.`)
+  const warning = found.silent.length
+    ? h("p", { class: "warn" }, `No data from ${found.silent.map((each) => `${each.node} (${each.reason})`).join(", ")}.`)
     : null;
   if (!found.at_s.length) {
     drawn = [];
-    charts.replaceChildren(...[told, h("p", { class: "card empty" }, "The first figures are there in a moment: a node begins anew with each start.")].filter(Boolean));
+    charts.replaceChildren(...[warning, h("p", { class: "card empty" }, "No data yet. A node's metrics reset when it restarts.")].filter(Boolean));
     return;
   }
   const places = CHARTS.map(({ title, show, lines }) => {
@@ -39,7 +39,7 @@ function draw(found) {
     const place = h("figure", { class: "card" }, h("figcaption", {}, h("b", {}, title), h("small", {}, now.join(", "))));
     return place;
   });
-  charts.replaceChildren(...[told && h("div", { class: "spanned" }, told), ...places].filter(Boolean));
+  charts.replaceChildren(...[warning && h("div", { class: "spanned" }, warning), ...places].filter(Boolean));
   drawn = CHARTS.map(({ show, lines }, at) => {
     const axis = { stroke: colour("--dim"), grid: { stroke: colour("--line"), width: 1 }, ticks: { show: false }, font: "11px Inter, sans-serif" };
     const options = {
@@ -60,7 +60,7 @@ function draw(found) {
 async function read() {
   const { node, hours } = Object.fromEntries(new FormData(range));
   const asked = new URLSearchParams({ node, ...(hours && { hours: "true" }) });
-  draw(await ask("GET", `/admin/v1/history?${asked}`, undefined, { timeout: 5000 }));
+  draw(await call("GET", `/admin/v1/history?${asked}`, undefined, { timeout: 5000 }));
   charts.setAttribute("aria-busy", "false");
 }
 
@@ -76,5 +76,5 @@ new ResizeObserver(() => {
   }
 }).observe(charts);
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => charts.dispatchEvent(new Event("refresh")));
-keepFresh(charts, read, STEP_MS);
+autoRefresh(charts, read, STEP_MS);
 charts.dispatchEvent(new Event("refresh"));

@@ -1,11 +1,11 @@
-// Log lines and requests of all nodes as they come, the newest first. Each node is asked for what is new there.
-import { ask } from "./http.js";
+// The log viewer. It polls each node for new log lines or S3 requests and shows the newest first.
+import { call } from "./http.js";
 import { h } from "./dom.js";
 
 const KEPT = 1000; // rows
-const PAUSE_MS = 2000;
-const AGAIN_MS = 15_000; // until a node that did not answer is asked again
-const LOOK_MS = 5000; // how often the page learns which nodes are dark: those are not asked
+const POLL_INTERVAL_MS = 2000;
+const BACKOFF_MS = 15_000; // after a node fails to respond
+const STATUS_INTERVAL_MS = 5000; // how often to check for offline nodes, which are not polled
 
 const wanted = document.getElementById("wanted");
 const lines = document.getElementById("lines");
@@ -28,19 +28,19 @@ const level = (name) => h("td", {}, h("span", { class: `badge ${{ error: "bad", 
 
 function lineRow(node, line) {
   const more = Object.entries(line).filter(([name]) => !FIRST.has(name));
-  const said = more.map(([name, value]) => `${name}=${typeof value === "string" ? value : JSON.stringify(value)}`).join(" ");
+  const fields = more.map(([name, value]) => `${name}=${typeof value === "string" ? value : JSON.stringify(value)}`).join(" ");
   const at = new Date(line.timestamp);
-  return [at.getTime(), h("tr", {}, clock(at), level(line.level), h("td", {}, node), h("td", { class: "what" }, line.event, " ", h("span", { class: "said" }, said, line.exception ? `\n${line.exception}` : "")))];
+  return [at.getTime(), h("tr", {}, clock(at), level(line.level), h("td", {}, node), h("td", { class: "what" }, line.event, " ", h("span", { class: "fields" }, fields, line.exception ? `\n${line.exception}` : "")))];
 }
 
 function requestRow(node, one) {
   const failed = one.status >= 400 || one.status === 0;
-  const answer = one.status === 0 ? "gone" : `${one.status} ${one.code}`.trim();
+  const response = one.status === 0 ? "disconnected" : `${one.status} ${one.code}`.trim();
   const at = new Date(one.finished_s * 1000);
   const cells = [node, one.operation, one.bucket];
   return [
     at.getTime(),
-    h("tr", {}, clock(at), ...cells.map((text) => h("td", {}, text)), h("td", {}, h("span", { class: `badge ${one.status >= 500 ? "bad" : failed ? "warn" : "good"}` }, answer)),
+    h("tr", {}, clock(at), ...cells.map((text) => h("td", {}, text)), h("td", {}, h("span", { class: `badge ${one.status >= 500 ? "bad" : failed ? "warn" : "good"}` }, response)),
       h("td", { class: "number" }, `${(one.seconds * 1000).toFixed(one.seconds < 0.01 ? 1 : 0)} ms`), h("td", {}, one.client), h("td", { class: "mono" }, one.request_id)),
   ];
 }
@@ -57,22 +57,22 @@ function filter() {
     shown += !row.hidden;
   }
   none.hidden = shown > 0;
-  none.textContent = lines.children.length ? "No line has this." : "Nothing yet.";
+  none.textContent = lines.children.length ? "No matching entries." : "No entries yet.";
 }
 
-let dark = new Set();
-let lookedAt = 0;
-async function look() {
-  if (Date.now() - lookedAt < LOOK_MS) return;
-  lookedAt = Date.now();
-  const found = await ask("GET", "/admin/v1/cluster", undefined, { timeout: 5000 }).catch(() => ({ nodes: [] })); // not for everybody
-  dark = new Set(found.nodes.filter((node) => node.state === "dead").map((node) => node.name));
+let offline = new Set();
+let checkedAt = 0;
+async function updateOfflineNodes() {
+  if (Date.now() - checkedAt < STATUS_INTERVAL_MS) return;
+  checkedAt = Date.now();
+  const found = await call("GET", "/admin/v1/cluster", undefined, { timeout: 5000 }).catch(() => ({ nodes: [] })); // the user may lack permission
+  offline = new Set(found.nodes.filter((node) => node.state === "dead").map((node) => node.name));
 }
 
 async function readNode(name, mine) {
   const node = nodes.get(name);
-  if (dark.has(name)) {
-    node.why = "it is dark";
+  if (offline.has(name)) {
+    node.why = "offline";
     return [];
   }
   if (Date.now() < node.again) return [];
@@ -84,12 +84,12 @@ async function readNode(name, mine) {
     if (which === "slow" || which === "both") asked.set("slow", "true");
   } else asked.set("level", wanted.elements.level.value);
   try {
-    const found = await ask("GET", `/admin/v1/${requests ? "trace" : "logs"}?${asked}`, undefined, { timeout: 5000 });
+    const found = await call("GET", `/admin/v1/${requests ? "trace" : "logs"}?${asked}`, undefined, { timeout: 5000 });
     if (mine !== round) return [];
     Object.assign(node, { after: found.next_after, why: "" });
     return (found.requests ?? found.lines).map((each) => (requests ? requestRow : lineRow)(name, each));
   } catch (error) {
-    Object.assign(node, { again: Date.now() + AGAIN_MS, why: error.message });
+    Object.assign(node, { again: Date.now() + BACKOFF_MS, why: error.message });
     return [];
   }
 }
@@ -103,15 +103,15 @@ async function read() {
     while (lines.children.length > KEPT) lines.lastElementChild.remove();
   };
   if (!document.hidden && pause.getAttribute("aria-pressed") !== "true") {
-    await look();
+    await updateOfflineNodes();
     const found = await Promise.all([...nodes.keys()].map((name) => readNode(name, mine)));
     if (mine !== round) return;
     add(found.flat());
     const quiet = [...nodes].filter(([, node]) => node.why).map(([name]) => name);
-    silent.textContent = quiet.length ? `Not to be had now: ${quiet.join(", ")}. What was logged there comes when it answers again.` : "";
+    silent.textContent = quiet.length ? `Unreachable: ${quiet.join(", ")}. Entries will appear when the connection is restored.` : "";
     filter();
   }
-  if (mine === round) timer = setTimeout(read, PAUSE_MS);
+  if (mine === round) timer = setTimeout(read, POLL_INTERVAL_MS);
 }
 
 function begin() {
@@ -129,7 +129,7 @@ wanted.elements.text.addEventListener("input", filter);
 pause.addEventListener("click", () => {
   const paused = pause.getAttribute("aria-pressed") !== "true";
   pause.setAttribute("aria-pressed", paused);
-  pause.textContent = paused ? "Go on" : "Pause";
+  pause.textContent = paused ? "Resume" : "Pause";
 });
 const given = new URLSearchParams(location.search);
 for (const name of ["node", "text", "level", "which"]) {

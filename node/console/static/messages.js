@@ -1,55 +1,55 @@
-// What the console says and asks: problems, short messages, dialogs.
+// Error messages, toasts and dialogs.
 import { button, h, icon } from "./dom.js";
 
-// ---- problems: they stay until they are closed or something works ------------------------------------
+// ---- errors: shown until dismissed or the next action ----------- ------------------------------------
 const place = () => document.querySelector("dialog[open]:last-of-type > .inside") ?? document.getElementById("problems");
 
-/** Shows an error with what to do, in the dialog that is open if there is one. */
-export function complain(error) {
+/** Shows an error with its advice, inside the open dialog if there is one. */
+export function showError(error) {
   if (error?.name === "AbortError") return;
-  const told = [error.code, error.request && `request ${error.request}`].filter(Boolean).join(" · ");
-  settled();
+  const details = [error.code, error.request && `request ${error.request}`].filter(Boolean).join(" · ");
+  clearErrors();
   const problem = h(
     "div",
     { class: "problem", role: "alert" },
     icon("warning"),
-    h("div", {}, h("strong", {}, error.message), error.advice && h("p", {}, error.advice), told && h("small", {}, told)),
+    h("div", {}, h("strong", {}, error.message), error.advice && h("p", {}, error.advice), details && h("small", {}, details)),
     button("Close", () => problem.remove(), { kind: "bare small", symbol: "close", alone: true }),
   );
   place().prepend(problem);
   problem.scrollIntoView({ block: "nearest" });
 }
 
-/** Nothing is wrong any more. */
-export function settled() {
+/** Removes all error messages. */
+export function clearErrors() {
   for (const problem of document.querySelectorAll(".problem")) problem.remove();
 }
 
-// ---- short messages ------------------------------------------------------------------------------------
+// ---- toasts -------- ------------------------------------------------------------------------------------
 const TOAST_MS = 5000;
 
-/** Something was done. It goes by itself, so it says nothing that one has to read; `more`: {action, onclick}. */
+/** Briefly confirms an action, so it must not carry essential information. `more` adds a button: {action, onclick}. */
 export function toast(text, more) {
   const all = document.getElementById("toasts");
   const act = more && button(more.action, () => (one.remove(), more.onclick()), { kind: "quiet small" });
   const one = h("div", { class: "toast" }, icon("check"), h("span", {}, text), act);
   all.append(one);
   all.hidePopover();
-  all.showPopover(); // above whatever dialog is open
+  all.showPopover(); // raises it above any open dialog
   setTimeout(() => {
     one.remove();
     if (!all.children.length) all.hidePopover();
   }, more ? 2 * TOAST_MS : TOAST_MS);
 }
 
-/** Tells the user that a form was saved untouched. Returns false, which stands for "nothing was stored". */
+/** Reports that a submitted form had no changes. Returns false, which stands for "nothing was stored". */
 export function unchanged() {
   toast("No changes to save");
   return false;
 }
 
 // ---- dialogs -------------------------------------------------------------------------------------------
-/** Opens at once; gone when it is closed. `kind`: "wide", or "panel" for one at the side. */
+/** Opens a modal dialog that is removed when closed. `kind` is "wide", or "panel" for a side panel. */
 export function dialog(title, content, { kind = "" } = {}) {
   const close = () => shown.close();
   const id = `dialog-${document.querySelectorAll("dialog").length}`;
@@ -66,8 +66,8 @@ export function dialog(title, content, { kind = "" } = {}) {
   return shown;
 }
 
-/** Asks before something is done; `typed` is a name that has to be typed for it. */
-export function sure({ title = "Are you sure?", text, action = "Delete", typed = "" }) {
+/** Resolves to whether the user confirms an action. If `typed` is set, they must type that text. */
+export function confirmAction({ title = "Are you sure?", text, action = "Delete", typed = "" }) {
   return new Promise((resolve) => {
     let agreed = false;
     const go = h("button", { class: "danger sure", disabled: Boolean(typed) }, action);
@@ -79,7 +79,7 @@ export function sure({ title = "Are you sure?", text, action = "Delete", typed =
       "form",
       { class: "stack", onsubmit: (event) => { event.preventDefault(); agreed = true; shown.close(); } },
       h("p", {}, text),
-      typed && h("label", {}, "Type ", h("code", {}, typed), " to go on", name),
+      typed && h("label", {}, "Type ", h("code", {}, typed), " to confirm", name),
       h("div", { class: "choices" }, button("Cancel", () => shown.close()), go),
     );
     const shown = dialog(title, form);

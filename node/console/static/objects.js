@@ -1,10 +1,10 @@
-// The objects of a bucket: one folder at a time, however many are in it. The address says which one, and what is open.
+// The object browser. It shows one folder of any size, and keeps the folder and the open object in the URL.
 import { remove, undelete } from "./deleting.js";
 import { showDetails } from "./details.js";
 import { button, h, icon } from "./dom.js";
 import { bytes, count, local } from "./format.js";
-import { ask, Fault, proof } from "./http.js";
-import { complain, dialog, settled, toast } from "./messages.js";
+import { call, ApiError, csrfHeaders } from "./http.js";
+import { showError, dialog, clearErrors, toast } from "./messages.js";
 import { showPublicBadge } from "./public.js";
 import { address, api, LONG_MS } from "./s3.js";
 import { chooseFiles, onStored, upload } from "./uploads.js";
@@ -13,37 +13,37 @@ import { versionPage } from "./versions.js";
 const $ = (id) => document.getElementById(id);
 const page = $("objects");
 const bucket = page.dataset.bucket;
-const ROW_PX = 40; // as in objects.css
-const SPARE_ROWS = 30; // rendered above and below what is seen
+const ROW_PX = 40; // must match objects.css
+const SPARE_ROWS = 30; // rendered above and below the viewport
 
-let view = {}; // {prefix, begin, deleted, open}: what the address says
+let view = {}; // {prefix, begin, deleted, open}, from the URL
 let entries = []; // {key, name, folder, size, modified, gone, version}
-let next = null; // where the listing goes on; null at its end
+let next = null; // the cursor of the next page; null after the last
 let failure = null; // why the last page could not be read
-let reading = null; // an AbortController while a page of it is fetched
+let reading = null; // an AbortController while a page is loading
 let chosen = new Map(); // by key
 let lastChosen = -1;
 
-// ---- the address -----------------------------------------------------------------------------------------
-function fromAddress() {
+// ---- URL state -------------------------------------------------------------------------------------------
+function viewFromUrl() {
   const query = new URLSearchParams(location.search);
-  const said = (name) => query.get(name) ?? "";
-  return { prefix: said("prefix"), begin: said("begin"), deleted: query.has("deleted"), open: said("open") };
+  const param = (name) => query.get(name) ?? "";
+  return { prefix: param("prefix"), begin: param("begin"), deleted: query.has("deleted"), open: param("open") };
 }
 
-const addressOf = (change) => {
+const urlOf = (change) => {
   const wanted = { ...view, ...change };
   return address(`/buckets/${encodeURIComponent(bucket)}`, { ...wanted, deleted: wanted.deleted && "1" });
 };
 
 function go(change, { replace = false } = {}) {
-  history[replace ? "replaceState" : "pushState"](null, "", addressOf(change));
-  arrive();
+  history[replace ? "replaceState" : "pushState"](null, "", urlOf(change));
+  applyUrl();
 }
 
-async function arrive(first) {
+async function applyUrl(first) {
   const before = view;
-  view = fromAddress();
+  view = viewFromUrl();
   const same = ["prefix", "begin", "deleted"].every((name) => before[name] === view[name]);
   if (!same || first) {
     drawHead();
@@ -56,7 +56,7 @@ async function arrive(first) {
 function drawHead() {
   const levels = view.prefix.split("/").slice(0, -1);
   const link = (text, prefix, last) =>
-    h("a", { href: addressOf({ prefix, begin: "", open: "" }), "data-prefix": prefix, "aria-current": last && "location" }, text);
+    h("a", { href: urlOf({ prefix, begin: "", open: "" }), "data-prefix": prefix, "aria-current": last && "location" }, text);
   const parts = levels.map((name, at) => link(name || "(empty)", `${levels.slice(0, at + 1).join("/")}/`, at === levels.length - 1));
   const crumbs = [h("a", { href: "/buckets" }, "Buckets"), link(bucket, "", !levels.length), ...parts];
   $("crumbs").replaceChildren(...crumbs.flatMap((each, at) => (at ? [h("span", { "aria-hidden": "true" }, "/"), each] : [each])));
@@ -65,13 +65,13 @@ function drawHead() {
   $("deleted").checked = view.deleted;
 }
 
-// ---- the listing: pages as they are needed ------------------------------------------------------------------
+// ---- listing, loaded on demand ------------ ------------------------------------------------------------------
 const named = (key) => key.slice(view.prefix.length) || key;
 
 async function fetchPage(signal) {
   const prefix = view.prefix + view.begin;
   if (!view.deleted) {
-    const found = await ask("GET", address(`${api(bucket)}/objects`, { prefix, after: next }), undefined, { signal });
+    const found = await call("GET", address(`${api(bucket)}/objects`, { prefix, after: next }), undefined, { signal });
     return fromListing(found);
   }
   const found = await versionPage(bucket, { prefix, delimiter: "/", next }, signal);
@@ -83,7 +83,7 @@ async function fetchPage(signal) {
 function fromListing(found) {
   next = found.next_after;
   const folders = found.prefixes.map((key) => ({ key, name: named(key), folder: true }));
-  const objects = found.objects.filter((each) => each.key !== view.prefix); // the mark of the folder itself
+  const objects = found.objects.filter((each) => each.key !== view.prefix); // the folder's marker object
   return [...folders, ...objects.map((each) => ({ key: each.key, name: named(each.key), size: each.size, modified: each.modified_s }))];
 }
 
@@ -93,10 +93,10 @@ async function reload(first) {
   [entries, next, failure, chosen, lastChosen] = [[], null, null, new Map(), -1];
   if (first && !view.deleted && !view.begin) entries = fromListing(first);
   else await more(true);
-  settleRows();
+  updateList();
 }
 
-/** A policy may allow listing below some prefix only, and S3 cannot tell which. */
+/** A policy may allow listing below some prefix only, and S3 does not report which. */
 const asksForFolder = () => failure?.code === "AccessDenied" && !entries.length && !view.deleted;
 
 async function more(begins = false) {
@@ -109,13 +109,13 @@ async function more(begins = false) {
   } catch (error) {
     if (reading !== mine) return;
     failure = error;
-    if (!asksForFolder()) complain(error);
+    if (!asksForFolder()) showError(error);
   }
   reading = null;
-  settleRows();
+  updateList();
 }
 
-// ---- rows: only those that are seen are elements -------------------------------------------------------------
+// ---- virtual scrolling: only visible rows are rendered -------------------------------------------------------------
 const KINDS = [[/\.(png|jpe?g|gif|webp|avif|svg|bmp|ico)$/i, "image"], [/\.(mp4|webm|mov|mkv|mp3|ogg|wav|flac|m4a)$/i, "play"], [/\.(txt|md|json|csv|log|ya?ml|xml|html?|toml|ini|py|js|css)$/i, "text"]];
 const kindOf = (name) => KINDS.find(([pattern]) => pattern.test(name))?.[1] ?? "file";
 
@@ -124,8 +124,8 @@ function row(entry, at) {
   const box = h("input", { type: "checkbox", "aria-label": `Select ${name}`, checked: chosen.has(key), onclick: (event) => choose(at, event) });
   const label = h("span", { title: name }, name);
   const link = folder
-    ? h("a", { class: "name folder", href: addressOf({ prefix: key, begin: "", open: "" }), "data-prefix": key }, icon("folder"), label)
-    : h("a", { class: "name", href: addressOf({ open: key }), "data-open": key }, icon(kindOf(name)), label, gone && h("span", { class: "badge warn" }, "deleted"));
+    ? h("a", { class: "name folder", href: urlOf({ prefix: key, begin: "", open: "" }), "data-prefix": key }, icon("folder"), label)
+    : h("a", { class: "name", href: urlOf({ open: key }), "data-open": key }, icon(kindOf(name)), label, gone && h("span", { class: "badge warn" }, "deleted"));
   const act = gone
     ? button("Restore", () => restore(entry), { kind: "quiet small", "aria-label": `Restore ${name}` })
     : !folder && h("a", { class: "button bare small", href: address(`${api(bucket)}/object`, { key }), download: true, "aria-label": `Download ${name}`, title: "Download" }, icon("download"));
@@ -146,14 +146,14 @@ const space = (rows) => {
   return h("tr", { class: "space", "aria-hidden": "true" }, cell);
 };
 
-let drawn = -1; // the first row that is an element
+let drawn = -1; // the first rendered row
 
-function drawRows(anew = false) {
+function drawRows(force = false) {
   const top = $("rows").getBoundingClientRect().top;
   const first = Math.min(Math.max(0, Math.floor(-top / ROW_PX) - SPARE_ROWS), Math.max(0, entries.length - 1));
   const last = Math.min(entries.length, first + Math.ceil(innerHeight / ROW_PX) + 2 * SPARE_ROWS);
   if (last >= entries.length - SPARE_ROWS) more();
-  if (!anew && Math.abs(first - drawn) < SPARE_ROWS / 2) return;
+  if (!force && Math.abs(first - drawn) < SPARE_ROWS / 2) return;
   drawn = first;
   const focused = document.activeElement?.closest?.("#rows a")?.getAttribute("href");
   $("rows").replaceChildren(
@@ -164,7 +164,7 @@ function drawRows(anew = false) {
   if (focused) [...$("rows").querySelectorAll("a")].find((each) => each.getAttribute("href") === focused)?.focus({ preventScroll: true });
 }
 
-function settleRows() {
+function updateList() {
   const some = entries.length > 0;
   $("sum").textContent = some ? `${count(entries.length)}${next === null ? "" : "+"} shown` : "";
   $("rows").closest("table").setAttribute("aria-rowcount", next === null ? entries.length + 1 : -1);
@@ -173,12 +173,12 @@ function settleRows() {
   $("empty").parentElement.hidden = !some && Boolean(failure);
   $("ask-folder").hidden = !asksForFolder();
   $("incomplete").hidden = !failure || asksForFolder();
-  $("empty").textContent = view.begin ? "No name here begins like this." : view.deleted ? "Nothing is here." : "Nothing is here yet. Drop files here, or upload some.";
+  $("empty").textContent = view.begin ? "No objects match this prefix." : view.deleted ? "No objects." : "No objects. Drop files here or choose Upload.";
   drawRows(true);
   drawChosen();
 }
 
-// ---- what is selected ------------------------------------------------------------------------------------------
+// ---- selection ------- ------------------------------------------------------------------------------------------
 function choose(at, event) {
   const on = event.target.checked;
   const [from, to] = event.shiftKey && lastChosen >= 0 ? [Math.min(at, lastChosen), Math.max(at, lastChosen)] : [at, at];
@@ -213,19 +213,19 @@ $("zip").addEventListener("click", async () => {
   const keys = (folders) => there.filter((each) => Boolean(each.folder) === folders).map((each) => each.key);
   const wanted = JSON.stringify({ prefix: view.prefix, keys: keys(false), folders: keys(true) });
   const action = `${api(bucket)}/zip`;
-  settled();
+  clearErrors();
   $("zip").disabled = true;
   try {
-    await ask("POST", action, new URLSearchParams({ chosen: wanted, check: "1" }).toString(), { type: "application/x-www-form-urlencoded", timeout: LONG_MS });
+    await call("POST", action, new URLSearchParams({ chosen: wanted, check: "1" }).toString(), { type: "application/x-www-form-urlencoded", timeout: LONG_MS });
   } catch (error) {
-    return complain(error);
+    return showError(error);
   } finally {
     $("zip").disabled = false;
   }
   if (there.length === 1 && !there[0].folder) return location.assign(address(`${api(bucket)}/object`, { key: there[0].key }));
-  // By a form, since only then the browser writes what comes to its disk at once.
+  // Submit a form, so that the browser streams the response to disk.
   const field = (name, value) => h("input", { type: "hidden", name, value });
-  const form = h("form", { method: "post", action, hidden: true }, field("csrf", proof()["X-CSRF-Token"]), field("chosen", wanted));
+  const form = h("form", { method: "post", action, hidden: true }, field("csrf", csrfHeaders()["X-CSRF-Token"]), field("chosen", wanted));
   document.body.append(form);
   form.submit();
   form.remove();
@@ -237,30 +237,30 @@ $("delete").addEventListener("click", async () => {
 async function restore(entry) {
   try {
     await undelete(bucket, entry.key, entry.version);
-    toast(`${entry.name} is back`);
+    toast(`${entry.name} restored`);
     reload();
   } catch (error) {
-    complain(error);
+    showError(error);
   }
 }
 
-// ---- what is open ------------------------------------------------------------------------------------------------
+// ---- details panel ------------------------------------------------------------------------------------------------
 function openDetails(key) {
   if (document.querySelector("dialog.panel")) return;
   const panel = showDetails(bucket, key, () => reload());
   panel.addEventListener("close", () => view.open && go({ open: "" }));
 }
 
-// ---- new things ----------------------------------------------------------------------------------------------------
+// ---- new folders and uploads ----------------------------------------------------------------------------------------------------
 async function createFolder(key) {
-  if (key === `${view.prefix}/`) throw new Fault("A folder name cannot consist of slashes only.");
-  const taken = new Fault(`A folder named ${named(key)} already exists.`);
+  if (key === `${view.prefix}/`) throw new ApiError("A folder name cannot consist of slashes only.");
+  const taken = new ApiError(`A folder named ${named(key)} already exists.`);
   // A folder exists if it has objects or a marker object. The conditional PUT protects the marker where listing is denied.
-  const inside = await ask("GET", address(`${api(bucket)}/objects`, { prefix: key })).catch((error) => {
+  const inside = await call("GET", address(`${api(bucket)}/objects`, { prefix: key })).catch((error) => {
     if (error.code !== "AccessDenied") throw error;
   });
   if (inside?.objects.length || inside?.prefixes.length) throw taken;
-  await ask("PUT", address(`${api(bucket)}/object`, { key }), "", { type: "application/x-directory", more: { "If-None-Match": "*" } }).catch((error) => {
+  await call("PUT", address(`${api(bucket)}/object`, { key }), "", { type: "application/x-directory", more: { "If-None-Match": "*" } }).catch((error) => {
     throw error.status === 412 ? taken : error;
   });
 }
@@ -275,11 +275,11 @@ $("new-folder").addEventListener("click", () => {
       shown.close();
       go({ prefix: key, begin: "", open: "" });
     } catch (error) {
-      complain(error);
+      showError(error);
     }
   };
-  const form = h("form", { class: "stack", onsubmit: make }, h("label", {}, "Name", name), h("div", { class: "choices" }, h("button", {}, "Create")));
-  const shown = dialog("New folder", form);
+  const form = h("form", { class: "stack", onsubmit: make }, h("label", {}, "Folder name", name), h("div", { class: "choices" }, h("button", {}, "Create")));
+  const shown = dialog("Create folder", form);
   name.focus();
 });
 $("upload-files").addEventListener("click", () => chooseFiles($("files"), bucket, () => view.prefix));
@@ -295,12 +295,12 @@ for (const type of ["dragover", "drop", "dragleave"]) {
   });
 }
 
-// ---- moving about ----------------------------------------------------------------------------------------------------
+// ---- navigation -- ----------------------------------------------------------------------------------------------------
 page.addEventListener("click", (event) => {
   const link = event.target.closest("a[data-prefix], a[data-open]");
   if (!link || event.metaKey || event.ctrlKey || event.shiftKey) return;
   event.preventDefault();
-  settled();
+  clearErrors();
   if (link.dataset.open !== undefined) go({ open: link.dataset.open });
   else {
     go({ prefix: link.dataset.prefix, begin: "", open: "" });
@@ -326,12 +326,12 @@ $("ask-folder").addEventListener("submit", (event) => {
 });
 $("retry").addEventListener("click", () => {
   failure = null;
-  settled();
+  clearErrors();
   more(true);
 });
 $("deleted").addEventListener("change", (event) => go({ deleted: event.target.checked, open: "" }, { replace: true }));
-addEventListener("popstate", () => arrive());
+addEventListener("popstate", () => applyUrl());
 addEventListener("scroll", () => drawRows(), { passive: true });
 addEventListener("resize", () => drawRows());
-arrive(JSON.parse(page.dataset.first));
+applyUrl(JSON.parse(page.dataset.first));
 showPublicBadge(bucket);

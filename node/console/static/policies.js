@@ -1,15 +1,15 @@
-// Policies: completion while they are written, checks before they are stored, and "may X do Y?". Also finds rows in lists.
-import { ask } from "./http.js";
-import { complain } from "./messages.js";
+// Scripts of the identity pages: list filtering, the policy simulator, and the editor's autocomplete and validation.
+import { call } from "./http.js";
+import { showError } from "./messages.js";
 import { h } from "./dom.js";
 
-const OFFERED = 50;
-const PAUSE_MS = 400;
+const MAX_SUGGESTIONS = 50;
+const DEBOUNCE_MS = 400;
 
 let words;
-/** Actions, conditions and resources that may stand in a policy here; asked for when somebody begins to write. */
+/** Returns the actions, condition keys and resources to suggest. They are fetched on first use. */
 function known() {
-  words ??= ask("GET", "/admin/v1/policies/words").catch(() => ({ actions: [], conditions: [], resources: [] }));
+  words ??= call("GET", "/admin/v1/policies/words").catch(() => ({ actions: [], conditions: [], resources: [] }));
   return words;
 }
 
@@ -24,14 +24,14 @@ for (const select of document.querySelectorAll("[data-into]")) {
   select.addEventListener("change", () => { document.getElementById(select.dataset.into).value = select.value; });
 }
 
-// ---- may X do Y? ------------------------------------------------------------------------------------------
+// ---- simulator -- ------------------------------------------------------------------------------------------
 const MEANING = {
-  allowed: ["good", "Yes"],
-  explicitDeny: ["bad", "No: a policy forbids it"],
-  implicitDeny: ["warn", "No: no policy allows it"],
+  allowed: ["good", "Allowed"],
+  explicitDeny: ["bad", "Denied (explicit deny)"],
+  implicitDeny: ["warn", "Denied (no matching allow)"],
 };
 for (const form of document.querySelectorAll("[data-simulate]")) {
-  const said = form.querySelector("output");
+  const result = form.querySelector("output");
   form.addEventListener("focusin", async () => {
     const found = await known();
     for (const [id, values] of [["actions", found.actions], ["resources", found.resources]]) {
@@ -46,19 +46,19 @@ for (const form of document.querySelectorAll("[data-simulate]")) {
     const question = { kind: form.dataset.simulate || "user", name, actions: [action], resources: resource ? [resource] : [] };
     if (text !== undefined) question.document = text;
     try {
-      const { decisions } = await ask("POST", "/admin/v1/policies/simulate", question);
+      const { decisions } = await call("POST", "/admin/v1/policies/simulate", question);
       const [kind, meaning] = MEANING[decisions[0].decision];
-      said.replaceChildren(h("span", { class: `badge ${kind}` }, meaning));
+      result.replaceChildren(h("span", { class: `badge ${kind}` }, meaning));
     } catch (error) {
-      said.replaceChildren();
-      complain(error);
+      result.replaceChildren();
+      showError(error);
     }
   });
-  form.addEventListener("input", () => said.replaceChildren());
+  form.addEventListener("input", () => result.replaceChildren());
 }
 
 // ---- the editor ---------------------------------------------------------------------------------------------
-/** The string that the caret is in: where it begins, and the keys that lead to it. null: it is in none. */
+/** Returns the start and the key path of the JSON string that contains the caret, or null if there is none. */
 export function stringAt(text, caret) {
   const around = []; // the keys of the objects and lists that are open
   let key = "", begin = -1;
@@ -82,7 +82,7 @@ export function stringAt(text, caret) {
   return begin < 0 ? null : { begin, path: [...around, key] };
 }
 
-/** What may stand in a string, by the keys that lead to it. */
+/** Returns the valid values for the string at a key path. */
 export function offered(found, path) {
   const key = path.findLast((each) => each) ?? "";
   if (/^(Not)?Action$/.test(key)) return found.actions;
@@ -124,7 +124,7 @@ async function offer() {
   const fits = place ? offered(found, place.path).filter((each) => each.toLowerCase().includes(typed) && each.toLowerCase() !== typed) : [];
   if (!fits.length) return close();
   fits.sort((one, other) => other.toLowerCase().startsWith(typed) - one.toLowerCase().startsWith(typed));
-  choices.replaceChildren(...fits.slice(0, OFFERED).map((each, at) =>
+  choices.replaceChildren(...fits.slice(0, MAX_SUGGESTIONS).map((each, at) =>
     h("li", { role: "option", id: `choice-${at}`, onmousedown: (event) => { event.preventDefault(); take(event.target); } }, each)));
   const line = text.value.slice(0, text.selectionStart).split("\n").length;
   const height = parseFloat(getComputedStyle(text).lineHeight);
@@ -134,25 +134,25 @@ async function offer() {
   choose(choices.firstElementChild);
 }
 
-async function examine() {
+async function validate() {
   const asked = text.value;
-  let said;
+  let result;
   try {
     JSON.parse(asked);
-    const { doubts } = await ask("POST", "/admin/v1/policies/check", { document: asked });
-    said = doubts.length ? h("span", { class: "warn" }, `${doubts.join(". ")}.`) : h("span", { class: "good" }, "It can be stored as it is.");
+    const { doubts } = await call("POST", "/admin/v1/policies/check", { document: asked });
+    result = doubts.length ? h("span", { class: "warn" }, `${doubts.join(". ")}.`) : h("span", { class: "good" }, "The policy is valid.");
   } catch (error) {
-    said = h("span", { class: "bad" }, error.message);
+    result = h("span", { class: "bad" }, error.message);
   }
-  if (asked === text.value) check.replaceChildren(said);
+  if (asked === text.value) check.replaceChildren(result);
 }
 
 if (text && !text.readOnly) {
   let timer;
-  examine();
+  validate();
   text.addEventListener("input", () => {
     clearTimeout(timer);
-    timer = setTimeout(examine, PAUSE_MS);
+    timer = setTimeout(validate, DEBOUNCE_MS);
     offer();
   });
   text.addEventListener("blur", close);

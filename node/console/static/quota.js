@@ -1,4 +1,4 @@
-// What a bucket may hold, as two fields.
+// The form fields of a bucket quota.
 import { h } from "./dom.js";
 
 const GIB = 2 ** 30;
@@ -14,8 +14,8 @@ function toGib(size) {
 
 export const quotaFields = ({ size_bytes = 0, objects = 0 } = {}) => h(
   "div", { class: "row" },
-  h("label", {}, "Size limit (GiB)", h("input", { name: "quota_gib", type: "number", min: 0, step: "any", value: size_bytes ? toGib(size_bytes) : "", placeholder: "no limit" })),
-  h("label", {}, "Object limit", h("input", { name: "quota_objects", type: "number", min: 0, step: 1, value: objects || "", placeholder: "no limit" })),
+  h("label", {}, "Size limit (GiB)", h("input", { name: "quota_gib", type: "number", min: 0, step: "any", value: size_bytes ? toGib(size_bytes) : "", placeholder: "No limit" })),
+  h("label", {}, "Object limit", h("input", { name: "quota_objects", type: "number", min: 0, step: 1, value: objects || "", placeholder: "No limit" })),
 );
 
 export const readQuota = (form) => ({

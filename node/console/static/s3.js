@@ -1,7 +1,7 @@
-// S3's operations by name, as the console's holder may do them, and their documents.
-import { ask } from "./http.js";
+// Calls S3 operations as the logged-in user, and builds and parses their XML documents.
+import { call } from "./http.js";
 
-export const LONG_MS = 600_000; // copies and completions take as long as the object is large
+export const LONG_MS = 600_000; // for copies and multipart completions, which scale with object size
 
 export const api = (bucket) => `/api/buckets/${encodeURIComponent(bucket)}`;
 
@@ -10,22 +10,22 @@ export function address(path, query) {
   return pairs.length ? `${path}?${pairs.map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join("&")}` : path;
 }
 
-/** s3("photos", "PutObjectTagging", {key: "a"}, document): the answer as a tree, JSON as it is. */
+/** s3("photos", "PutObjectTagging", {key: "a"}, document) returns an XML response as a tree, or JSON. */
 export async function s3(bucket, operation, query = {}, document = undefined, { headers = {}, type = "application/xml", signal } = {}) {
   const path = address(`${api(bucket)}/operations/${operation}`, query);
   const body = document instanceof Markup ? document.text : document;
   const long = operation === "CopyObject" || operation === "CompleteMultipartUpload";
-  const answer = await ask("POST", path, body, { type, signal, more: headers, timeout: long ? LONG_MS : undefined });
-  return typeof answer === "string" && answer.startsWith("<") ? parse(answer) : answer;
+  const response = await call("POST", path, body, { type, signal, more: headers, timeout: long ? LONG_MS : undefined });
+  return typeof response === "string" && response.startsWith("<") ? parse(response) : response;
 }
 
-/** Returns what `reading` resolves to, or undefined if S3 answers that the setting does not exist. Other errors are raised. */
+/** Returns what `reading` resolves to, or undefined if S3 reports that the setting does not exist. Other errors are raised. */
 export const ifSet = (reading) => reading.catch((error) => {
   if (error.status === 404 && /(NotFoundError|Configuration|NoSuchBucketPolicy|NoSuchTagSet)$/.test(error.code)) return undefined;
   throw error;
 });
 
-// ---- documents: written from elements, read as trees ----------------------------------------------------
+// ---- building and parsing XML ----------------------- ----------------------------------------------------
 class Markup {
   constructor(text) {
     this.text = text;
@@ -34,17 +34,17 @@ class Markup {
 
 const escaped = (text) => String(text).replace(/[&<>"'\r]/g, (c) => `&#${c.charCodeAt(0)};`);
 
-/** x("Tag", x("Key", name)): texts are escaped, what is undefined is left out. */
+/** x("Tag", x("Key", name)) builds an element. Text is escaped, and undefined children are omitted. */
 export function x(name, ...children) {
   const inside = children.flat(Infinity).filter((each) => each !== undefined && each !== null && each !== false);
   return new Markup(`<${name}>${inside.map((each) => (each instanceof Markup ? each.text : escaped(each))).join("")}</${name}>`);
 }
 
-/** The text of an element without children, otherwise {name: [each child of it]}. Raises an Error for what is no XML. */
+/** Parses XML into a tree: text for a leaf, otherwise {name: [children]}. Throws if it is malformed. */
 export function parse(text) {
   const found = new DOMParser().parseFromString(text, "application/xml");
   const broken = found.querySelector("parsererror");
-  if (broken) throw new Error(broken.textContent.split("\n")[1] ?? "This is no XML document.");
+  if (broken) throw new Error(broken.textContent.split("\n")[1] ?? "The XML is not well-formed.");
   return tree(found.documentElement);
 }
 
@@ -55,7 +55,7 @@ function tree(element) {
   return found;
 }
 
-/** The text at a path in a tree: one(rule, "Filter", "Prefix"); "" where there is none. */
+/** Returns the text at a path in a tree, or "": one(rule, "Filter", "Prefix"). */
 export function one(node, ...path) {
   for (const name of path) node = node?.[name]?.[0];
   return typeof node === "string" ? node : "";
@@ -63,7 +63,7 @@ export function one(node, ...path) {
 
 export const all = (node, name) => node?.[name] ?? [];
 
-/** A document with an element to a line. */
+/** Formats XML with one element per line. */
 export function pretty(text) {
   const indented = (element, depth) => {
     const [space, name] = ["  ".repeat(depth), element.localName];

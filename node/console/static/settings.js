@@ -1,8 +1,8 @@
-// The settings of a bucket: a form for the usual, S3's own document for the rest. S3 checks either before it is stored.
+// The bucket settings page. Each setting has a form and an XML editor; S3 validates either on save.
 import { button, h, tracked } from "./dom.js";
 import { newRule, ruleFields } from "./fields.js";
-import { ask, checkCurrent, Fault } from "./http.js";
-import { complain, settled, sure, toast, unchanged } from "./messages.js";
+import { call, checkCurrent, ApiError } from "./http.js";
+import { showError, clearErrors, confirmAction, toast, unchanged } from "./messages.js";
 import { showPublicBadge } from "./public.js";
 import { quotaFields, readQuota } from "./quota.js";
 import { api, ifSet, parse, pretty, s3 } from "./s3.js";
@@ -11,20 +11,20 @@ import { FORMS, IMPLIED, POLICIES } from "./settings_forms.js";
 const page = document.getElementById("settings");
 const bucket = page.dataset.bucket;
 const VIEWS = {
-  "": ["General", ["versioning", "lock", "encryption", quota, "tags", goodbye]],
-  access: ["Access", [policy, "block", "cors"]],
+  "": ["General", ["versioning", "lock", "encryption", quota, "tags", deleteBucket]],
+  access: ["Permissions", [policy, "block", "cors"]],
   lifecycle: ["Lifecycle", ["lifecycle"]],
-  copies: ["Events and copies", ["events", "replication"]],
-  site: ["Web site and logs", ["website", "logging"]],
+  copies: ["Notifications and replication", ["events", "replication"]],
+  site: ["Website and logging", ["website", "logging"]],
 };
 
-// ---- the address -------------------------------------------------------------------------------------------
-function arrive() {
+// ---- URL state ---------------------------------------------------------------------------------------------
+function applyUrl() {
   const here = new URLSearchParams(location.search).get("view") ?? "";
   const tabs = Object.entries(VIEWS).map(([view, [title]]) =>
     h("a", { href: view ? `?view=${view}` : location.pathname, "aria-current": view === here && "page" }, title));
   document.getElementById("tabs").replaceChildren(...tabs);
-  settled();
+  clearErrors();
   page.replaceChildren(...VIEWS[here in VIEWS ? here : ""][1].map((each) => (typeof each === "string" ? setting(each) : each())));
 }
 
@@ -33,15 +33,15 @@ document.getElementById("tabs").addEventListener("click", (event) => {
   if (!link || event.metaKey || event.ctrlKey) return;
   event.preventDefault();
   history.pushState(null, "", link.href);
-  arrive();
+  applyUrl();
   document.querySelector("#tabs [aria-current]").focus();
 });
-addEventListener("popstate", arrive);
+addEventListener("popstate", applyUrl);
 
 // ---- cards ---------------------------------------------------------------------------------------------------
 function card(title, about, load) {
   const id = `s-${title.replace(/\W/g, "")}`;
-  const [inside, corner] = [h("div", {}, h("p", { class: "dim" }, "Reading…")), h("span", {})];
+  const [inside, corner] = [h("div", {}, h("p", { class: "dim" }, "Loading…")), h("span", {})];
   const again = async () => {
     try {
       inside.replaceChildren(await load(again, corner));
@@ -54,17 +54,17 @@ function card(title, about, load) {
   return h("section", { class: "card", "aria-labelledby": id }, h("header", {}, h("h2", { id }, title), corner), h("p", { class: "dim" }, about), inside);
 }
 
-const storing = (again, work) => async (event) => {
+const saveHandler = (again, work) => async (event) => {
   event.preventDefault();
   const pressed = event.submitter ?? event.currentTarget;
   pressed.disabled = true;
-  settled();
+  clearErrors();
   try {
     if ((await work(event.target)) === false) return;
-    toast("Stored");
+    toast("Saved");
     await Promise.all([again(), showPublicBadge(bucket)]);
   } catch (error) {
-    complain(error);
+    showError(error);
   } finally {
     pressed.disabled = false;
   }
@@ -77,25 +77,25 @@ const KEPT_HEADER = "x-amz-transition-default-minimum-object-size";
 async function stored(operation) {
   const headers = {};
   const onheaders = (found) => found.has(KEPT_HEADER) && (headers[KEPT_HEADER] = found.get(KEPT_HEADER));
-  const content = await ifSet(ask("POST", `${api(bucket)}/operations/Get${operation}`, undefined, { onheaders }));
+  const content = await ifSet(call("POST", `${api(bucket)}/operations/Get${operation}`, undefined, { onheaders }));
   return { content, headers };
 }
 
-// ---- a setting with a form and a document -------------------------------------------------------------------------
+// ---- settings with a form and an XML editor -------------------------------------------------------------------------
 /** Returns a text that is equal for two trees with the same meaning. */
-function gist(node) {
+function canonicalForm(node) {
   if (typeof node === "string") return node;
-  const said = Object.keys(node).sort()
-    .map((name) => [name, node[name].map(gist).filter((each) => each !== IMPLIED[name])])
+  const entries = Object.keys(node).sort()
+    .map((name) => [name, node[name].map(canonicalForm).filter((each) => each !== IMPLIED[name])])
     .filter(([, values]) => values.length);
-  return said.length ? JSON.stringify(said) : "";
+  return entries.length ? JSON.stringify(entries) : "";
 }
 
 function parseTyped(text) {
   try {
     return parse(text);
   } catch (error) {
-    throw new Fault("This is not an XML document.", { advice: error.message });
+    throw new ApiError("The XML is not well-formed.", { advice: error.message });
   }
 }
 
@@ -107,7 +107,7 @@ function setting(name) {
   return card(title, about, async (again, corner) => {
     const [found, context] = await Promise.all([stored(operation), form.context?.()]);
     const tree = found.content === undefined ? undefined : parse(found.content);
-    const fits = tree === undefined || gist(parse(write(read(tree))?.text ?? "<None/>")) === gist(tree);
+    const fits = tree === undefined || canonicalForm(parse(write(read(tree))?.text ?? "<None/>")) === canonicalForm(tree);
     const removable = !keeps && !empties;
 
     /** Stores a document, or deletes the setting if `text` is undefined. */
@@ -117,7 +117,7 @@ function setting(name) {
         const wanted = parseTyped(text);
         await form.check?.(wanted, bucket);
         const warning = form.warning?.(tree, wanted);
-        if (warning && !(await sure(warning))) return false;
+        if (warning && !(await confirmAction(warning))) return false;
       }
       await checkCurrent(() => stored(operation), found);
       return text === undefined ? s3(bucket, `Delete${deletes}`) : s3(bucket, `Put${operation}`, {}, text, { headers: found.headers });
@@ -128,15 +128,15 @@ function setting(name) {
     };
     corner.replaceChildren(
       tree ? "" : h("span", { class: "badge" }, "Not configured"),
-      fits ? button(asDocument ? "Form" : "Document", toggle, { kind: "bare small" }) : h("span", { class: "badge" }, "more than a form shows"),
+      fits ? button(asDocument ? "Edit in form" : "Edit XML", toggle, { kind: "bare small" }) : h("span", { class: "badge" }, "XML only"),
     );
     const { elements, save } = asDocument || !fits ? documentEditor(title, found.content, store) : rulesEditor(form, read(tree), context, store);
-    return h("form", { onsubmit: storing(again, save) }, elements, choices(again, tree !== undefined && removable && (() => store(undefined))));
+    return h("form", { onsubmit: saveHandler(again, save) }, elements, choices(again, tree !== undefined && removable && (() => store(undefined))));
   });
 }
 
 function documentEditor(title, text, store) {
-  const area = h("textarea", { class: "document", spellcheck: "false", "aria-label": `Document: ${title}`, value: text === undefined ? "" : pretty(text) });
+  const area = h("textarea", { class: "document", spellcheck: "false", "aria-label": `XML: ${title}`, value: text === undefined ? "" : pretty(text) });
   const typed = tracked(area, null);
   return { elements: area, save: () => (typed() === null ? unchanged() : store(typed())) };
 }
@@ -159,50 +159,50 @@ function rulesEditor({ fields, single, what, empties, write }, rules, context, s
   return { elements: [place, context?.note && h("p", { class: "hint" }, context.note), more && h("p", {}, more)], save };
 }
 
-const sureToRemove = () => sure({ title: "Delete this setting?", text: "The setting is removed from the bucket." });
+const confirmRemoval = () => confirmAction({ title: "Delete this setting?", text: "The setting is removed from the bucket." });
 
 const choices = (again, drop) => h(
   "div", { class: "choices" },
-  drop && button("Delete", storing(again, async () => (await sureToRemove()) && drop()), { kind: "danger small" }),
+  drop && button("Delete", saveHandler(again, async () => (await confirmRemoval()) && drop()), { kind: "danger small" }),
   h("button", { class: "small" }, "Save"),
 );
 
-// ---- those that are no documents of S3, or not in XML ------------------------------------------------------------------
+// ---- settings that are not S3 XML documents --------- ------------------------------------------------------------------
 function policy() {
-  return card("Policy", "Who may do what here beside the policies of users. Root stays above it.", async (again, corner) => {
+  return card("Bucket policy", "Grants or denies access in addition to IAM policies. It does not restrict the root user.", async (again, corner) => {
     const read = () => stored("BucketPolicy");
     const found = await read();
     const text = found.content && JSON.stringify(found.content, null, 2);
     corner.replaceChildren(text ? "" : h("span", { class: "badge" }, "Not configured"));
-    const area = h("textarea", { class: "document", spellcheck: "false", "aria-label": "Policy", value: text ?? "" });
+    const area = h("textarea", { class: "document", spellcheck: "false", "aria-label": "Policy JSON", value: text ?? "" });
     const typed = tracked(area, null);
-    const usual = h("select", { onchange: () => {
-      if (usual.value) area.value = JSON.stringify({ Version: "2012-10-17", Statement: POLICIES[usual.value](bucket) }, null, 2);
-    } }, h("option", { value: "" }, "…"), Object.keys(POLICIES).map((name) => h("option", {}, name)));
+    const template = h("select", { onchange: () => {
+      if (template.value) area.value = JSON.stringify({ Version: "2012-10-17", Statement: POLICIES[template.value](bucket) }, null, 2);
+    } }, h("option", { value: "" }, "Choose…"), Object.keys(POLICIES).map((name) => h("option", {}, name)));
     const drop = async () => {
       await checkCurrent(read, found);
       return s3(bucket, "DeleteBucketPolicy");
     };
     const save = async () => {
       if (typed() === null) return unchanged();
-      if (!area.value.trim()) return text ? (await sureToRemove()) && drop() : unchanged();
+      if (!area.value.trim()) return text ? (await confirmRemoval()) && drop() : unchanged();
       try {
         JSON.parse(area.value);
       } catch (error) {
-        throw new Fault("This is not a JSON document.", { advice: error.message });
+        throw new ApiError("The JSON is not valid.", { advice: error.message });
       }
       await checkCurrent(read, found);
       return s3(bucket, "PutBucketPolicy", {}, area.value, { type: "application/json" });
     };
-    return h("form", { class: "stack", onsubmit: storing(again, save) }, h("label", {}, "Begin with a usual one", usual), area, choices(again, text && drop));
+    return h("form", { class: "stack", onsubmit: saveHandler(again, save) }, h("label", {}, "Template", template), area, choices(again, text && drop));
   });
 }
 
 function quota() {
   if (page.dataset.limits === undefined) return "";
-  return card("Quota", "Writes beyond it are refused. What is there stays.", async (again) => {
+  return card("Quota", "Writes that would exceed the quota are rejected. Existing objects are kept.", async (again) => {
     const read = async () => {
-      const found = await ask("GET", api(bucket));
+      const found = await call("GET", api(bucket));
       return { size_bytes: found.quota_bytes, objects: found.quota_objects };
     };
     const shown = await read();
@@ -210,25 +210,25 @@ function quota() {
       const wanted = readQuota(form);
       if (JSON.stringify(wanted) === JSON.stringify(shown)) return unchanged();
       await checkCurrent(read, shown);
-      return ask("PUT", `/admin/v1/buckets/${encodeURIComponent(bucket)}/quota`, wanted);
+      return call("PUT", `/admin/v1/buckets/${encodeURIComponent(bucket)}/quota`, wanted);
     };
-    return h("form", { onsubmit: storing(again, save) }, quotaFields(shown), choices(again));
+    return h("form", { onsubmit: saveHandler(again, save) }, quotaFields(shown), choices(again));
   });
 }
 
-function goodbye() {
+function deleteBucket() {
   const go = async () => {
-    const text = "Only an empty bucket goes. Its settings go with it.";
-    if (!(await sure({ title: `Delete the bucket ${bucket}?`, text, typed: bucket, action: "Delete the bucket" }))) return;
+    const text = "The bucket must be empty. Its settings are also deleted.";
+    if (!(await confirmAction({ title: `Delete the bucket ${bucket}?`, text, typed: bucket, action: "Delete bucket" }))) return;
     try {
-      await ask("DELETE", api(bucket));
+      await call("DELETE", api(bucket));
       location.assign("/buckets");
     } catch (error) {
-      complain(error);
+      showError(error);
     }
   };
-  return card("Delete", "The bucket and its settings, once nothing is in it.", async () => button("Delete this bucket", go, { kind: "danger", symbol: "trash" }));
+  return card("Delete bucket", "Permanently deletes the bucket and its settings. The bucket must be empty.", async () => button("Delete this bucket", go, { kind: "danger", symbol: "trash" }));
 }
 
-arrive();
+applyUrl();
 showPublicBadge(bucket);

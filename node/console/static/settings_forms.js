@@ -1,10 +1,10 @@
-/* How each setting of a bucket is shown as a form: its fields, and the way from S3's document to them and back.
+/* Defines the form of each bucket setting: its fields, and the conversion from and to S3's XML.
 
 `read` returns the rules ({field: value}) of a document's tree; for a setting that is not configured it gets undefined.
 `write` returns the document of rules, or null to delete the setting. If writing what was read would lose something,
 settings.js shows the document instead of the form. Optional: `context` loads what the fields offer, `check` refuses a
 new document, and `warning` returns the question to ask before an irreversible change. fields.js describes the fields. */
-import { ask, Fault } from "./http.js";
+import { call, ApiError } from "./http.js";
 import { address, all, api, one, x } from "./s3.js";
 
 const list = (text) => text.split(/[\s,]+/).filter(Boolean);
@@ -12,8 +12,9 @@ const some = (name, value) => value !== "" && value !== undefined && value !== f
 
 const ON_OFF = { false: "Off", true: "On" };
 const STATUS = { "": "Disabled", Enabled: "Enabled" };
+const RULE_STATUS = { Enabled: "Enabled", Disabled: "Disabled" };
 const enabled = (rule) => rule.status === "Enabled";
-const EVENTS = { "s3:ObjectCreated:*": "created", "s3:ObjectRemoved:*": "removed" };
+const EVENTS = { "s3:ObjectCreated:*": "All object create events", "s3:ObjectRemoved:*": "All object removal events" };
 const OTHER_KEY = "(other)";
 
 export const ENABLE_OBJECT_LOCK = {
@@ -27,7 +28,7 @@ const defaultEncryption = (tree) => tree?.Rule?.[0]?.ApplyServerSideEncryptionBy
 
 /** Returns the names of the cluster's and Vault's keys, and a note if either list is not available. */
 async function masterKeys() {
-  const [own, vault] = await Promise.all(["", "/vault"].map((path) => ask("GET", `/admin/v1/master-keys${path}`).catch((error) => ({ problem: error.message }))));
+  const [own, vault] = await Promise.all(["", "/vault"].map((path) => call("GET", `/admin/v1/master-keys${path}`).catch((error) => ({ problem: error.message }))));
   const problem = own.problem || vault.problem;
   return { keys: [...(own.master_keys ?? []).map((key) => key.name), ...(vault.keys ?? [])], note: problem && `Not all master keys could be listed: ${problem}` };
 }
@@ -39,14 +40,14 @@ const expirations = (tree) => all(tree, "Rule")
 
 export const FORMS = {
   versioning: {
-    title: "Versions", about: "Overwritten and deleted objects are kept as noncurrent versions. Once enabled, versioning can only be suspended.",
+    title: "Versioning", about: "Overwritten and deleted objects are kept as noncurrent versions. Once enabled, versioning can only be suspended.",
     operation: "BucketVersioning", keeps: true, single: true,
     fields: [{ name: "status", label: "Bucket Versioning", options: (rule) => (rule.status ? { Enabled: "Enabled", Suspended: "Suspended" } : STATUS) }],
     read: (tree) => [{ status: one(tree, "Status") }],
     write: ([rule]) => x("VersioningConfiguration", some("Status", rule.status)),
   },
   lock: {
-    title: "Object lock", about: "Protects object versions from deletion. It requires versioning and cannot be disabled later.",
+    title: "Object Lock", about: "Protects object versions from deletion. It requires versioning and cannot be disabled later.",
     operation: "ObjectLockConfiguration", keeps: true, single: true,
     fields: [
       { name: "status", label: "Object Lock", options: (rule) => (enabled(rule) ? { Enabled: "Enabled" } : STATUS) },
@@ -68,7 +69,7 @@ export const FORMS = {
     },
   },
   encryption: {
-    title: "Encryption", about: "How new objects are encrypted on the drives.",
+    title: "Default encryption", about: "Server-side encryption that is applied to new objects.",
     operation: "BucketEncryption", single: true,
     context: masterKeys,
     fields: [
@@ -88,23 +89,23 @@ export const FORMS = {
     // S3 accepts any key id, and every upload fails afterwards.
     check: (tree, bucket) => {
       const key = one(defaultEncryption(tree), "KMSMasterKeyID").trim();
-      return key && ask("POST", address(`${api(bucket)}/check-master-key`, { key }));
+      return key && call("POST", address(`${api(bucket)}/check-master-key`, { key }));
     },
   },
   tags: {
-    title: "Tags", about: "Names and values for policies and bills.", operation: "BucketTagging", what: "tag",
-    fields: [{ name: "key", label: "Name", required: true }, { name: "value", label: "Value" }],
+    title: "Tags", about: "Key-value pairs for use in policies and cost tracking.", operation: "BucketTagging", what: "tag",
+    fields: [{ name: "key", label: "Key", required: true }, { name: "value", label: "Value" }],
     read: (tree) => all(tree?.TagSet?.[0], "Tag").map((tag) => ({ key: one(tag, "Key"), value: one(tag, "Value") })),
     write: (rules) => x("Tagging", x("TagSet", rules.map((rule) => x("Tag", x("Key", rule.key), x("Value", rule.value))))),
   },
   cors: {
-    title: "Other web sites", about: "Which sites' pages may read and write here from a browser (CORS).", operation: "BucketCors", what: "rule",
+    title: "CORS", about: "Cross-origin resource sharing lets web pages on other origins access this bucket.", operation: "BucketCors", what: "rule",
     fields: [
-      { name: "origins", label: "Sites", required: true, hint: "As https://shop.example.com; * is any" },
-      { name: "methods", label: "Methods", required: true, start: "GET", hint: "GET PUT POST DELETE HEAD" },
-      { name: "headers", label: "Headers they may send", start: "*" },
-      { name: "exposed", label: "Headers they may read", start: "ETag" },
-      { name: "age", label: "Remembered for seconds", type: "number", min: 0 },
+      { name: "origins", label: "Allowed origins", required: true, hint: "For example https://shop.example.com, or * for any origin" },
+      { name: "methods", label: "Allowed methods", required: true, start: "GET", hint: "GET PUT POST DELETE HEAD" },
+      { name: "headers", label: "Allowed headers", start: "*" },
+      { name: "exposed", label: "Expose headers", start: "ETag" },
+      { name: "age", label: "Max age (seconds)", type: "number", min: 0 },
     ],
     read: (tree) => all(tree, "CORSRule").map((rule) => ({
       id: one(rule, "ID"), origins: all(rule, "AllowedOrigin").join(" "), methods: all(rule, "AllowedMethod").join(" "), headers: all(rule, "AllowedHeader").join(" "),
@@ -115,14 +116,14 @@ export const FORMS = {
       list(rule.origins).map((each) => x("AllowedOrigin", each)), list(rule.exposed).map((each) => x("ExposeHeader", each)), some("MaxAgeSeconds", rule.age)))),
   },
   lifecycle: {
-    title: "Lifecycle", about: "What is deleted by itself, and when.", operation: "BucketLifecycleConfiguration", deletes: "BucketLifecycle", what: "rule",
+    title: "Lifecycle rules", about: "Automatically expire objects, noncurrent versions and incomplete multipart uploads.", operation: "BucketLifecycleConfiguration", deletes: "BucketLifecycle", what: "rule",
     fields: [
-      { name: "id", label: "Name of the rule" },
-      { name: "prefix", label: "Keys that begin with", hint: "Nothing: all of them" },
-      { name: "days", label: "Delete after days", type: "number", min: 1 },
-      { name: "older", label: "Delete older versions after days", type: "number", min: 1 },
-      { name: "unfinished", label: "End unfinished uploads after days", type: "number", min: 1 },
-      { name: "status", label: "The rule is", options: { Enabled: "on", Disabled: "off" } },
+      { name: "id", label: "Rule name" },
+      { name: "prefix", label: "Prefix", hint: "Leave empty to match all objects" },
+      { name: "days", label: "Expire current versions after (days)", type: "number", min: 1 },
+      { name: "older", label: "Delete noncurrent versions after (days)", type: "number", min: 1 },
+      { name: "unfinished", label: "Delete incomplete multipart uploads after (days)", type: "number", min: 1 },
+      { name: "status", label: "Status", options: RULE_STATUS },
     ],
     read: (tree) => all(tree, "Rule").map((rule) => ({
       id: one(rule, "ID"), prefix: one(rule, "Filter", "Prefix") || one(rule, "Prefix"), days: one(rule, "Expiration", "Days"),
@@ -138,13 +139,13 @@ export const FORMS = {
     },
   },
   events: {
-    title: "Events", about: "Webhooks that hear of new and removed objects. The server has them by name, in HOLDFAST_WEBHOOKS.",
+    title: "Event notifications", about: "Notify a webhook when objects are created or removed.",
     operation: "BucketNotificationConfiguration", empties: true, what: "webhook",
     fields: [
-      { name: "queue", label: "Webhook", required: true, hint: "Its name" },
-      { name: "event", label: "Hears of objects that are", options: { ...EVENTS, both: "created or removed" } },
-      { name: "prefix", label: "Keys that begin with" },
-      { name: "suffix", label: "Keys that end with" },
+      { name: "queue", label: "Webhook", required: true, hint: "A name from HOLDFAST_WEBHOOKS" },
+      { name: "event", label: "Event types", options: { ...EVENTS, both: "All create and removal events" } },
+      { name: "prefix", label: "Prefix" },
+      { name: "suffix", label: "Suffix" },
     ],
     read: (tree) => all(tree, "QueueConfiguration").map((rule) => {
       const filter = (wanted) => one(all(rule.Filter?.[0]?.S3Key?.[0], "FilterRule").find((each) => one(each, "Name").toLowerCase() === wanted), "Value");
@@ -157,15 +158,15 @@ export const FORMS = {
       (rule.prefix || rule.suffix) && x("Filter", x("S3Key", ["prefix", "suffix"].map((each) => rule[each] && x("FilterRule", x("Name", each), x("Value", rule[each])))))))),
   },
   replication: {
-    title: "Replication", about: "Copies in other clusters. The server has them by name, in HOLDFAST_REPLICATION_TARGETS. Both buckets need versions.",
+    title: "Replication rules", about: "Copy objects to a bucket at another S3 endpoint. Both buckets must have versioning enabled.",
     operation: "BucketReplication", what: "rule",
     fields: [
-      { name: "target", label: "Cluster", required: true, hint: "Its name" },
-      { name: "bucket", label: "Bucket there", required: true },
-      { name: "role", label: "Role", required: true, hint: "Its ARN: copies are what it may read" },
-      { name: "prefix", label: "Keys that begin with" },
-      { name: "deletes", label: "Deletions, too", options: { Enabled: "yes", Disabled: "no" } },
-      { name: "status", label: "The rule is", options: { Enabled: "on", Disabled: "off" } },
+      { name: "target", label: "Remote target", required: true, hint: "A name from HOLDFAST_REPLICATION_TARGETS" },
+      { name: "bucket", label: "Destination bucket", required: true },
+      { name: "role", label: "IAM role ARN", required: true, hint: "Only objects that this role can read are replicated" },
+      { name: "prefix", label: "Prefix" },
+      { name: "deletes", label: "Delete marker replication", options: RULE_STATUS },
+      { name: "status", label: "Status", options: RULE_STATUS },
     ],
     read: (tree) => all(tree, "Rule").map((rule) => {
       const [target, , bucket] = one(rule, "Destination", "Bucket").split(":").slice(3);
@@ -175,7 +176,7 @@ export const FORMS = {
       };
     }),
     write: (rules) => {
-      if (rules.some((rule) => rule.role !== rules[0].role)) throw new Fault("All replication rules of a bucket must have the same IAM role.");
+      if (rules.some((rule) => rule.role !== rules[0].role)) throw new ApiError("All replication rules of a bucket must have the same IAM role.");
       let highest = Math.max(0, ...rules.map((rule) => Number(rule.priority ?? 0)));
       return x("ReplicationConfiguration", x("Role", rules[0]?.role), rules.map((rule) => x("Rule",
         some("ID", rule.id), x("Priority", rule.priority || ++highest), x("Filter", x("Prefix", rule.prefix)), x("Status", rule.status),
@@ -183,7 +184,7 @@ export const FORMS = {
     },
   },
   website: {
-    title: "Web site", about: "The bucket as a web site, where the server has HOLDFAST_WEBSITE_DOMAIN.", operation: "BucketWebsite", single: true,
+    title: "Website", about: "Serve the bucket as a static website. The nodes must have HOLDFAST_WEBSITE_DOMAIN set.", operation: "BucketWebsite", single: true,
     fields: [
       { name: "status", label: "Static website hosting", options: STATUS },
       { name: "index", label: "Index document", when: enabled, required: true, placeholder: "index.html" },
@@ -193,7 +194,7 @@ export const FORMS = {
     write: ([rule]) => (enabled(rule) ? x("WebsiteConfiguration", x("IndexDocument", x("Suffix", rule.index)), rule.error && x("ErrorDocument", x("Key", rule.error))) : null),
   },
   logging: {
-    title: "Access logs", about: "Who did what here, as objects in another bucket.", operation: "BucketLogging", empties: true, single: true,
+    title: "Access logs", about: "Write a log of this bucket's requests to another bucket.", operation: "BucketLogging", empties: true, single: true,
     fields: [
       { name: "status", label: "Server access logging", options: STATUS },
       { name: "bucket", label: "Destination bucket", when: enabled, required: true },
@@ -203,7 +204,7 @@ export const FORMS = {
     write: ([rule]) => x("BucketLoggingStatus", enabled(rule) && x("LoggingEnabled", x("TargetBucket", rule.bucket), x("TargetPrefix", rule.prefix))),
   },
   block: {
-    title: "Public access", about: "Block Public Access overrides bucket policies and access control lists (ACLs).", operation: "PublicAccessBlock", single: true,
+    title: "Block Public Access", about: "These settings override bucket policies and access control lists (ACLs).", operation: "PublicAccessBlock", single: true,
     fields: [
       { name: "BlockPublicAcls", label: "Block public access granted through new ACLs", options: ON_OFF },
       { name: "IgnorePublicAcls", label: "Block public access granted through any ACLs", options: ON_OFF },
@@ -218,14 +219,14 @@ export const FORMS = {
 /** Elements that mean the same as their absence when they have this content. */
 export const IMPLIED = { Prefix: "", Filter: "", ...Object.fromEntries(FORMS.block.fields.map(({ name }) => [name, "false"])) };
 
-/** The usual policies of a bucket. */
+/** Bucket policy templates. */
 export const POLICIES = {
-  "Anybody may read": (bucket) => [{ Effect: "Allow", Principal: "*", Action: "s3:GetObject", Resource: `arn:aws:s3:::${bucket}/*` }],
-  "Anybody may read and list": (bucket) => [
+  "Public read": (bucket) => [{ Effect: "Allow", Principal: "*", Action: "s3:GetObject", Resource: `arn:aws:s3:::${bucket}/*` }],
+  "Public read and list": (bucket) => [
     { Effect: "Allow", Principal: "*", Action: "s3:GetObject", Resource: `arn:aws:s3:::${bucket}/*` },
     { Effect: "Allow", Principal: "*", Action: "s3:ListBucket", Resource: `arn:aws:s3:::${bucket}` },
   ],
-  "Only over TLS": (bucket) => [{
+  "Require TLS": (bucket) => [{
     Effect: "Deny", Principal: "*", Action: "s3:*", Resource: [`arn:aws:s3:::${bucket}`, `arn:aws:s3:::${bucket}/*`], Condition: { Bool: { "aws:SecureTransport": "false" } },
   }],
 };

@@ -1,31 +1,31 @@
-/* Uploads go straight to S3 by signed URLs, large files in parts; where the browser does not reach S3, through the console.
+/* Uploads files directly to S3 with presigned URLs, or through the console if the browser cannot reach S3.
 
-A part that fails is sent again; what still fails waits for its Retry, which sends only what is missing. */
+Large files use multipart uploads. Failed parts are retried automatically, and Retry sends only the missing parts. */
 import { button, h } from "./dom.js";
 import { bytes, count, duration } from "./format.js";
-import { ask, Fault, proof } from "./http.js";
-import { complain } from "./messages.js";
+import { call, ApiError, csrfHeaders } from "./http.js";
+import { showError } from "./messages.js";
 import { address, api, one, s3, x } from "./s3.js";
 
 const MIB = 1 << 20;
-const LARGE = 32 * MIB; // from here on in parts
-const MOST_PARTS = 9000;
-const FILES_AT_ONCE = 3;
-const PARTS_AT_ONCE = 3;
+const LARGE = 32 * MIB; // multipart threshold
+const MAX_PARTS = 9000;
+const FILE_CONCURRENCY = 3;
+const PART_CONCURRENCY = 3;
 const TRIES = 4;
 
 const place = () => document.getElementById("uploads");
 const queue = [];
 const running = new Set();
 const listeners = [];
-let straight = true; // until S3 turns out not to be reachable
+let direct = true; // until S3 proves unreachable
 let reached = false;
 
 export const onStored = (listener) => listeners.push(listener);
 
 class Cancelled extends Error {}
 
-/** One request with progress; XMLHttpRequest, since fetch tells nothing of what was sent. */
+/** Sends one PUT. Uses XMLHttpRequest, because fetch does not report upload progress. */
 function send(url, data, headers, onprogress, signal) {
   return new Promise((resolve, reject) => {
     const request = new XMLHttpRequest();
@@ -36,8 +36,8 @@ function send(url, data, headers, onprogress, signal) {
       signal.removeEventListener("abort", stop);
       if (signal.aborted) return reject(new Cancelled());
       if (request.status >= 200 && request.status < 300) return resolve(request);
-      const [said, code] = told(request);
-      reject(Object.assign(new Fault(said, { status: request.status, code }), { unreachable: request.status === 0 }));
+      const [message, code] = parseError(request);
+      reject(Object.assign(new ApiError(message, { status: request.status, code }), { unreachable: request.status === 0 }));
     });
     request.open("PUT", url);
     for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
@@ -45,15 +45,15 @@ function send(url, data, headers, onprogress, signal) {
   });
 }
 
-function told(request) {
+function parseError(request) {
   const text = request.responseText ?? "";
-  if (!request.status) return ["The connection broke.", "NoAnswer"];
+  if (!request.status) return ["The connection was lost.", "NoAnswer"];
   try {
     const { message, code } = JSON.parse(text);
     return [message, code];
   } catch {
     const find = (name) => new DOMParser().parseFromString(text, "application/xml").querySelector(name)?.textContent;
-    return [find("Message") ?? `S3 answered ${request.status}.`, find("Code") ?? ""];
+    return [find("Message") ?? `S3 returned status ${request.status}.`, find("Code") ?? ""];
   }
 }
 
@@ -73,7 +73,7 @@ class Upload {
     this.before = this.loaded;
     this.state = "running";
     try {
-      await (this.file.size < LARGE ? this.#piece(0, this.file) : this.#inParts());
+      await (this.file.size < LARGE ? this.#sendWithRetries(0, this.file) : this.#inParts());
       this.state = "done";
     } catch (error) {
       this.state = error instanceof Cancelled ? "cancelled" : "failed";
@@ -88,16 +88,16 @@ class Upload {
       const made = await s3(bucket, "CreateMultipartUpload", { key }, "", { type: file.type || "application/octet-stream" });
       this.uploadId = one(made, "UploadId");
     }
-    const size = Math.max(LARGE / 2, Math.ceil(file.size / MOST_PARTS / MIB) * MIB);
+    const size = Math.max(LARGE / 2, Math.ceil(file.size / MAX_PARTS / MIB) * MIB);
     const left = [];
     for (let number = 1; (number - 1) * size < file.size; number++) if (!this.parts[number]) left.push(number);
     const worker = async () => {
       while (left.length) {
         const number = left.shift();
-        this.parts[number] = await this.#piece(number, file.slice((number - 1) * size, number * size));
+        this.parts[number] = await this.#sendWithRetries(number, file.slice((number - 1) * size, number * size));
       }
     };
-    const workers = Array.from({ length: PARTS_AT_ONCE }, worker);
+    const workers = Array.from({ length: PART_CONCURRENCY }, worker);
     await Promise.all(workers).catch(async (error) => {
       left.length = 0;
       await Promise.allSettled(workers);
@@ -107,15 +107,15 @@ class Upload {
     await s3(bucket, "CompleteMultipartUpload", { key, uploadId: this.uploadId }, x("CompleteMultipartUpload", parts));
   }
 
-  /** Sends the whole file (0) or a part; its ETag. */
-  async #piece(number, data) {
+  /** Sends a part, or the entire file if `number` is 0. Returns the ETag. */
+  async #sendWithRetries(number, data) {
     for (let attempt = 1; ; attempt++) {
       try {
         return await this.#once(number, data);
       } catch (error) {
         this.sent.set(number, 0);
-        const passes = error.unreachable || error.status >= 500;
-        if (!passes || attempt === TRIES) throw error;
+        const retryable = error.unreachable || error.status >= 500;
+        if (!retryable || attempt === TRIES) throw error;
         await new Promise((resolve) => setTimeout(resolve, 2 ** attempt * 250));
         if (this.abort.signal.aborted) throw new Cancelled();
       }
@@ -130,24 +130,24 @@ class Upload {
       draw();
     };
     const type = { "Content-Type": this.file.type || "application/octet-stream" };
-    if (straight) {
-      const { url } = await ask("POST", `${api(bucket)}/links`, { key, method: "PUT", ...part });
+    if (direct) {
+      const { url } = await call("POST", `${api(bucket)}/links`, { key, method: "PUT", ...part });
       if (new URL(url).href === url) {
-        // else the browser would ask for another key
+        // Otherwise the browser would normalize the URL to a different key.
         try {
-          const answer = await send(url, data, number ? {} : type, progress, this.abort.signal);
+          const response = await send(url, data, number ? {} : type, progress, this.abort.signal);
           reached = true;
           this.sent.set(number, data.size);
-          return answer.getResponseHeader("ETag");
+          return response.getResponseHeader("ETag");
         } catch (error) {
           if (!error.unreachable || reached) throw error;
-          straight = false;
+          direct = false;
         }
       }
     }
-    const answer = await send(address(`${api(bucket)}/object`, { key, ...part }), data, { ...proof(), ...type }, progress, this.abort.signal);
+    const response = await send(address(`${api(bucket)}/object`, { key, ...part }), data, { ...csrfHeaders(), ...type }, progress, this.abort.signal);
     this.sent.set(number, data.size);
-    return JSON.parse(answer.responseText).etag;
+    return JSON.parse(response.responseText).etag;
   }
 
   cancel() {
@@ -161,7 +161,7 @@ class Upload {
 
 // ---- the queue ---------------------------------------------------------------------------------------------
 async function pump() {
-  while (running.size < FILES_AT_ONCE) {
+  while (running.size < FILE_CONCURRENCY) {
     const next = queue.find((each) => each.state === "waiting");
     if (!next) break;
     running.add(next);
@@ -182,7 +182,7 @@ function add(bucket, prefix, files) {
 
 addEventListener("beforeunload", (event) => running.size && event.preventDefault());
 
-// ---- where files come from -----------------------------------------------------------------------------------
+// ---- file selection ------- -----------------------------------------------------------------------------------
 export function chooseFiles(input, bucket, prefix) {
   input.onchange = () => {
     add(bucket, prefix(), [...input.files].map((file) => [file.webkitRelativePath || file.name, file]));
@@ -191,7 +191,7 @@ export function chooseFiles(input, bucket, prefix) {
   input.click();
 }
 
-/** What was dropped: files, and folders with all that is in them. */
+/** Queues dropped files, and the contents of dropped folders. */
 export async function upload(bucket, prefix, transfer) {
   const dropped = [...transfer.items].filter((item) => item.kind === "file");
   const roots = dropped.map((item) => item.webkitGetAsEntry?.() ?? item.getAsFile());
@@ -200,7 +200,7 @@ export async function upload(bucket, prefix, transfer) {
     for (const root of roots) await walk(root, "", found);
     add(bucket, prefix, found);
   } catch (error) {
-    complain(new Fault(`A file could not be read: ${error.message}`));
+    showError(new ApiError(`A file could not be read: ${error.message}`));
   }
 }
 
@@ -215,7 +215,7 @@ async function walk(entry, path, found) {
   }
 }
 
-// ---- what is seen of it --------------------------------------------------------------------------------------
+// ---- progress panel ---- --------------------------------------------------------------------------------------
 const SHOWN = 50;
 let drawnAt = 0;
 
@@ -225,7 +225,7 @@ function draw(now = false) {
   place().hidden = !queue.length;
   const left = queue.filter((each) => ["waiting", "running"].includes(each.state));
   const failed = queue.filter((each) => each.state === "failed").length;
-  const title = left.length ? `${count(left.length)} to upload` : failed ? `${count(failed)} not stored` : "All is stored";
+  const title = left.length ? `${count(left.length)} to upload` : failed ? `${count(failed)} failed` : "Upload complete";
   const order = { running: 0, failed: 1, waiting: 2, done: 3, cancelled: 4 };
   const rows = queue.toSorted((a, b) => order[a.state] - order[b.state]).slice(0, SHOWN).map(row);
   const close = () => {
@@ -248,11 +248,11 @@ function row(each) {
   const { state, file, key, loaded } = each;
   const seconds = (performance.now() - each.begin) / 1000;
   const speed = (loaded - each.before) / seconds;
-  const said = {
+  const message = {
     waiting: () => bytes(file.size),
     running: () => `${bytes(loaded)} of ${bytes(file.size)}${speed > 0 && seconds > 1 ? `, ${bytes(speed)}/s, ${duration((file.size - loaded) / speed)} left` : ""}`,
-    done: () => "stored",
-    failed: () => `not stored: ${each.problem}`,
+    done: () => "uploaded",
+    failed: () => `failed: ${each.problem}`,
     cancelled: () => "cancelled",
   }[state]();
   const again = () => {
@@ -268,8 +268,8 @@ function row(each) {
     "li",
     { class: state },
     h("span", { title: key }, name),
-    state === "running" && h("progress", { value: file.size ? loaded / file.size : 0, max: 1, "aria-label": `${name}: sent` }),
-    h("small", {}, said),
+    state === "running" && h("progress", { value: file.size ? loaded / file.size : 0, max: 1, "aria-label": `${name}: upload progress` }),
+    h("small", {}, message),
     h("span", { class: "bar" },
       state === "failed" && button("Retry", again, { kind: "quiet small", "aria-label": `Retry ${name}` }),
       ["waiting", "running", "failed"].includes(state) && button(`Cancel ${name}`, cancel, { kind: "bare small", symbol: "close", alone: true })),

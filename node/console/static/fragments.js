@@ -1,8 +1,8 @@
-// New content for a part of a page. Who reads it keeps the focus, what is open, and where it was scrolled to.
+// Replaces a fragment of the page while preserving focus, expanded sections and scroll positions.
 const named = (element) =>
   [element.tagName, element.dataset.api, element.dataset.body, element.parentElement.dataset.key ?? element.ariaLabel ?? element.textContent].join("\n");
 
-export function exchange(part, html) {
+export function replaceFragment(part, html) {
   const open = new Set([...part.querySelectorAll("details[open]")].map((each) => each.dataset.key));
   const scrolled = [...part.querySelectorAll(".scroll")].map((each) => each.scrollLeft);
   const focused = part.contains(document.activeElement) && document.activeElement !== part ? named(document.activeElement) : "";
