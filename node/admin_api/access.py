@@ -149,7 +149,7 @@ class AccessControl:
             credential.secret,
             now_s=services.clock.now(),
         )
-        if csrf is None or await services.revoked_sessions.has(
+        if csrf is None or await services.revoked_sessions.is_revoked(
             claimed.session_id, claimed.expires_s, deadline=self._lookup_deadline(request)
         ):
             raise NotLoggedIn
@@ -167,7 +167,7 @@ class AccessControl:
         claimed = self._claims(request)
         if claimed is not None and requester.csrf:
             until = self._lookup_deadline(request)
-            await self._services.revoked_sessions.end(
+            await self._services.revoked_sessions.revoke(
                 claimed.session_id, claimed.expires_s, deadline=until
             )
         self._services.log.info("console logout", user=requester.caller.name)

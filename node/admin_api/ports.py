@@ -185,7 +185,7 @@ class ClusterView(Protocol):
         """Runs a redundancy scan and waits for it. This is the only call that may take more than a second."""
         ...
 
-    def start_census(self) -> RedundancyScan:
+    def start_scan(self) -> RedundancyScan:
         """Starts a redundancy scan in the background and returns its progress with the previous result."""
         ...
 
@@ -237,7 +237,7 @@ class ClusterView(Protocol):
 
     async def replace_node(self, old: str, new: str, *, deadline: float) -> Pools: ...
 
-    async def standing(self, node: str, *, deadline: float) -> NodeReadiness:
+    async def readiness(self, node: str, *, deadline: float) -> NodeReadiness:
         """Requests a node's readiness from that node. Raises Unavailable if it does not respond."""
         ...
 

@@ -38,7 +38,7 @@ class RevokedSessions:
         self._ended: dict[bytes, int] = {}
         self._read_at = float("-inf")
 
-    async def end(self, session_id: bytes, expires_s: float, *, deadline: float) -> None:
+    async def revoke(self, session_id: bytes, expires_s: float, *, deadline: float) -> None:
         """Revokes a session durably. If this raises Unavailable, the session may remain valid."""
         for _ in range(TRIES):
             version = await self._read(deadline)
@@ -51,7 +51,7 @@ class RevokedSessions:
                 return
         raise LockContended("Too many concurrent logouts. Try again.")
 
-    async def has(self, session_id: bytes, expires_s: float, *, deadline: float) -> bool:
+    async def is_revoked(self, session_id: bytes, expires_s: float, *, deadline: float) -> bool:
         now = self._clock.monotonic()
         if session_id not in self._ended and now - self._read_at >= CACHE_S:
             self._read_at = now  # keeps concurrent requests from reloading too

@@ -12,11 +12,11 @@ _SEVERITIES: tuple[models.Severity, ...] = ("critical", "warning", "info")
 
 
 def alerts(
-    facts: Mapping[str, NodeReport], silent: tuple[models.MissingNode, ...]
+    reports: Mapping[str, NodeReport], silent: tuple[models.MissingNode, ...]
 ) -> models.Alerts:
     """Returns the merged alerts. One that fires on any node is not also listed as pending."""
-    firing = _merged({node: each.alerts for node, each in facts.items()})
-    pending = _merged({node: each.pending_alerts for node, each in facts.items()})
+    firing = _merged({node: each.alerts for node, each in reports.items()})
+    pending = _merged({node: each.pending_alerts for node, each in reports.items()})
     fired = {(each.name, each.summary) for each in firing}
     return models.Alerts(
         alerts=firing,

@@ -48,7 +48,7 @@ class ClusterView:
 
     def __init__(self, node: Node, facts: StatusExchange) -> None:
         self._node = node
-        self._facts = facts
+        self._exchange = facts
 
     def _engine(self) -> Engine:
         engine = self._node.engine
@@ -59,13 +59,13 @@ class ClusterView:
     # ---- status ---------------------------------------------------------------------------------
     def cluster(self) -> models.Cluster:
         node = self._node
-        self._facts.mark_viewed()
+        self._exchange.mark_viewed()
         engine = node.engine
         topology = engine.topology if engine is not None else None
         ready, details = self._node.health.ready()
         now = node.clock.monotonic()
-        facts = {name: (now - at, report) for name, (at, report) in self._facts.heard.items()}
-        facts[node.settings.node] = (0.0, self._facts.own())
+        facts = {name: (now - at, report) for name, (at, report) in self._exchange.heard.items()}
+        facts[node.settings.node] = (0.0, self._exchange.own())
         durability: Any = topology.durability if topology else node.settings.durability or "strict"
         return models.Cluster(
             cluster_id=topology.cluster_id.hex() if topology else "",
@@ -80,7 +80,10 @@ class ClusterView:
                 details.get("reasons", ()),
                 replication=self._replication_problem(),
                 inventory=max(
-                    (report.inventory_problem for report in self._facts.online_reports().values()),
+                    (
+                        report.inventory_problem
+                        for report in self._exchange.online_reports().values()
+                    ),
                     default="",
                 ),
             ),
@@ -88,18 +91,18 @@ class ClusterView:
             sets=member_facts.sets(engine.cluster) if engine is not None else (),
             placement=self.pools(),
             repair=self.repair(),
-            lifecycle=repair_facts.lifecycle(self._facts.online_reports().values()),
+            lifecycle=repair_facts.lifecycle(self._exchange.online_reports().values()),
             holds=_holds(engine.usages.total) if engine is not None else None,
         )
 
     def repair(self) -> models.Repair:
         """Returns the repair status: the longest queue of any online node, and the sum of their repairs."""
-        self._facts.mark_viewed()
-        facts = self._facts.online_reports()
+        self._exchange.mark_viewed()
+        facts = self._exchange.online_reports()
         every = list(facts.values())
         queue = max(f.queue for f in every)
         repaired = sum(f.repaired for f in every)
-        rate = self._facts.rate(repaired)
+        rate = self._exchange.rate(repaired)
         return models.Repair(
             queue=queue,
             oldest_s=max(f.oldest_s for f in every) if queue else 0.0,
@@ -119,12 +122,12 @@ class ClusterView:
     async def pause_repair(self, paused: bool, *, deadline: float) -> models.Repair:
         """Stores the setting first, so that it survives restarts and nodes that miss the notification read it."""
         await self._engine().pause.store(paused, deadline=deadline)
-        await self._facts.broadcast(PauseRepair(paused), deadline=deadline)
+        await self._exchange.broadcast(PauseRepair(paused), deadline=deadline)
         return self.repair()
 
     def _replication_problem(self) -> str:
         return max(
-            (facts.replication_problem for facts in self._facts.online_reports().values()),
+            (facts.replication_problem for facts in self._exchange.online_reports().values()),
             default="",
         )
 
@@ -139,7 +142,7 @@ class ClusterView:
         facts = scan_report(engine.census, self._node.clock.monotonic())
         return repair_facts.redundancy_scan(self._node.settings.node, facts)
 
-    def start_census(self) -> models.RedundancyScan:
+    def start_scan(self) -> models.RedundancyScan:
         self._engine().census.request()
         return self.own_census()
 
@@ -151,12 +154,12 @@ class ClusterView:
 
     async def start_scrub(self, *, deadline: float) -> models.Scrub:
         self._engine().scrubber.request()
-        await self._facts.broadcast(ScrubNow(), deadline=deadline)
+        await self._exchange.broadcast(ScrubNow(), deadline=deadline)
         return self.scrub()
 
     def scrub(self) -> models.Scrub:
-        self._facts.mark_viewed()
-        return repair_facts.scrub(self._facts.online_reports())
+        self._exchange.mark_viewed()
+        return repair_facts.scrub(self._exchange.online_reports())
 
     async def vault_keys(self) -> models.VaultKeys:
         return await encryption_facts.vault_keys(self._engine())
@@ -204,18 +207,18 @@ class ClusterView:
         self, node: str, path: str, *, rebuild: bool = False, deadline: float
     ) -> None:
         if node == self._node.settings.node:
-            await self._facts.accept(path, rebuild=rebuild)
+            await self._exchange.accept(path, rebuild=rebuild)
             return
         recent_facts.check_name(self._node, node)
-        await self._facts.send(node, AcceptDrive(path, rebuild), deadline=deadline)
+        await self._exchange.send(node, AcceptDrive(path, rebuild), deadline=deadline)
 
     # ---- pools ----------------------------------------------------------------------------------
     def pools(self) -> models.Pools:
         node, engine = self._node, self._node.engine
         cluster = node.forming.cluster
         peers = node.membership.states()
-        drives = {name: facts.drives for name, (_, facts) in self._facts.heard.items()}
-        drives[node.settings.node] = self._facts.own().drives
+        drives = {name: facts.drives for name, (_, facts) in self._exchange.heard.items()}
+        drives[node.settings.node] = self._exchange.own().drives
         return models.Pools(
             pools=pool_facts.pools(cluster, node.settings.pools, drives),
             revision=cluster.revision if cluster else 0,
@@ -224,7 +227,7 @@ class ClusterView:
             ),
             change=pool_facts.change(cluster),
             awaited=engine.pools.awaited if engine else (),
-            move=pool_facts.move(self._facts.online_reports())
+            move=pool_facts.move(self._exchange.online_reports())
             if cluster and cluster.former_weights
             else None,
         )
@@ -246,22 +249,22 @@ class ClusterView:
         return self.pools()
 
     # ---- nodes ------------------------------------------------------------------------------------
-    async def standing(self, node: str, *, deadline: float) -> models.NodeReadiness:
-        return await self._standing(node, GetReadiness(), deadline)
+    async def readiness(self, node: str, *, deadline: float) -> models.NodeReadiness:
+        return await self._readiness(node, GetReadiness(), deadline)
 
     async def end_node(
         self, node: str, *, anew: bool, force: bool, deadline: float
     ) -> models.NodeReadiness:
-        return await self._standing(node, Shutdown(anew, force), deadline)
+        return await self._readiness(node, Shutdown(anew, force), deadline)
 
-    async def _standing(
-        self, name: str, order: GetReadiness | Shutdown, deadline: float
+    async def _readiness(
+        self, name: str, request: GetReadiness | Shutdown, deadline: float
     ) -> models.NodeReadiness:
         if name == self._node.settings.node:
-            report = await safe_shutdown.handle(self._node, order, deadline=deadline)
+            report = await safe_shutdown.handle(self._node, request, deadline=deadline)
         else:
             report = _standing.decode(
-                await recent_facts.call_node(self._node, self._facts, name, order, deadline)
+                await recent_facts.call_node(self._node, self._exchange, name, request, deadline)
             )
         return models.NodeReadiness(
             node=name,
@@ -275,26 +278,28 @@ class ClusterView:
         self, node: str, after: int | None, level: models.LogLevel, *, deadline: float
     ) -> models.Log:
         return await recent_facts.log(
-            self._node, self._facts, node, ReadLog(after, level), deadline=deadline
+            self._node, self._exchange, node, ReadLog(after, level), deadline=deadline
         )
 
     async def trace(
         self, node: str, after: int | None, *, failed: bool, slow: bool, deadline: float
     ) -> models.Trace:
-        order = ReadTrace(after, failed, slow)
-        return await recent_facts.trace(self._node, self._facts, node, order, deadline=deadline)
+        request = ReadTrace(after, failed, slow)
+        return await recent_facts.trace(
+            self._node, self._exchange, node, request, deadline=deadline
+        )
 
     async def diagnosis(self, node: str, *, deadline: float) -> models.SupportBundle:
-        return await recent_facts.diagnose(self._node, self._facts, node, deadline=deadline)
+        return await recent_facts.diagnose(self._node, self._exchange, node, deadline=deadline)
 
     async def history(self, node: str, *, coarse: bool, deadline: float) -> models.History:
         return await history_facts.history(
-            self._node, self._facts, node, coarse=coarse, deadline=deadline
+            self._node, self._exchange, node, coarse=coarse, deadline=deadline
         )
 
     def alerts(self) -> models.Alerts:
-        self._facts.mark_viewed()
-        online = self._facts.online_reports()
+        self._exchange.mark_viewed()
+        online = self._exchange.online_reports()
         alive = self._node.membership.alive()
         silent = tuple(
             models.MissingNode(

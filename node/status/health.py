@@ -19,17 +19,17 @@ def snapshot(node: Node) -> Snapshot:
     linked = (peer for peer in node.membership.alive() if peer in names and node.peers.linked(peer))
     alive = frozenset((me, *linked))
     differences = node.handshake.differences()
-    hindrance = ""
+    not_ready = ""
     if differences:
         peer, why = next(iter(differences.items()))
-        hindrance = f"configuration mismatch with {peer}: {'; '.join(why)}"
+        not_ready = f"configuration mismatch with {peer}: {'; '.join(why)}"
     if engine is None or not engine.started:
         faults = () if node.trust is None else node.trust.faults.values()
         awaited = (*faults, *node.forming.waiting_for)
-        hindrance = f"waiting for the cluster: {awaited[0]}" if awaited else "starting"
-        return Snapshot(me=me, nodes=names, alive=alive, sets=(), hindrance=hindrance)
+        not_ready = f"waiting for the cluster: {awaited[0]}" if awaited else "starting"
+        return Snapshot(me=me, nodes=names, alive=alive, sets=(), hindrance=not_ready)
     if me not in members:
-        hindrance = "this node was removed from the cluster: stop it"
+        not_ready = "this node was removed from the cluster: stop it"
     cluster = engine.cluster
     shapes, offline = [], {}
     for view in cluster.views:
@@ -49,5 +49,5 @@ def snapshot(node: Node) -> Snapshot:
         lock_servers=engine.lock_servers(),
         lock_nodes=cluster.lock_servers,
         identity_ready=engine.identity.ready,
-        hindrance=hindrance,
+        hindrance=not_ready,
     )

@@ -26,15 +26,15 @@ _page = msgspec.msgpack.Decoder(HistoryPage)
 
 
 async def history(
-    node: Node, facts: StatusExchange, only: str, *, coarse: bool, deadline: float
+    node: Node, exchange: StatusExchange, only: str, *, coarse: bool, deadline: float
 ) -> models.History:
     """Returns the metrics of the node `only`, or of all nodes. Does not wait for offline or unresponsive nodes."""
-    me, order = node.settings.node, ReadHistory(coarse)
+    me, request = node.settings.node, ReadHistory(coarse)
     if only:
         check_name(node, only)
     wanted = (only,) if only else tuple(dict.fromkeys((me, *node.settings.node_names)))
     alive = node.membership.alive()
-    payload = msgspec.msgpack.encode(order)
+    payload = msgspec.msgpack.encode(request)
     until = min(deadline, node.clock.monotonic() + HISTORY_ASK_S)
     fan_out: FanOut[str, bytes] = FanOut()
     for peer in wanted:
@@ -43,7 +43,7 @@ async def history(
     await fan_out.all_but(node.membership.is_quiet)
     pages = {peer: _page.decode(answer) for peer, answer in fan_out.results.items()}
     if me in wanted:
-        pages[me] = facts.history(order)
+        pages[me] = exchange.history(request)
     silent = tuple(
         models.MissingNode(node=name, reason=_reason(name in alive, fan_out.errors.get(name)))
         for name in wanted

@@ -21,27 +21,27 @@ _diagnosis = msgspec.msgpack.Decoder(SupportBundle)
 
 
 async def log(
-    node: Node, facts: StatusExchange, name: str, order: ReadLog, *, deadline: float
+    node: Node, exchange: StatusExchange, name: str, request: ReadLog, *, deadline: float
 ) -> models.Log:
     """Returns recent log lines of the node `name` (default: this one)."""
     name = name or node.settings.node
     if name == node.settings.node:
-        page = facts.log(order)
+        page = exchange.log(request)
     else:
-        page = _log.decode(await call_node(node, facts, name, order, deadline))
+        page = _log.decode(await call_node(node, exchange, name, request, deadline))
     lines = tuple(map(models.LogLine.model_validate_json, page.lines))
     return models.Log(node=name, lines=lines, next_after=page.next_after)
 
 
 async def trace(
-    node: Node, facts: StatusExchange, name: str, order: ReadTrace, *, deadline: float
+    node: Node, exchange: StatusExchange, name: str, request: ReadTrace, *, deadline: float
 ) -> models.Trace:
     """Returns recent S3 requests of the node `name` (default: this one)."""
     name = name or node.settings.node
     if name == node.settings.node:
-        page = facts.trace(order)
+        page = exchange.trace(request)
     else:
-        page = _trace.decode(await call_node(node, facts, name, order, deadline))
+        page = _trace.decode(await call_node(node, exchange, name, request, deadline))
     requests = tuple(
         models.TracedRequest(
             finished_s=each.finished_s,
@@ -59,23 +59,25 @@ async def trace(
 
 
 async def diagnose(
-    node: Node, facts: StatusExchange, name: str, *, deadline: float
+    node: Node, exchange: StatusExchange, name: str, *, deadline: float
 ) -> models.SupportBundle:
     """Returns the support bundle of the node `name`."""
     if name == node.settings.node:
         found = support_bundle.build(node)
     else:
-        found = _diagnosis.decode(await call_node(node, facts, name, GetSupportBundle(), deadline))
+        found = _diagnosis.decode(
+            await call_node(node, exchange, name, GetSupportBundle(), deadline)
+        )
     return models.SupportBundle(node=name, files=found.files)
 
 
 async def call_node(
-    node: Node, facts: StatusExchange, name: str, order: AdminRequest, deadline: float
+    node: Node, exchange: StatusExchange, name: str, request: AdminRequest, deadline: float
 ) -> bytes:
     """Returns the encoded response of the node `name`. Raises Unavailable, naming that node, if there is none."""
     check_name(node, name)
     try:
-        return await facts.send(name, order, deadline=deadline)
+        return await exchange.send(name, request, deadline=deadline)
     except Unavailable as error:
         raise Unavailable(f"{name} is not responding: {error}") from error
 

@@ -75,9 +75,9 @@ def _capacity(
     }
 
 
-def move(facts: Mapping[str, NodeReport]) -> models.RebalanceProgress:
+def move(reports: Mapping[str, NodeReport]) -> models.RebalanceProgress:
     """Returns the combined rebalancing progress of the nodes, each of which moves the keys of its erasure sets."""
-    every = [(node, each.move) for node, each in facts.items()]
+    every = [(node, each.move) for node, each in reports.items()]
     left, rate = sum(m.keys_left for _, m in every), sum(m.rate for _, m in every)
     return models.RebalanceProgress(
         moved=sum(m.moved for _, m in every),

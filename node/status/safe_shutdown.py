@@ -48,27 +48,29 @@ _ask = msgspec.msgpack.encode(GetReadiness())
 _standing = msgspec.msgpack.Decoder(NodeReadiness)
 
 
-async def handle(node: Node, order: GetReadiness | Shutdown, *, deadline: float) -> NodeReadiness:
+async def handle(node: Node, request: GetReadiness | Shutdown, *, deadline: float) -> NodeReadiness:
     """Handles a request for this node, idempotently. Raises CodedError if the cluster needs the node."""
-    if isinstance(order, Shutdown):
+    if isinstance(request, Shutdown):
         engine = node.engine
         serves = engine is not None and engine.started  # otherwise it can stop safely
-        if engine is not None and serves and not (order.force or node.ending.asked):
-            await _shut_down_if_safe(node, engine, order, deadline)
+        if engine is not None and serves and not (request.force or node.ending.asked):
+            await _shut_down_if_safe(node, engine, request, deadline)
         else:
-            _shut_down(node, order)
+            _shut_down(node, request)
     _, details = node.health.ready_write()
     return NodeReadiness(node.incarnation, tuple(details["reasons"]), node.ending.asked)
 
 
-def _shut_down(node: Node, order: Shutdown) -> None:
-    node.ending.ask(anew=order.anew)
+def _shut_down(node: Node, request: Shutdown) -> None:
+    node.ending.ask(anew=request.anew)
     node.log.warning(
-        "node shutdown requested by operator", anew=node.ending.anew, force=order.force
+        "node shutdown requested by operator", anew=node.ending.anew, force=request.force
     )
 
 
-async def _shut_down_if_safe(node: Node, engine: Engine, order: Shutdown, deadline: float) -> None:
+async def _shut_down_if_safe(
+    node: Node, engine: Engine, request: Shutdown, deadline: float
+) -> None:
     try:
         async with await engine.lock_service.acquire(
             (_LOCK,), LockMode.WRITE, deadline, lock_class="config"
@@ -79,7 +81,7 @@ async def _shut_down_if_safe(node: Node, engine: Engine, order: Shutdown, deadli
                 me = node.settings.node
                 raise CodedError(NEEDED, f"{me} cannot be stopped safely: {'; '.join(reasons)}")
             held.check()
-            _shut_down(node, order)
+            _shut_down(node, request)
     except LockError as error:
         raise CodedError(NEEDED, f"the cluster is not writable ({error})") from error
 

@@ -162,7 +162,7 @@ class FakeView:
         self.asked.append((old, new))
         return self.pools()
 
-    async def standing(self, node: str, *, deadline: float) -> models.NodeReadiness:
+    async def readiness(self, node: str, *, deadline: float) -> models.NodeReadiness:
         return models.NodeReadiness(node=node, incarnation=7, takes_writes=True)
 
     async def diagnosis(self, node: str, *, deadline: float) -> models.SupportBundle:
@@ -174,7 +174,7 @@ class FakeView:
         if node == "needed:1" and not force:
             raise CodedError("NodeNeeded", "set 0 misses 1 drives for writes")
         self.asked.append(("restart" if anew else "stop", node))
-        return await self.standing(node, deadline=deadline)
+        return await self.readiness(node, deadline=deadline)
 
     async def pause_repair(self, paused: bool, *, deadline: float) -> models.Repair:
         repair = self.facts.repair.model_copy(update={"paused": paused})
@@ -184,7 +184,7 @@ class FakeView:
     async def census(self, *, deadline: float) -> models.RedundancyScan:
         return models.RedundancyScan(objects=3, by_shards={"16": 2, "12": 1}, complete=True)
 
-    def start_census(self) -> models.RedundancyScan:
+    def start_scan(self) -> models.RedundancyScan:
         self.counting = True
         return self.own_census()
 

@@ -348,7 +348,7 @@ class Restarting(FakeView):
         self.silent = 2
         return before
 
-    async def standing(self, node: str, *, deadline: float) -> models.NodeReadiness:
+    async def readiness(self, node: str, *, deadline: float) -> models.NodeReadiness:
         if self.silent:
             self.silent -= 1
             raise Unavailable

@@ -256,7 +256,7 @@ def _add_nodes(router: APIRouter, services: Services, access: AccessControl) -> 
     @router.get("/nodes/standing", dependencies=[Depends(access.admin("GetStanding"))])
     async def standing(request: Request, node: str) -> models.NodeReadiness:
         """Returns a node's incarnation and whether it accepts writes, as reported by that node."""
-        return await view.standing(node, deadline=deadline_of(request))
+        return await view.readiness(node, deadline=deadline_of(request))
 
     @router.get("/nodes/diagnosis", dependencies=[Depends(access.admin("GetDiagnosis"))])
     async def diagnosis(request: Request, node: str) -> models.SupportBundle:
