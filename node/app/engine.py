@@ -338,7 +338,7 @@ class Engine:
         self.cluster.latencies.evaluate(metrics.quorum)
         for view in self.cluster.views:
             online = self.cluster.online(view)
-            rebuilt = len(online - self.cluster.filling(view))
+            rebuilt = len(online - self.cluster.rebuilding_slots(view))
             geometry = view.geometry
             metrics.quorum.set_health(
                 view.index, len(online), rebuilt - geometry.k, rebuilt - geometry.write_quorum

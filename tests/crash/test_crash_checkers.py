@@ -154,7 +154,7 @@ def test_without_the_decided_check_of_readers(monkeypatch: pytest.MonkeyPatch) -
             return replace(verdict, outcome=Outcome.VERSION)
         return verdict
 
-    monkeypatch.setattr("node.quorum.lookup.judge", believe)
+    monkeypatch.setattr("node.quorum.lookup.evaluate_responses", believe)
     assert "shows old, not one of ['new']" in complaint(HALF_DELETED, None)
 
 

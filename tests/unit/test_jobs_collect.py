@@ -261,7 +261,7 @@ def test_all_nodes_at_once_do_no_harm(monkeypatch: pytest.MonkeyPatch) -> None:
         await world.bucket()
         await deleted(world, *KEYS)
         # Everybody takes every tombstone for its own.
-        monkeypatch.setattr("node.repair.tombstone_collector.turn_of", lambda *_: 0)
+        monkeypatch.setattr("node.repair.tombstone_collector.rank_of", lambda *_: 0)
         await collect(world)
         await collect(world)
         assert sum(tombstones(world)) == 0

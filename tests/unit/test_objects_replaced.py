@@ -215,7 +215,7 @@ def test_one_key_that_cannot_be_brought_holds_up_no_other_and_is_tried_again() -
 def test_an_object_that_is_lost_keeps_no_drive_from_being_filled(
     together: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.repair.rebuild.FILL_LACKING", together)
+    monkeypatch.setattr("node.repair.rebuild.MAX_REBUILD_RETRY_KEYS", together)
 
     async def story(world: ClusterWorld) -> None:
         await world.bucket()
