@@ -95,10 +95,7 @@ class _Body(ReadingBody):
     """Computes one checksum in addition to the MD5, and passes both to `check` before the commit."""
 
     def __init__(
-        self,
-        reading: SourceReader,
-        algorithm: str,
-        check: Callable[[_Digests], None] | None = None,
+        self, reading: SourceReader, algorithm: str, check: Callable[[_Digests], None] | None = None
     ) -> None:
         super().__init__(reading)
         self.checksum = algorithm

@@ -72,10 +72,7 @@ class KeyScanner:
         local = await local_versions(self._objects, job.bucket, key, self._deadline())
         deleted = await self._job_store.deleted_of(job.bucket, key, deadline=self._deadline())
         return KeyDiff(
-            key=key,
-            source=await source.key(key),
-            local=local,
-            deleted=frozenset(deleted),
+            key=key, source=await source.key(key), local=local, deleted=frozenset(deleted)
         )
 
     async def _source_keys(

@@ -86,7 +86,7 @@ def encryption_of(there: Record) -> Encryption | None:
 
 
 def kept_headers(there: Record) -> dict[str, str]:
-    """Returns the headers of the copy. A class such as GLACIER would tell clients that the data is not available."""
+    """Returns the headers of the copy. A class such as GLACIER would mean to clients that the data is unavailable."""
     if there.headers.get(CLASS_HEADER, STANDARD) in _KEPT_CLASSES:
         return there.headers
     return {name: text for name, text in there.headers.items() if name != CLASS_HEADER}

@@ -13,6 +13,7 @@ from defusedxml.ElementTree import fromstring
 
 from node.errors import CodedError
 from node.limits import MAX_CONFIGURATION_BYTES, MAX_INVENTORIES
+from node.model.config_xml import child_text, malformed
 from node.model.encryption import Encryption, Method, key_name
 from node.model.inventory_columns import OPTIONAL
 
@@ -78,7 +79,7 @@ def inventory_of(text: str) -> Inventory:
 
 def parse_configuration(document: Element) -> Inventory:
     """Validates and parses a configuration. Raises CodedError if it is invalid or unsupported."""
-    inventory_id = _text(document, "Id")
+    inventory_id = child_text(document, "Id")
     if not _ID.fullmatch(inventory_id):
         raise CodedError(
             "InvalidConfigurationId",
@@ -87,14 +88,11 @@ def parse_configuration(document: Element) -> Inventory:
         )
     there = document.find("{*}Destination/{*}S3BucketDestination")
     if there is None:
-        raise _malformed("Destination has no S3BucketDestination")
+        raise malformed("Destination has no S3BucketDestination")
     file_format = _one_of(there, "Format", "CSV", "ORC", "Parquet")
     if file_format != "CSV":
-        raise CodedError(
-            "NotImplemented",
-            f"The format {file_format} is not implemented: use CSV",
-        )
-    bucket = _BUCKET.fullmatch(_text(there, "Bucket"))
+        raise CodedError("NotImplemented", f"The format {file_format} is not implemented: use CSV")
+    bucket = _BUCKET.fullmatch(child_text(there, "Bucket"))
     if bucket is None:
         raise CodedError(
             "InvalidS3DestinationBucket", "Invalid bucket ARN: use arn:aws:s3:::BUCKET"
@@ -108,7 +106,7 @@ def parse_configuration(document: Element) -> Inventory:
         fields=_fields(document),
         bucket=bucket[1],
         directory=there.findtext("{*}Prefix") or "",
-        account=_text(there, "AccountId"),
+        account=child_text(there, "AccountId"),
         encryption=_encryption(there.find("{*}Encryption")),
     )
 
@@ -121,9 +119,9 @@ def _fields(document: Element) -> tuple[str, ...]:
         if name in _UNSUPPORTED_FIELDS:
             raise CodedError("NotImplemented", f"The field {name} is not implemented")
         if name not in OPTIONAL:
-            raise _malformed(f"{name[:100]} is not an inventory field")
+            raise malformed(f"{name[:100]} is not an inventory field")
     if len(set(wanted)) < len(wanted):
-        raise _malformed("A field is specified twice")
+        raise malformed("A field is specified twice")
     return tuple(name for name in OPTIONAL if name in wanted)
 
 
@@ -139,23 +137,15 @@ def _encryption(element: Element | None) -> Encryption | None:
     if element is None or not len(element):
         return None
     if len(element) > 1:
-        raise _malformed("Encryption must contain only one of SSE-S3 and SSE-KMS")
+        raise malformed("Encryption must contain only one of SSE-S3 and SSE-KMS")
     key = element.find("{*}SSE-KMS")
     if key is None:
         return Encryption(method=Method.S3)
-    return Encryption(method=Method.KMS, key_id=key_name(_text(key, "KeyId")))
-
-
-def _text(element: Element | None, name: str) -> str:
-    return "" if element is None else (element.findtext(f"{{*}}{name}") or "").strip()
+    return Encryption(method=Method.KMS, key_id=key_name(child_text(key, "KeyId")))
 
 
 def _one_of(element: Element | None, name: str, *values: str) -> str:
-    found = _text(element, name)
+    found = child_text(element, name)
     if found not in values:
-        raise _malformed(f"{name} must be one of {', '.join(values)}")
+        raise malformed(f"{name} must be one of {', '.join(values)}")
     return found
-
-
-def _malformed(message: str) -> CodedError:
-    return CodedError("MalformedXML", message)

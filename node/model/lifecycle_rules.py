@@ -13,6 +13,7 @@ from defusedxml.ElementTree import fromstring
 
 from node.errors import CodedError
 from node.limits import MAX_LIFECYCLE_RULES
+from node.model.config_xml import child_text, invalid, malformed
 
 MAX_NEWER_VERSIONS = 100  # upper limit of NewerNoncurrentVersions
 LIFECYCLE = "lifecycle"  # the bucket's setting
@@ -132,28 +133,28 @@ def parse_rules(document: Element) -> tuple[Rule | None, ...]:
     """
     elements = document.findall("{*}Rule")
     if len(elements) > MAX_LIFECYCLE_RULES:
-        raise _malformed(f"There cannot be more than {MAX_LIFECYCLE_RULES} rules")
+        raise malformed(f"There cannot be more than {MAX_LIFECYCLE_RULES} rules")
     rules = [_rule(element) for element in elements]
-    ids = [_text(element, "ID") for element in elements]
+    ids = [child_text(element, "ID") for element in elements]
     if len(set(ids)) < len(ids):
-        raise _invalid("Rule ID must be unique. Found same ID for more than one rule")
+        raise invalid("Rule ID must be unique. Found same ID for more than one rule")
     return tuple(
-        rule if _text(element, "Status") == "Enabled" else None
+        rule if child_text(element, "Status") == "Enabled" else None
         for element, rule in zip(elements, rules, strict=True)
     )
 
 
 def _rule(element: Element) -> Rule:
-    if _text(element, "Status") not in ("Enabled", "Disabled"):
-        raise _malformed("The Status of a rule must be Enabled or Disabled")
-    rule_id = _text(element, "ID")
+    if child_text(element, "Status") not in ("Enabled", "Disabled"):
+        raise malformed("The Status of a rule must be Enabled or Disabled")
+    rule_id = child_text(element, "ID")
     if not rule_id:
         rule_id = hashlib.sha256(tostring(element)).hexdigest()[:32]
         for empty in element.findall("{*}ID"):
             element.remove(empty)
         SubElement(element, "ID").text = rule_id
     if len(rule_id) > 255:
-        raise _invalid("ID length should not exceed allowed limit of 255")
+        raise invalid("ID length should not exceed allowed limit of 255")
     prefix, tags, above, below = _filter(element)
     days, date_ns, expired_markers = _expiration(element)
     old = element.find("{*}NoncurrentVersionExpiration")
@@ -187,27 +188,27 @@ def _rule(element: Element) -> Rule:
     return rule
 
 
-def _filter(
-    element: Element,
-) -> tuple[str, tuple[tuple[str, str], ...], int | None, int | None]:
+def _filter(element: Element) -> tuple[str, tuple[tuple[str, str], ...], int | None, int | None]:
     """Returns (prefix, tags, above, below)."""
     older, found = element.findall("{*}Prefix"), element.find("{*}Filter")
     if (found is None) != bool(older):
-        raise _malformed("A rule must have either a Filter or the legacy Prefix")
+        raise malformed("A rule must have either a Filter or the legacy Prefix")
     if found is None:
         return older[0].text or "", (), None, None
     if len(found) > 1:
-        raise _malformed("A Filter must have only one element; use And to combine several")
+        raise malformed("A Filter must have only one element; use And to combine several")
     if (several := found.find("{*}And")) is not None:
         found = several
-    tags = tuple((_text(tag, "Key"), _text(tag, "Value")) for tag in found.findall("{*}Tag"))
+    tags = tuple(
+        (child_text(tag, "Key"), child_text(tag, "Value")) for tag in found.findall("{*}Tag")
+    )
     if len({name for name, _ in tags}) < len(tags):
-        raise _invalid("Duplicate Tag Keys are not allowed.")
+        raise invalid("Duplicate Tag Keys are not allowed.")
     sizes = [
         None if found.find(f"{{*}}{name}") is None else _number(found, name, 1 << 62, least=0)
         for name in ("ObjectSizeGreaterThan", "ObjectSizeLessThan")
     ]
-    return _text(found, "Prefix"), tags, sizes[0], sizes[1]
+    return child_text(found, "Prefix"), tags, sizes[0], sizes[1]
 
 
 def _expiration(element: Element) -> tuple[int | None, int | None, bool]:
@@ -216,13 +217,13 @@ def _expiration(element: Element) -> tuple[int | None, int | None, bool]:
     if found is None:
         return None, None, False
     if len(found) != 1:
-        raise _malformed(
+        raise malformed(
             "Expiration must have exactly one of Days, Date and ExpiredObjectDeleteMarker"
         )
     if found.find("{*}Days") is not None:
         return _number(found, "Days"), None, False
     if found.find("{*}Date") is None:
-        return None, None, _text(found, "ExpiredObjectDeleteMarker").lower() == "true"
+        return None, None, child_text(found, "ExpiredObjectDeleteMarker").lower() == "true"
     return None, _date_ns(found), False
 
 
@@ -230,7 +231,7 @@ def _transitions(element: Element) -> tuple[Transition, ...]:
     found = []
     for each in element.findall("{*}Transition"):
         if (each.find("{*}Days") is None) == (each.find("{*}Date") is None):
-            raise _malformed("A Transition must have exactly one of Days and Date")
+            raise malformed("A Transition must have exactly one of Days and Date")
         dated = each.find("{*}Date") is not None
         found.append(
             Transition(
@@ -255,38 +256,26 @@ def _transitions(element: Element) -> tuple[Transition, ...]:
 
 
 def _class(element: Element) -> str:
-    if not (name := _text(element, "StorageClass")):
-        raise _malformed("A transition needs a StorageClass")
+    if not (name := child_text(element, "StorageClass")):
+        raise malformed("A transition needs a StorageClass")
     return name
 
 
 def _date_ns(element: Element) -> int:
     try:
-        when = datetime.fromisoformat(_text(element, "Date"))
+        when = datetime.fromisoformat(child_text(element, "Date"))
         seconds = (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp()
     except (ValueError, OverflowError):
-        raise _malformed("A Date must have the form 2030-01-31T00:00:00Z") from None
+        raise malformed("A Date must have the form 2030-01-31T00:00:00Z") from None
     if seconds % 86_400:
-        raise _invalid("'Date' must be at midnight GMT")
+        raise invalid("'Date' must be at midnight GMT")
     return int(seconds) * 1_000_000_000
 
 
-def _text(element: Element, name: str) -> str:
-    return (element.findtext(f"{{*}}{name}") or "").strip()
-
-
 def _number(element: Element, name: str, most: int = 2**31 - 1, *, least: int = 1) -> int:
-    text = _text(element, name)
+    text = child_text(element, name)
     digits = text.lstrip("0") or "0"
     is_number = text.isascii() and text.isdigit() and len(digits) <= 20
     if not is_number or not least <= int(digits) <= most:
-        raise _invalid(f"'{name}' must be a number from {least} to {most}")
+        raise invalid(f"'{name}' must be a number from {least} to {most}")
     return int(digits)
-
-
-def _malformed(message: str) -> CodedError:
-    return CodedError("MalformedXML", message)
-
-
-def _invalid(message: str) -> CodedError:
-    return CodedError("InvalidArgument", message)

@@ -21,6 +21,7 @@ from iam.model import canonical_id
 from node.errors import CodedError
 from node.limits import MAX_KEY_BYTES
 from node.model.buckets import BucketInfo
+from node.model.config_xml import child_text, invalid
 from node.model.versions import shown_id
 from node.protocol.record import Kind, Record
 
@@ -62,7 +63,7 @@ class Rule:
         """Raises InvalidArgument for a filter that no key can match."""
         for value in (self.prefix, self.suffix):
             if all(len(form.replace("*", "").encode()) > MAX_KEY_BYTES for form in _forms(value)):
-                raise _invalid(f"A filter value cannot be longer than a key: {MAX_KEY_BYTES} bytes")
+                raise invalid(f"A filter value cannot be longer than a key: {MAX_KEY_BYTES} bytes")
 
 
 def _forms(value: str) -> set[str]:
@@ -131,19 +132,19 @@ def parse_rules(document: Element) -> tuple[Rule, ...]:
             "Only QueueConfiguration is implemented: its queues are the webhooks of this server",
         )
     if len(elements) > MAX_RULES:
-        raise _invalid(f"There cannot be more than {MAX_RULES} notification configurations")
+        raise invalid(f"There cannot be more than {MAX_RULES} notification configurations")
     rules = tuple(_rule(element) for element in elements)
     ids = [rule.rule_id for rule in rules if rule.rule_id]
     if len(set(ids)) < len(ids):
-        raise _invalid("Configurations must have different IDs")
+        raise invalid("Configurations must have different IDs")
     return rules
 
 
 def _rule(element: Element) -> Rule:
-    arn = _text(element, "Queue")
+    arn = child_text(element, "Queue")
     queue = _QUEUE_OF_MINIO.fullmatch(arn) or _QUEUE.fullmatch(arn)
     if queue is None:
-        raise _invalid("The ARN is not well formed: write arn:aws:sqs:REGION:ACCOUNT:WEBHOOK")
+        raise invalid("The ARN is not well formed: write arn:aws:sqs:REGION:ACCOUNT:WEBHOOK")
     events = tuple((event.text or "").strip() for event in element.findall("{*}Event"))
     for event in events:
         if event not in KNOWN:
@@ -151,20 +152,12 @@ def _rule(element: Element) -> Rule:
     ends = {"prefix": "", "suffix": ""}
     given = set()
     for item in element.findall("{*}Filter/{*}S3Key/{*}FilterRule"):
-        name = _text(item, "Name").lower()
+        name = child_text(item, "Name").lower()
         if name not in ends or name in given:
-            raise _invalid("A filter can have at most one prefix rule and one suffix rule")
+            raise invalid("A filter can have at most one prefix rule and one suffix rule")
         given.add(name)
         ends[name] = item.findtext("{*}Value") or ""
-    return Rule(rule_id=_text(element, "Id"), target=queue[1], events=events, **ends)
-
-
-def _text(element: Element, name: str) -> str:
-    return (element.findtext(f"{{*}}{name}") or "").strip()
-
-
-def _invalid(message: str) -> CodedError:
-    return CodedError("InvalidArgument", message)
+    return Rule(rule_id=child_text(element, "Id"), target=queue[1], events=events, **ends)
 
 
 # ---- events ------------------------------------------------------------------------------------------

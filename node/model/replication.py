@@ -19,6 +19,7 @@ import msgspec
 from defusedxml.ElementTree import fromstring
 
 from node.errors import CodedError
+from node.model.config_xml import child_text, invalid, malformed
 from node.model.encryption import METHOD, Method
 from node.model.versions import NULL, NULL_SORT_KEY, NULL_SUFFIX, time_of
 from node.protocol import record as records
@@ -98,14 +99,14 @@ def parse_rules(document: Element) -> tuple[Rule, ...]:
     """Validates and parses a configuration. Raises CodedError if a rule is invalid or unsupported."""
     elements = document.findall("{*}Rule")
     if len(elements) > MAX_RULES:
-        raise _invalid(f"There cannot be more than {MAX_RULES} replication rules")
-    ids = [text for element in elements if (text := _text(element, "ID"))]
+        raise invalid(f"There cannot be more than {MAX_RULES} replication rules")
+    ids = [text for element in elements if (text := child_text(element, "ID"))]
     if len(set(ids)) < len(ids):
-        raise _invalid("Rule Id must be unique")
+        raise invalid("Rule Id must be unique")
     found = [_rule(element) for element in elements]
     ranks = [(rule.destination, rule.priority) for _on, rule, newer in found if newer]
     if len(set(ranks)) < len(ranks):
-        raise _invalid("Rules for the same destination must have different priorities")
+        raise invalid("Rules for the same destination must have different priorities")
     rules = [rule for is_on, rule, _newer in found if is_on]
     return tuple(sorted(rules, key=lambda rule: -rule.priority))
 
@@ -113,9 +114,9 @@ def parse_rules(document: Element) -> tuple[Rule, ...]:
 def _rule(element: Element) -> tuple[bool, Rule, bool]:
     """Returns whether the rule is enabled, the rule, and whether it uses the newer schema with a Filter."""
     _refuse_unsupported(element)
-    match = _BUCKET.fullmatch(_text(element, "Destination/{*}Bucket"))
+    match = _BUCKET.fullmatch(child_text(element, "Destination/{*}Bucket"))
     if match is None:
-        raise _invalid(
+        raise invalid(
             "The destination bucket is not well formed: write arn:aws:s3:TARGET::BUCKET, where the server "
             "has TARGET in HOLDFAST_REPLICATION_TARGETS"
         )
@@ -159,7 +160,7 @@ def _check_newer(element: Element, choice: Element) -> None:
         if element.find(f"{{*}}{name}") is None:
             raise _request(f"{name} must be specified for a rule with a Filter")
     if len(choice) > 1:
-        raise _malformed("A Filter must have only one of Prefix, Tag, And and Not")
+        raise malformed("A Filter must have only one of Prefix, Tag, And and Not")
 
 
 def _condition_group(element: Element, name: str) -> Element:
@@ -188,39 +189,27 @@ def _refuse_unsupported(element: Element) -> None:
             raise CodedError(
                 "NotImplemented", f"{name} is not implemented: the destination's own settings apply"
             )
-    if _text(element, "Destination/{*}StorageClass") not in ("", "STANDARD"):
+    if child_text(element, "Destination/{*}StorageClass") not in ("", "STANDARD"):
         raise CodedError("NotImplemented", "Only the storage class STANDARD is implemented")
 
 
 def _status(element: Element, path: str, default: str, name: str = "Status") -> bool:
     """Returns whether the status at `path` is Enabled."""
-    text = _text(element, f"{path}/{{*}}{name}" if path else name) or default
+    text = child_text(element, f"{path}/{{*}}{name}" if path else name) or default
     if text not in ("Enabled", "Disabled"):
-        raise _malformed(f"{name} must be Enabled or Disabled")
+        raise malformed(f"{name} must be Enabled or Disabled")
     return text == "Enabled"
 
 
 def _priority(element: Element) -> int:
-    text = _text(element, "Priority") or "0"
+    text = child_text(element, "Priority") or "0"
     if not re.fullmatch(r"[0-9]{1,9}", text):
-        raise _malformed("Priority must be a number")
+        raise malformed("Priority must be a number")
     return int(text)
-
-
-def _text(element: Element, path: str) -> str:
-    return (element.findtext(f"{{*}}{path}") or "").strip()
-
-
-def _invalid(message: str) -> CodedError:
-    return CodedError("InvalidArgument", message)
 
 
 def _request(message: str) -> CodedError:
     return CodedError("InvalidRequest", message)
-
-
-def _malformed(message: str) -> CodedError:
-    return CodedError("MalformedXML", message)
 
 
 # ---- the status of a version -------------------------------------------------------------------
@@ -308,7 +297,7 @@ class Replica:
         """Raises InvalidArgument for a timestamp in the future, which later versions could never supersede."""
         latest_s = max(time_of(self.version_id) / 1e6, self.mtime_ns / 1e9)
         if latest_s > now_s + MAX_REPLICA_CLOCK_SKEW_S:
-            raise _invalid(
+            raise invalid(
                 "The version's timestamp is in the future. Check that the clocks of both "
                 "clusters are synchronized."
             )
@@ -318,7 +307,7 @@ def parse_replica(text: str) -> Replica:
     """Parses REPLICA_HEADER. Raises InvalidArgument."""
     match = re.fullmatch(r"([0-9a-f]{48}) ([0-9]{1,19})", text)
     if match is None:
-        raise _invalid(f"{REPLICA_HEADER} must contain a version id and a time in nanoseconds")
+        raise invalid(f"{REPLICA_HEADER} must contain a version id and a time in nanoseconds")
     return Replica(match[1], int(match[2]))
 
 

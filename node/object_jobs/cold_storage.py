@@ -267,7 +267,7 @@ class ColdStorage:
         self._retries_at = max(self._recounts_at, now + self._day_s / 24)
 
     async def _sweep_object(self, name: str) -> int:
-        """Returns the size of the object if a version refers to it, else 0. Deletes what no version needs any more."""
+        """Returns the size of the object if a version refers to it, else 0. Deletes unreferenced objects."""
         document = await self._documents.read(name, deadline=self._deadline())
         if document is None:
             return 0
