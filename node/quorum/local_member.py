@@ -67,7 +67,7 @@ class LocalMember:
             if type(answer) is not Granted:
                 return _completed(messages.Prepared(lock_reply))
         read = drive_ops.encode(drive_ops.Read(ask.key))
-        return self._gate.together(
+        return self._gate.call_group(
             [(drive, read) for drive in ask.drives],
             lambda states: messages.encode(messages.Prepared(lock_reply, states)),
             operation="Read",
@@ -92,7 +92,7 @@ class LocalMember:
                 return _completed(messages.Replies((), lock_reply))
         if self._decided_due:
             self._flush_notifications()  # the drives are woken anyway
-        return self._gate.together(
+        return self._gate.call_group(
             [
                 (drive, drive_ops.encode(drive_ops.Commit(ask.key, ask.record, shard, ask.view)))
                 for drive, shard in ask.drives
@@ -129,7 +129,7 @@ class LocalMember:
         if name in _BATCHABLE and len(dict(items)) < len(items):
             return self._several(items, made, name, deadline)
         if name is not None:
-            return self._gate.together(items, made, operation=name, deadline=deadline)
+            return self._gate.call_group(items, made, operation=name, deadline=deadline)
         task = asyncio.get_running_loop().create_task(self._mixed(items, made, deadline))
         self._waiting.add(task)
         task.add_done_callback(self._waiting.discard)
@@ -163,7 +163,7 @@ class LocalMember:
             )
             for drive, which in places.items()
         ]
-        return self._gate.together(
+        return self._gate.call_group(
             calls, apart, operation=name, deadline=deadline, late_s=BATCH_STRAGGLER_TIMEOUT_S
         )
 
@@ -178,7 +178,9 @@ class LocalMember:
             if name is not None:
                 kinds.setdefault(name, []).append(index)
         asked = [
-            self._gate.together([items[i] for i in which], tuple, operation=name, deadline=deadline)
+            self._gate.call_group(
+                [items[i] for i in which], tuple, operation=name, deadline=deadline
+            )
             for name, which in kinds.items()
         ]
         for which, answers in zip(kinds.values(), await asyncio.gather(*asked), strict=True):
@@ -223,7 +225,7 @@ class LocalMember:
         gathered, self._decided = self._decided, {}
         for drives, marks in gathered.items():
             op = drive_ops.encode(drive_ops.Decided.of(marks))
-            self._gate.together(
+            self._gate.call_group(
                 [(drive, op) for drive in drives],
                 len,
                 operation="Decided",
