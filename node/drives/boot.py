@@ -1,7 +1,7 @@
-"""What this node's drives are at start-up: ours, empty, foreign, or silent. Pure; asks nothing itself.
+"""Classifies drives at startup as ours, empty, foreign or unresponsive. Does no I/O.
 
-A drive that is foreign or in the wrong slot is never written to. One bad drive never keeps the node
-from starting; a contradiction between the drives and the configuration does (FormatError).
+A foreign drive, or one in the wrong slot, is never written to. One bad drive does not prevent the node from
+starting, but a conflict between the drives and the configuration does (FormatError).
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ Answer = bytes | HoldfastError
 class Kind(enum.StrEnum):
     OURS = "ours"
     EMPTY = "empty"
-    FOREIGN = "foreign"  # another cluster's, another slot's, or not Holdfast's at all
+    FOREIGN = "foreign"  # belongs to another cluster or slot, or holds other data
     SILENT = "silent"  # failed or did not answer in time
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DriveProbe:
-    """One drive. `reason` says why it is not ours and what to do."""
+    """The classification of one drive. If the drive is not ours, `reason` gives the cause and the remedy."""
 
     node: str
     drive: int
@@ -41,9 +41,10 @@ class DriveProbe:
 
     @property
     def is_another(self) -> bool:
-        """Known not to be the drive that the cluster has in this place.
+        """Returns whether this is known not to be the drive that the cluster expects in this slot.
 
-        A silent one keeps its id, by which it is found again or replaced; a drive refuses what is meant for another.
+        An unresponsive drive keeps its id so that it can be found again or replaced. This is safe because a drive
+        rejects operations addressed to another id.
         """
         return self.kind in (Kind.EMPTY, Kind.FOREIGN)
 
@@ -53,7 +54,7 @@ class DriveProbe:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProbeSummary:
-    """Some drives judged together. `cluster`: what ours among them say, merged; None: none is ours."""
+    """The classification of several drives. `cluster` is the merged format of those that are ours, or None."""
 
     findings: tuple[DriveProbe, ...]
     cluster: Format | None
@@ -68,7 +69,7 @@ class ProbeSummary:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListedDrive:
-    """Where a drive is listed: its slot and its path."""
+    """A drive in HOLDFAST_VOLUMES: its node, index and path."""
 
     node: str
     drive: int
@@ -76,7 +77,7 @@ class ListedDrive:
 
 
 def listed_drives(settings: Settings) -> tuple[ListedDrive, ...]:
-    """Every listed drive, node by node."""
+    """Returns every configured drive, ordered by node."""
     return tuple(
         ListedDrive(node=node, drive=drive, path=path)
         for node in settings.node_names
@@ -90,9 +91,9 @@ def classify_drives(
     answers: Sequence[Answer],
     known: Format | None = None,
 ) -> ProbeSummary:
-    """Judges drives by what they answered. `known`: what the cluster is, where that is known already.
+    """Classifies drives by their format.json. `known` is the cluster's format, if it is already known.
 
-    FormatError when drives that belong to this cluster contradict the configuration.
+    Raises FormatError if this cluster's drives conflict with the configuration.
     """
     first = [_parse_response(place, answer) for place, answer in zip(listed, answers, strict=True)]
     cluster_id = known.cluster_id if known else _majority(first)
@@ -111,10 +112,9 @@ def classify_drives(
 
 
 def check_against(settings: Settings, cluster: Format) -> None:
-    """FormatError that names every difference between the configuration and the stored cluster.
+    """Raises a FormatError listing every difference between the configuration and the stored cluster format.
 
-    Pools that are listed and not part of the cluster yet are none, nor is a node that stands in the place
-    of another one (`replacements`): both await a command.
+    Pools that have not been added yet and replacement nodes are not differences: both await an operator's command.
     """
     awaited = dict(replacements(settings, cluster))
     problems = [
@@ -125,26 +125,26 @@ def check_against(settings: Settings, cluster: Format) -> None:
     ]
     if settings.parity is not None and settings.parity != cluster.pool.parity:
         problems.append(
-            f"HOLDFAST_PARITY={settings.parity} and the cluster was formed with parity {cluster.pool.parity}: "
-            f"unset it or set it to {cluster.pool.parity}"
+            f"HOLDFAST_PARITY={settings.parity}, but the cluster was created with parity "
+            f"{cluster.pool.parity}: unset it or set it to {cluster.pool.parity}"
         )
     if settings.durability is not None and settings.durability != cluster.durability:
         problems.append(
-            f"HOLDFAST_DURABILITY={settings.durability} and the cluster was formed with "
+            f"HOLDFAST_DURABILITY={settings.durability}, but the cluster was created with "
             f"{cluster.durability}: unset it or set it to {cluster.durability}"
         )
-    needed = needed_version(cluster)  # of format.json, which grows with the feature level
+    needed = needed_version(cluster)  # the format.json version follows the feature level
     if needed > settings.feature_level:
         problems.append(
-            f"HOLDFAST_FEATURE_LEVEL={settings.feature_level} and the cluster has pools that need level {needed}: "
-            "unset it; there is no way back to the program of that level any more"
+            f"HOLDFAST_FEATURE_LEVEL={settings.feature_level}, but the cluster has pools that "
+            f"need level {needed}: unset it; a downgrade to that level is no longer possible"
         )
     if problems:
         raise FormatError("; ".join(problems))
 
 
 def replacements(settings: Settings, cluster: Format) -> tuple[tuple[str, str], ...]:
-    """(old, new): nodes that the list has in the place of one of the cluster's, one a pool at the most."""
+    """Returns (old, new) for each configured node that replaces a cluster node, at most one per pool."""
     found = []
     for pool in cluster.pools:
         for listed in settings.pools:
@@ -161,7 +161,7 @@ def replacements(settings: Settings, cluster: Format) -> tuple[tuple[str, str], 
 
 
 def _same_nodes(listed: tuple[str, ...], stored: tuple[str, ...]) -> bool:
-    """In the same order, too, but for pools whose nodes were dealt to their sets by site (erasure.sites)."""
+    """Compares node lists. Order matters, except in pools whose nodes were assigned to sets by site (erasure.sites)."""
     if len(stored) > MAX_SET_DRIVES:
         return sorted(listed) == sorted(stored)
     return listed == stored
@@ -177,8 +177,8 @@ def _pool_problems(settings: Settings, pool: Pool) -> list[str]:
         return [_nodes_differ(pool.nodes, nearest.nodes)]
     if nearest.drives_per_node != pool.drives_per_node:
         return [
-            f"HOLDFAST_VOLUMES gives a node {nearest.drives_per_node} drives and the cluster was formed "
-            f"with {pool.drives_per_node}: list the drives it was formed with"
+            f"HOLDFAST_VOLUMES lists {nearest.drives_per_node} drives per node, but the "
+            f"cluster was created with {pool.drives_per_node}: list the original drives"
         ]
     return []
 
@@ -188,19 +188,20 @@ def _nodes_differ(stored: tuple[str, ...], listed: tuple[str, ...]) -> str:
     missing = [node for node in stored if node not in listed]
     if len(missing) == len(stored):
         return (
-            f"HOLDFAST_VOLUMES lacks a pool of the cluster, the one of {', '.join(stored)}: "
-            "give this node the list that the others have"
+            f"HOLDFAST_VOLUMES is missing the pool of {', '.join(stored)}: give this node the "
+            "same list as the other nodes"
         )
     parts = []
     if missing:
-        parts.append(f"it lacks {', '.join(missing)}")
+        parts.append(f"it omits {', '.join(missing)}")
     if added:
         parts.append(f"it adds {', '.join(added)}")
     if not parts:
         parts.append(f"the order was {', '.join(stored)}")
     return (
-        f"HOLDFAST_VOLUMES does not list the nodes the cluster was formed with: {'; '.join(parts)}. "
-        "Restore the list, with the same names in the same order (new nodes go behind a +, as a pool)"
+        "HOLDFAST_VOLUMES does not list the nodes that the cluster was created with: "
+        f"{'; '.join(parts)}. Restore the same names in the same order (add new nodes as a "
+        "pool, after a +)"
     )
 
 
@@ -218,14 +219,14 @@ def _parse_response(place: ListedDrive, answer: Answer) -> DriveProbe:
     if isinstance(answer, DriveFailed) and answer.fault == DriveFault.FOREIGN:
         return found(
             Kind.FOREIGN,
-            f"holds something that is not Holdfast's ({answer.detail}): use an empty directory",
+            f"contains data that does not belong to Holdfast ({answer.detail}): use an empty directory",
         )
     if isinstance(answer, DriveFailed) and answer.fault == DriveFault.NOT_FOUND:
         return found(
-            Kind.SILENT, "there is no such directory: mount the drive there, or make the directory"
+            Kind.SILENT, "no such directory: mount the drive there, or create the directory"
         )
     if isinstance(answer, HoldfastError):
-        return found(Kind.SILENT, f"does not answer ({answer or type(answer).__name__})")
+        return found(Kind.SILENT, f"does not respond ({answer or type(answer).__name__})")
     if not answer:
         return found(Kind.EMPTY, "is empty")
     try:
@@ -235,12 +236,12 @@ def _parse_response(place: ListedDrive, answer: Answer) -> DriveProbe:
 
 
 def _majority(findings: Sequence[DriveProbe]) -> str | None:
-    """The cluster most drives belong to. Equally many of two: nobody can say which one is meant."""
+    """Returns the id of the cluster that most drives belong to. Raises FormatError on a tie."""
     counts = Counter(f.format.cluster_id for f in findings if f.format is not None).most_common(2)
     if len(counts) == 2 and counts[0][1] == counts[1][1]:
         raise FormatError(
             f"as many drives belong to cluster {counts[0][0]} as to cluster {counts[1][0]}: "
-            "take the drives of the wrong one out of HOLDFAST_VOLUMES' directories"
+            "remove the wrong cluster's drives from the directories in HOLDFAST_VOLUMES"
         )
     return counts[0][0] if counts else None
 
@@ -254,24 +255,24 @@ def _check_membership(
     if value.cluster_id != cluster_id:
         return _foreign(
             finding,
-            f"belongs to cluster {value.cluster_id}, not to {cluster_id}: put the right drive here",
+            f"belongs to cluster {value.cluster_id}, not to {cluster_id}: mount the correct drive here",
         )
     if not cluster.fits(value):
-        return _foreign(finding, "was formatted for other nodes: put the right drive here")
+        return _foreign(finding, "was formatted for other nodes: mount the correct drive here")
     if (value.node, value.drive) != (finding.node, finding.drive):
         return _foreign(
             finding,
-            f"is drive {value.drive + 1} of {value.node} and stands in the place of drive "
-            f"{finding.drive + 1} of {finding.node}: mount it in its own place",
+            f"is drive {value.drive + 1} of {value.node} but is mounted as drive "
+            f"{finding.drive + 1} of {finding.node}: mount it at its original path",
         )
     if not cluster.has(value.node, value.drive):
         if value.state is State.FORMING:
-            return finding  # of a pool that is to join the cluster
-        return _foreign(finding, "belongs to a pool, or a node, that was taken out of the cluster")
+            return finding  # belongs to a pool that is joining the cluster
+        return _foreign(finding, "belongs to a pool or node that was removed from the cluster")
     if cluster.drive_at(value.node, value.drive) != value.drive_id:
         return _foreign(
             finding,
-            "was replaced by another drive before: move its content away to use it as a new drive",
+            "was already replaced by another drive: move its contents away to use it as a new drive",
         )
     return finding
 

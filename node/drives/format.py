@@ -1,18 +1,15 @@
-"""format.json: what a drive says about itself and about its cluster.
+"""The format.json file, which identifies a drive and describes the topology of its cluster.
 
-Every drive holds the whole matrix, pools of sets of drive ids in slot order, so a node knows its
-cluster from its own drives alone. A replaced drive gets a new id; each slot has a generation that
-counts its drives, and of two matrices the higher generation of a slot is the newer one. What is said
-of pools (their nodes, their weights, the change of placement that is under way) has one revision, and the
-higher one is the newer. So matrices merge whichever way they meet, and an older drive that comes back
-is told from the one in its place.
+Every drive stores the full matrix (pools of erasure sets of drive ids, in slot order), so a node can learn the
+topology from its own drives. A replacement drive gets a new id and increments its slot's generation. Pool data
+(nodes, weights and any placement change in progress) has a single revision. The higher generation or revision wins,
+so matrices merge in any order and a returning old drive is distinguished from its replacement.
 
-`state` is `forming` until every drive of the cluster, or of a pool that joins it, has its format, then
-`formed`: one formed drive proves that all were written, and a half-formed cluster is never mistaken for
-one with empty drives.
+`state` is `forming` until every drive of the cluster or joining pool is formatted, then `formed`. One formed drive
+proves that all were written, so an interrupted bootstrap is never mistaken for a cluster with empty drives.
 
-Version 2 says what version 1 cannot. What version 1 can say is written as version 1, so that the program
-before this one reads it; what is read is brought to the newest version step by step (`STEPS`).
+Version 2 is written only when version 1 cannot express the content, so that older releases can read the file. Files
+are upgraded to the newest version on reading (`STEPS`).
 """
 
 from __future__ import annotations
@@ -30,7 +27,7 @@ from erasure.geometry import Geometry, layout
 from node.errors import ConfigError
 from node.limits import MIB
 
-MAX_FORMAT_BYTES = 4 * MIB  # format.json of MAX_VOLUMES drives is a quarter of it
+MAX_FORMAT_BYTES = 4 * MIB  # four times the size needed for MAX_VOLUMES drives
 T = TypeVar("T")
 
 VERSION = 2
@@ -38,7 +35,7 @@ ID_BYTES = 16
 
 
 class FormatError(ConfigError):
-    """A format.json that cannot be used, or that contradicts the configuration; says what to do."""
+    """A format.json that is unusable or conflicts with the configuration. The message gives the remedy."""
 
 
 class State(enum.StrEnum):
@@ -47,9 +44,9 @@ class State(enum.StrEnum):
 
 
 class Pool(msgspec.Struct, frozen=True, kw_only=True, dict=True):
-    """Sets of drives, by node. `sets` and `generations` are in the order of `erasure.geometry.layout`.
+    """A group of nodes and their erasure sets. `sets` and `generations` follow `erasure.geometry.layout`.
 
-    A removed pool keeps its place, so that the numbers of the others and of their sets never change.
+    A removed pool stays in the list, so that pool and set numbers never change.
     """
 
     nodes: tuple[str, ...]
@@ -61,7 +58,7 @@ class Pool(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def slots(self) -> dict[tuple[str, int], tuple[int, int]]:
-        """(node, drive index) -> (set, position in it)."""
+        """Maps (node, drive index) to (set, slot)."""
         return {
             (self.nodes[node], drive): (number, position)
             for number, members in enumerate(layout([self.drives_per_node] * len(self.nodes)))
@@ -69,7 +66,7 @@ class Pool(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         }
 
     def newest(self, other: Pool) -> Pool:
-        """The drive of each slot that has the higher generation; the rest is as here."""
+        """Returns this pool with, in each slot, the drive of the higher generation."""
         rows = [
             [max(one, two) for one, two in zip(mine, theirs, strict=True)]
             for mine, theirs in zip(self._by_slot(), other._by_slot(), strict=True)
@@ -89,11 +86,11 @@ class Pool(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
 
 class Format(msgspec.Struct, frozen=True, kw_only=True, dict=True):
-    """One format.json. All but `drive_id`, `node`, `drive` and `state` is about the cluster.
+    """The contents of one format.json. Only `drive_id`, `node`, `drive` and `state` are specific to the drive.
 
-    `revision` counts what is said of pools, `placement` the changes of where keys belong among it. `weights`: each
-    pool's share of the keys; `former_weights`: those before, while keys may still lie by them; `coming_weights`:
-    those that hold as soon as the nodes of a new pool serve.
+    `revision` counts changes to the pools, and `placement` counts those that move keys. `weights` is each pool's
+    share of the keys. `former_weights` is set while keys may still be placed by the previous weights.
+    `coming_weights` takes effect once the nodes of a new pool are serving.
     """
 
     cluster_id: str
@@ -112,22 +109,22 @@ class Format(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def is_changing(self) -> bool:
-        """Whether a change of placement is under way: the next one has to wait."""
+        """Returns whether a placement change is in progress, which blocks the next one."""
         return self.former_weights is not None or self.coming_weights is not None
 
     @property
     def pool(self) -> Pool:
-        """The first one."""
+        """Returns the first pool."""
         return self.pools[0]
 
     @cached_property
     def nodes(self) -> tuple[str, ...]:
-        """Of all pools that were not removed, in order."""
+        """Returns the nodes of all pools that have not been removed, in order."""
         return tuple(node for pool in self.pools if not pool.removed for node in pool.nodes)
 
     @cached_property
     def _places(self) -> dict[tuple[str, int], tuple[int, int, int]]:
-        """(node, drive index) -> (pool, set, position). A node of a removed pool may be in another one now."""
+        """Maps (node, drive index) to (pool, set, slot). A removed pool's node may have joined another pool."""
         removed_first = sorted(enumerate(self.pools), key=lambda found: not found[1].removed)
         return {
             slot: (number, *place)
@@ -137,29 +134,28 @@ class Format(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def matrix(self) -> object:
-        """All that the drives of a cluster have in common; equal where there is nothing to learn."""
+        """Returns the cluster-wide fields, for comparing the formats of two drives."""
         fields = (self.weights, self.former_weights, self.coming_weights)
         return (self.revision, self.placement, fields, self.pools)
 
     @property
     def _rank(self) -> tuple[int, bytes]:
-        """Of two matrices the higher one is the newer. (One revision is made once; were it not, all would
-        still choose the same one.)"""
+        """Orders matrices by age. The encoding breaks ties, although a revision should be created only once."""
         pools = [(pool.nodes, pool.parity, pool.removed) for pool in self.pools]
         fields = (pools, self.placement, self.weights, self.former_weights, self.coming_weights)
         return self.revision, msgspec.msgpack.encode(fields)
 
     def has(self, node: str, drive: int) -> bool:
-        """Whether this is a slot of a pool that was not removed."""
+        """Returns whether the drive is in a pool that has not been removed."""
         place = self._places.get((node, drive))
         return place is not None and not self.pools[place[0]].removed
 
     def knows(self, node: str, drive: int) -> bool:
-        """Whether this is, or was in a removed pool, a slot of the cluster."""
+        """Returns whether the drive is in any pool, including removed ones."""
         return (node, drive) in self._places
 
     def drive_at(self, node: str, drive: int) -> str:
-        """The id (hex) of the drive in this slot."""
+        """Returns the hex id of the drive in this slot."""
         pool, number, position = self._places[node, drive]
         return self.pools[pool].sets[number][position]
 
@@ -168,7 +164,7 @@ class Format(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return self.pools[pool].generations[number][position]
 
     def seen_from(self, node: str, drive: int, state: State | None = None) -> Format:
-        """The format.json of another drive of the same cluster."""
+        """Returns the format.json for another drive of the same cluster."""
         return msgspec.structs.replace(
             self,
             drive_id=self.drive_at(node, drive),
@@ -178,7 +174,7 @@ class Format(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         )
 
     def with_drive(self, node: str, drive: int, drive_id: str) -> Format:
-        """A new drive in this slot: its generation grows."""
+        """Returns the format with a new drive in this slot and the slot's generation incremented."""
         number, row, position = self._places[node, drive]
         pool, generation = self.pools[number], self.generation_at(node, drive) + 1
         changed = msgspec.structs.replace(
@@ -191,9 +187,9 @@ class Format(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return msgspec.structs.replace(self, pools=pools, drive_id=mine)
 
     def merged(self, other: Format) -> Format:
-        """The newer of both in all that they say. Both are of one cluster (`fits`).
+        """Merges two formats of the same cluster (see `fits`), taking the newer value of each field.
 
-        What is only forming adds nothing to what is formed: it may never come.
+        A forming format adds nothing to a formed one, because its bootstrap may never finish.
         """
         if self.state is not other.state:
             return self if self.state is State.FORMED else other
@@ -205,8 +201,8 @@ class Format(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return whole.seen_from(newer.node, newer.drive)
 
     def fits(self, other: Format) -> bool:
-        """Whether `other` is of the same cluster, so that they can be merged."""
-        # Of one revision there is one list of nodes; a node that was replaced makes a new revision.
+        """Returns whether `other` belongs to the same cluster and can be merged."""
+        # A revision has exactly one node list; replacing a node creates a new revision.
         same = (self.revision, self.state) == (other.revision, other.state)
         return self.cluster_id == other.cluster_id and all(
             mine.has_shape_of(theirs) and not (same and mine.nodes != theirs.nodes)
@@ -224,7 +220,7 @@ def _changed(
 def new_pool(
     *, nodes: tuple[str, ...], drives_per_node: int, parity: int, drive_ids: tuple[bytes, ...]
 ) -> Pool:
-    """`drive_ids` go set by set."""
+    """Creates a pool. `drive_ids` is ordered by erasure set."""
     sets = layout([drives_per_node] * len(nodes))
     size = len(sets[0])
     rows = [drive_ids[start : start + size] for start in range(0, len(drive_ids), size)]
@@ -238,7 +234,7 @@ def new_pool(
 
 
 def new_format(*, cluster_id: bytes, pool: Pool, durability: str, created: str) -> Format:
-    """The plan of a new cluster of one pool, as seen from its first drive."""
+    """Creates the format of a new single-pool cluster, for its first drive."""
     return Format(
         cluster_id=cluster_id.hex(),
         drive_id=pool.sets[0][0],
@@ -258,18 +254,18 @@ _HEAD = ("cluster_id", "drive_id", "node", "drive", "state", "created")
 
 
 def _to_version_2(old: Json) -> Json:
-    """Each pool has a parity of its own; the one there is has every key."""
+    """Moves parity into the pool and gives the only pool all keys."""
     pools = [{**pool, "parity": old["parity"]} for pool in old["pools"]]
     kept = {name: value for name, value in old.items() if name != "parity"}
     return {**kept, "version": 2, "revision": 0, "placement": 0, "weights": [1], "pools": pools}
 
 
-# From each version to the next, pure: what a format said before it is what it says after it.
+# Pure upgrades from each version to the next. They must preserve the meaning.
 STEPS: dict[int, Callable[[Json], Json]] = {1: _to_version_2}
 
 
 def _as_version_1(value: Json) -> Json:
-    """The way back for what version 1 can say."""
+    """Converts a format that version 1 can express to version 1."""
     (pool,) = value["pools"]
     bare = {name: pool[name] for name in ("nodes", "drives_per_node", "sets", "generations")}
     head = {name: value[name] for name in _HEAD}
@@ -278,7 +274,7 @@ def _as_version_1(value: Json) -> Json:
 
 
 def encode_format(value: Format) -> bytes:
-    """Readable JSON; the same value gives the same bytes."""
+    """Encodes a format as readable, deterministic JSON."""
     fields = {"version": VERSION, **msgspec.to_builtins(value)}
     if needed_version(value) == 1:
         fields = _as_version_1(fields)
@@ -286,7 +282,7 @@ def encode_format(value: Format) -> bytes:
 
 
 def needed_version(value: Format) -> int:
-    """The lowest version that can say this: a cluster that never had a second pool stays with 1."""
+    """Returns the lowest version that can express the format: 1 if the pools have never changed."""
     return 1 if len(value.pools) == 1 and value.revision == 0 else 2
 
 
@@ -294,19 +290,17 @@ class _Version(msgspec.Struct):
     version: int
 
 
-@functools.lru_cache(
-    maxsize=32
-)  # a node reads those of its drives every few seconds, and they never change
+@functools.lru_cache(maxsize=32)  # a node rereads its drives' formats every few seconds
 def decode_format(data: bytes) -> Format:
-    """A format.json that holds together; FormatError says what is wrong with it."""
+    """Decodes and validates a format.json. Raises FormatError."""
     if len(data) > MAX_FORMAT_BYTES:
-        raise FormatError("format.json is too large to be Holdfast's")
+        raise FormatError("format.json is too large to be a Holdfast format file")
     try:
         version = msgspec.json.decode(data, type=_Version).version
         if not 1 <= version <= VERSION:
             raise FormatError(
-                f"format.json has version {version} and this Holdfast knows versions 1 to {VERSION}: "
-                "run the Holdfast that wrote it, or a newer one"
+                f"format.json has version {version}, but this release supports versions 1 to "
+                f"{VERSION}: run the release that wrote it, or a newer one"
             )
         value = msgspec.convert(migrated(msgspec.json.decode(data)), Format)
         _check(value)
@@ -318,14 +312,13 @@ def decode_format(data: bytes) -> Format:
         TypeError,
     ) as error:
         raise FormatError(
-            f"format.json is damaged ({error}): put it back, or take the drive as a new one with "
-            "`holdfast drive rebuild`"
+            f"format.json is damaged ({error}): restore it, or rebuild the drive with `holdfast drive rebuild`"
         ) from error
     return value
 
 
 def migrated(fields: Json) -> Json:
-    """A format of any known version as the newest one says it."""
+    """Upgrades a decoded format.json to the newest version."""
     while fields["version"] < VERSION:
         fields = STEPS[fields["version"]](fields)
     return fields
@@ -336,21 +329,23 @@ def _check(value: Format) -> None:
         _check_pool(pool)
     for weights in (value.weights, value.former_weights, value.coming_weights):
         if weights is not None:
-            _require(len(weights) == len(value.pools), "as many weights as pools")
-            _require(min(weights) >= 0 and sum(weights) > 0, "weights that place no key")
+            _require(len(weights) == len(value.pools), "expected one weight per pool")
+            _require(min(weights) >= 0 and sum(weights) > 0, "invalid weights")
     _require(len(set(value.nodes)) == len(value.nodes), "a node is listed twice")
     ids = [drive_id for pool in value.pools for row in pool.sets for drive_id in row]
     _require(len(set(ids)) == len(ids), "a drive id is listed twice")
-    _require(all(_is_id(text) for text in (value.cluster_id, value.drive_id, *ids)), "a wrong id")
-    _require(value.durability in ("strict", "relaxed"), "an unknown durability")
-    _require((value.node, value.drive) in value._places, "it names a slot that its matrix lacks")
+    _require(all(_is_id(text) for text in (value.cluster_id, value.drive_id, *ids)), "invalid id")
+    _require(value.durability in ("strict", "relaxed"), "unknown durability")
+    _require((value.node, value.drive) in value._places, "its slot is not in the matrix")
     _require(value.drive_at(value.node, value.drive) == value.drive_id, "its id is not in its slot")
 
 
 def _check_pool(pool: Pool) -> None:
     shape = layout([pool.drives_per_node] * len(pool.nodes))
     for rows in (pool.sets, pool.generations):
-        _require([len(row) for row in rows] == [len(row) for row in shape], "sets of another shape")
+        _require(
+            [len(row) for row in rows] == [len(row) for row in shape], "wrong erasure set sizes"
+        )
     Geometry(k=len(shape[0]) - pool.parity, n=len(shape[0]))
 
 

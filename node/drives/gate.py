@@ -1,24 +1,21 @@
-"""The disk chokepoint: the only user of the Drive port, and the watch over each drive's state.
+"""Sends all drive operations to the local drives and monitors each drive's health.
 
-Theory of operation. A verb goes to its drive through Guard.start: one future, no task. Verbs that name
-slabs of the arena keep them pinned until the drive itself has answered or its process is gone, also
-when the guard gave up long before.
+An operation goes through Guard.start, which costs one future and no task. Arena slabs that it refers to stay pinned
+until the drive replies or its process exits, even after the guard has timed out.
 
-Every DRIVE_STATE_CHECK_S each drive is checked, with the same bound; one that is HUNG or OFFLINE every
-DRIVE_UNRESPONSIVE_CHECK_S. A drive is
+Each drive is checked every DRIVE_STATE_CHECK_S, with the same timeout. A HUNG or OFFLINE drive is checked every
+DRIVE_UNRESPONSIVE_CHECK_S. The states are:
 
-    ONLINE       the last check was good
-    STARTING     its process was (re)started; verbs queue until it answers; one good check -> ONLINE, where the
-                 other nodes have vouched for it (node.cluster.rollback_check)
-    HUNG         a check found no answer in time, or the breaker is open: verbs are refused at once, so
-                 that no client's request is the probe; three good checks in a row -> ONLINE
-    CONDEMNED    a sync or write failed: verbs are refused, the process is started anew, reads the drive
-                 back from the device (node.storage_engine.recheck); three good checks -> ONLINE
-    UNFORMATTED, FOREIGN, WRONG, CORRUPT   what the check said; verbs are passed on and told so
+- ONLINE: the last check succeeded.
+- STARTING: the process was just started and operations queue. One good check and the rollback check make it ONLINE.
+- HUNG: a check timed out or the circuit breaker is open. Operations fail immediately, so that no client request
+  serves as the probe. Three consecutive good checks make it ONLINE.
+- CONDEMNED: a sync or write failed. Operations are rejected, and the process is restarted and rereads the device
+  (node.storage_engine.recheck). Three good checks make it ONLINE.
+- UNFORMATTED, FOREIGN, WRONG, CORRUPT: reported by the check. The drive itself rejects operations.
 
-A check that is still unanswered when the next is due is not sent again; it counts as one more timeout,
-and so does one that the breaker refuses. So a single hung drive makes two timeouts in three seconds,
-which is what the alert on them asks for.
+A check that is still outstanding when the next is due, or that the breaker rejects, counts as another timeout. One
+hung drive therefore produces two timeouts in three seconds, which is the threshold of the alert.
 """
 
 from __future__ import annotations
@@ -54,19 +51,17 @@ Answered = Callable[[bytes | HoldfastError], None]
 
 NO_DRIVE = bytes(16)
 _GOOD_CHECKS = 3
-NEXT_PROBE_S = 0.3  # between the good checks that bring a drive back
-_FIRST_PROBE_S = (
-    1.2  # after it was taken out, if nothing is outstanding: its breaker lets one through by then
-)
-_SAMPLE = 8  # one small verb in so many is timed; bulk verbs all are
-_LATE = drive_ops.encode(drive_ops.Failed(DriveFault.IO, "no answer in time"))
+NEXT_PROBE_S = 0.3  # between the checks that bring a drive back online
+_FIRST_PROBE_S = 1.2  # after a drive is marked hung; its breaker admits a probe by then
+_SAMPLE = 8  # one in this many small operations is timed; bulk operations always are
+_LATE = drive_ops.encode(drive_ops.Failed(DriveFault.IO, "timed out"))
 _OPERATIONS: dict[int, str] = {
     int(op.__struct_config__.tag): op.__name__ for op in drive_ops.DriveOp.__args__
 }
 
 
 class DriveState(enum.IntEnum):
-    """Values are those of the metric."""
+    """The health of a local drive. The values are exported as a metric."""
 
     ONLINE = 0
     STARTING = 1
@@ -98,7 +93,7 @@ class Pinnable(Protocol):
 
 
 class DriveService(Protocol):
-    """The Drive port, and what its owner must be able to do with it (node.runtime.drive_client)."""
+    """A connection to a drive process, with lifecycle control. Implemented in node.runtime.drive_client."""
 
     on_change: Callable[[bool], None] | None
     on_failed: Callable[[bytes], None] | None
@@ -133,7 +128,7 @@ class DriveMetrics(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalDrive:
-    """A drive of this node as it is now. `drive_id` is b"" until it is known; `usage` of the last good check."""
+    """A snapshot of a local drive. `drive_id` is b"" until known; `usage` is from the last good check."""
 
     index: int
     path: str
@@ -143,11 +138,11 @@ class LocalDrive:
     detail: str
     usage: drive_ops.Usage | None
     checked_at: float  # clock.monotonic() of the last good check; 0.0: never
-    fault: str = ""  # a DriveFault: what the last check failed with
+    fault: str = ""  # the DriveFault of the last check, if it failed
 
 
 class _MonitoredDrive:
-    """What the gate remembers of one drive."""
+    """The gate's mutable state for one drive."""
 
     def __init__(self, index: int, path: str, service: DriveService, target: Target) -> None:
         self.index = index
@@ -156,7 +151,7 @@ class _MonitoredDrive:
         self.service = service
         self.target = target
         self.drive_id = b""
-        self.left_out = False  # the cluster is known, and this drive is none of it
+        self.left_out = False  # the drive is not part of the known cluster
         self.state = DriveState.STARTING
         self.detail = ""
         self.usage: drive_ops.Usage | None = None
@@ -165,16 +160,16 @@ class _MonitoredDrive:
         self.good = 0
         self.doubted = False  # condemned, and not verified since
         self.started_at = 0.0
-        self.changes = 0  # how often its process came or went: a check's result is of one process
-        self.check: asyncio.Future[bytes] | None = None  # sent and not answered by the drive yet
-        self.due_at = float("-inf")  # of the next check, unless the drive is sick
+        self.changes = 0  # process starts and exits; a check result applies to one process
+        self.check: asyncio.Future[bytes] | None = None  # outstanding at the drive
+        self.due_at = float("-inf")  # next check, unless the drive is unresponsive
         self.restart_at = 0.0
         self.restart_pause_s = DRIVE_STATE_CHECK_S
         self.count = 0
 
 
 class DriveGate:
-    """Verbs in, encoded replies out. `start` on the event loop that uses it."""
+    """Sends operations to local drives and returns encoded replies. Call `start` on the loop that uses it."""
 
     def __init__(
         self,
@@ -184,7 +179,7 @@ class DriveGate:
         metrics: DriveMetrics,
         groups: int = DRIVE_BULK_GROUPS,
     ) -> None:
-        """`drives`: (path, service) in the order of this node's volumes. `groups`: stripes they are given at once."""
+        """`drives` lists (path, service) in volume order. `groups` limits the stripes in flight."""
         self._guard = guard
         self._clock = clock
         self._metrics = metrics
@@ -198,7 +193,7 @@ class DriveGate:
         self._full_listeners: list[Callable[[LocalDrive], None]] = []
         self._stripe_permits = asyncio.Semaphore(groups)
 
-    # ---- life --------------------------------------------------------------------------------------
+    # ---- lifecycle ----
     def start(self) -> None:
         """Starts the drives' processes and the check loop."""
         for drive in self._drives:
@@ -208,7 +203,7 @@ class DriveGate:
         self._task = asyncio.get_running_loop().create_task(self._watch(), name="drive checks")
 
     def stop(self) -> None:
-        """Lets the processes end. Waits for none of them."""
+        """Tells the drive processes to exit, without waiting for them."""
         if self._task is not None:
             self._task.cancel()
             self._task = None
@@ -217,7 +212,7 @@ class DriveGate:
             drive.service.stop()
 
     def bind(self, index: int, drive_id: bytes, label: str | None = None) -> None:
-        """Makes a drive known by its id (b"": unknown again); `label` is its place, "set-drive"."""
+        """Sets a drive's id (b"" clears it). `label` is its position, as "set-drive"."""
         drive = self._drives[index]
         if drive.drive_id:
             self._by_id.pop(drive.drive_id, None)
@@ -232,35 +227,35 @@ class DriveGate:
             drive.label = label
 
     def look(self, drive_id: bytes) -> None:
-        """Checks a drive now: it may serve."""
+        """Checks a drive immediately, because it may have become ready."""
         if (drive := self._by_id.get(drive_id)) is not None:
             self._check_now(drive)
 
     def on_state(self, listener: Callable[[LocalDrive], None]) -> None:
-        """`listener` is called at each change of a drive's state."""
+        """Registers a listener for drive state changes."""
         self._listeners.append(listener)
 
     def on_full(self, listener: Callable[[LocalDrive], None]) -> None:
-        """`listener` is called when a drive's room ends, and when it has some again."""
+        """Registers a listener that is called when a drive becomes full or stops being full."""
         self._full_listeners.append(listener)
 
     def local_drives(self) -> tuple[LocalDrive, ...]:
         return tuple(_snapshot(drive) for drive in self._drives)
 
     def online(self) -> int:
-        """The drives that serve, a bit for each by its index."""
+        """Returns a bitmask of the online drives, by index."""
         return sum([1 << d.index for d in self._drives if d.state is DriveState.ONLINE])
 
     def filling(self) -> int:
-        """The drives that were replaced and are being filled, likewise."""
+        """Returns a bitmask of the drives that are being rebuilt, by index."""
         return sum([1 << d.index for d in self._drives if d.usage and d.usage.filling])
 
     def state(self, drive_id: bytes) -> DriveState:
-        """OFFLINE for a drive that is not one of ours."""
+        """Returns the drive's state, or OFFLINE if it is not a local drive."""
         drive = self._by_id.get(drive_id)
         return DriveState.OFFLINE if drive is None else drive.state
 
-    # ---- verbs -------------------------------------------------------------------------------------
+    # ---- drive operations ----
     def call(
         self,
         drive_id: bytes,
@@ -270,7 +265,7 @@ class DriveGate:
         deadline: float,
         slabs: Sequence[Pinnable] = (),
     ) -> asyncio.Future[bytes]:
-        """The encoded reply, a Failed included. Fails with Unavailable errors of the guard alone."""
+        """Sends an operation and returns the encoded reply, which may be a Failed. Guard errors are Unavailable."""
         drive = self._by_id.get(drive_id)
         if drive is None:
             detail = f"{drive_id.hex()} is not a drive of this node"
@@ -287,9 +282,9 @@ class DriveGate:
         late_s: float = LATE_DRIVE_S,
         slabs: Sequence[Pinnable] = (),
     ) -> asyncio.Future[T]:
-        """One verb to each of several drives (id, encoded verb); -> made(the encoded replies, in order).
+        """Sends each (drive id, encoded operation) and returns `made(replies)`, with the encoded replies in order.
 
-        A drive that fails, is refused or stays behind its neighbours gives an encoded Failed.
+        A drive that fails, is rejected or lags behind the others yields an encoded Failed.
         """
         sends: list[tuple[Target, Send] | HoldfastError] = []
         for drive_id, op in calls:
@@ -321,10 +316,9 @@ class DriveGate:
         )
 
     async def with_stripe_permit(self, call_group: Callable[[], asyncio.Future[T]]) -> T:
-        """Sends a stripe off when it is its turn, which lasts until the drives have answered.
+        """Waits for a permit, sends a stripe, and holds the permit until the drives reply.
 
-        Many uploads at once would else lie in front of the drives for longer than a verb may take, and healthy
-        drives would be taken for hung.
+        Without this limit, concurrent uploads would queue past the timeout and healthy drives would appear hung.
         """
         await self._stripe_permits.acquire()
         try:
@@ -333,7 +327,7 @@ class DriveGate:
             self._stripe_permits.release()
             raise
         sent.add_done_callback(lambda _: self._stripe_permits.release())
-        return await asyncio.shield(sent)  # the drives go on, also when nobody waits any more
+        return await asyncio.shield(sent)  # the drives continue even if the caller is cancelled
 
     def _mark_hung_if_breaker_open(self, drive: _MonitoredDrive) -> None:
         breaker = drive.target.breaker
@@ -341,7 +335,7 @@ class DriveGate:
             self._clock.monotonic()
         )
         if refuses and drive.state is DriveState.ONLINE:
-            self._set(drive, DriveState.HUNG, "too many verbs failed or were slow")
+            self._set(drive, DriveState.HUNG, "too many operations failed or were slow")
 
     def _send_timed(
         self,
@@ -351,7 +345,7 @@ class DriveGate:
         slabs: Sequence[Pinnable],
         answered: Answered,
     ) -> None:
-        """`slabs` stay pinned until the drive's own answer."""
+        """Sends an operation, records its latency, and keeps `slabs` pinned until the drive replies."""
         began = self._clock.monotonic()
         for slab in slabs:
             slab.pin()
@@ -374,13 +368,13 @@ class DriveGate:
         deadline: float,
         slabs: Sequence[Pinnable] = (),
     ) -> drive_ops.Reply:
-        """The decoded reply; DriveFailed for a Failed."""
+        """Sends an operation and returns the decoded reply. Raises DriveFailed for a Failed reply."""
         return _checked(await self.call(drive_id, op, deadline=deadline, slabs=slabs))
 
     async def ask_at(
         self, index: int, op: drive_ops.DriveOp, *, deadline: float
     ) -> drive_ops.Reply:
-        """To a drive by its place, before its id is known: FormatRead, FormatWrite, Check."""
+        """Like `ask`, but by index, for use before the id is known: FormatRead, FormatWrite and Check."""
         drive = self._drives[index]
         return _checked(await self._call(drive, NO_DRIVE, op, None, deadline, ()))
 
@@ -396,7 +390,7 @@ class DriveGate:
         data = op if isinstance(op, bytes) else drive_ops.encode(op)
         name = operation or operation_of(data)
         if name is None:
-            return _answered(drive_ops.Failed(DriveFault.BAD_REQUEST, "no verb of a drive"))
+            return _answered(drive_ops.Failed(DriveFault.BAD_REQUEST, "unknown drive operation"))
         if drive.state in _REFUSING:
             refused: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
             refused.set_exception(TargetDown(f"drive {drive.path} is {drive.state.name.lower()}"))
@@ -425,7 +419,7 @@ class DriveGate:
             seconds = self._clock.monotonic() - began
             self._metrics.drive_operation(drive.path, name, seconds)
 
-    # ---- the watch ---------------------------------------------------------------------------------
+    # ---- health checks ----
     async def _watch(self) -> None:
         while True:
             now = self._clock.monotonic()
@@ -449,12 +443,12 @@ class DriveGate:
         elif drive.check is not None:
             self._metrics.disk_check_timeout(drive.label)
             self._metrics.disk_check(DRIVE_STATE_CHECK_S)
-            self._set(drive, DriveState.HUNG, "a check is unanswered")
+            self._set(drive, DriveState.HUNG, "a health check timed out")
         else:
             self._check(drive)
 
     def _check(self, drive: _MonitoredDrive) -> None:
-        """Sends one check. `drive.check` stays set until the drive itself has answered."""
+        """Sends one check. `drive.check` stays set until the drive replies."""
         frame = (drive.drive_id or NO_DRIVE) + drive_ops.encode(drive_ops.Check())
 
         def begin() -> asyncio.Future[bytes]:
@@ -466,7 +460,7 @@ class DriveGate:
                 if drive.check is future:
                     drive.check = None
                     if outer.done() and future.exception() is None and drive.service.running:
-                        self._check(drive)  # it hung and is back: see at once how it is
+                        self._check(drive)  # recovered from a hang: check it again now
                 _forward(future, outer)
 
             sent.add_done_callback(answered)
@@ -483,7 +477,7 @@ class DriveGate:
         )
         changes = drive.changes
 
-        def judge(future: asyncio.Future[bytes]) -> None:
+        def on_checked(future: asyncio.Future[bytes]) -> None:
             if not future.cancelled():
                 error = future.exception()
                 if drive.changes == changes:
@@ -502,7 +496,7 @@ class DriveGate:
         if isinstance(error, DeadlineExceeded) and self._is_starting(drive):
             return
         if isinstance(error, DeadlineExceeded | TargetDown):
-            # A check the breaker refused was due all the same.
+            # A check that the breaker rejected counts as a timeout too.
             self._metrics.disk_check_timeout(drive.label)
             self._metrics.disk_check(max(seconds, DRIVE_STATE_CHECK_S))
             drive.good = 0
@@ -540,14 +534,14 @@ class DriveGate:
         self._set(drive, *_state_after_good_check(drive, usage))
 
     def _check_now(self, drive: _MonitoredDrive) -> None:
-        """A check between those that are due, unless one is outstanding or would be refused."""
+        """Sends an extra check, unless one is outstanding or the breaker would reject it."""
         if self._task is None or drive.check is not None or not drive.service.running:
             return
         if not drive.target.breaker.would_refuse(self._clock.monotonic()):
             self._check(drive)
 
     def _is_starting(self, drive: _MonitoredDrive) -> bool:
-        """Still within the time a process may take to open its drive."""
+        """Returns whether the process is still within the time allowed for opening its drive."""
         return (
             drive.state is DriveState.STARTING or drive.doubted
         ) and self._clock.monotonic() - drive.started_at < DRIVE_START_S
@@ -563,16 +557,16 @@ class DriveGate:
             drive.service.restart()
 
     def _changed(self, drive: _MonitoredDrive, up: bool) -> None:
-        """The drive's process was started, or ended."""
+        """Handles the start or exit of the drive's process."""
         drive.good = 0
         drive.changes += 1
         if not up:
             drive.check = None
-            self._set(drive, DriveState.OFFLINE, "its process ended")
+            self._set(drive, DriveState.OFFLINE, "its process exited")
             return
         drive.started_at = self._clock.monotonic()
         if drive.doubted:
-            self._set(drive, DriveState.CONDEMNED, "it is read back after a failed sync")
+            self._set(drive, DriveState.CONDEMNED, "being verified after a failed sync")
         else:
             self._set(drive, DriveState.STARTING, "")
         self._guard.allow(drive.path)
@@ -580,7 +574,7 @@ class DriveGate:
             asyncio.get_running_loop().call_soon(self._check_now, drive)
 
     def _failed(self, drive: _MonitoredDrive, reply: bytes) -> None:
-        """Some verb was answered with a Failed: a sick drive is looked at now, not in three seconds."""
+        """Checks the drive immediately if a Failed reply suggests a device error."""
         if drive.state is DriveState.ONLINE and drive.check is None:
             failed = drive_ops.decode_reply(reply)
             if isinstance(failed, drive_ops.Failed) and failed.fault in (
@@ -606,22 +600,22 @@ class DriveGate:
 def _state_after_good_check(
     drive: _MonitoredDrive, usage: drive_ops.Usage
 ) -> tuple[DriveState, str]:
-    """What a drive is whose check was good, and why it does not serve."""
+    """Returns the drive's state and, if it is not online, the reason."""
     if not usage.formatted:
         return DriveState.UNFORMATTED, ""
     if drive.left_out:
-        return DriveState.FOREIGN, "it does not belong here"
+        return DriveState.FOREIGN, "not part of this cluster"
     if not drive.drive_id:
         return DriveState.STARTING, "the cluster is not known yet"
     if not usage.rollback_checked:
-        return DriveState.STARTING, "the other nodes say how far it had come"
+        return DriveState.STARTING, "waiting for the rollback check by other nodes"
     return DriveState.ONLINE, ""
 
 
 def _pinned(
     submit: Callable[[bytes], asyncio.Future[bytes]], frame: bytes, slabs: Sequence[Pinnable]
 ) -> asyncio.Future[bytes]:
-    """Submits with the slabs pinned until the drive's own answer; -> a future the guard may fail earlier."""
+    """Submits with the slabs pinned until the drive replies. Returns a future that the guard may fail earlier."""
     for slab in slabs:
         slab.pin()
     sent = submit(frame)
@@ -660,7 +654,7 @@ def _answered(reply: drive_ops.Reply) -> asyncio.Future[bytes]:
 
 
 def _encoded(answer: bytes | HoldfastError | object) -> bytes:
-    """A drive's own reply, or a Failed that says why there is none."""
+    """Returns the drive's reply, or an encoded Failed that explains its absence."""
     if isinstance(answer, bytes):
         return answer
     if answer is PENDING:
@@ -671,15 +665,16 @@ def _encoded(answer: bytes | HoldfastError | object) -> bytes:
 
 
 def keeps_unfinished(op: drive_ops.DriveOp, failed: drive_ops.Failed) -> bool:
-    """Whether a drive that is left out now may have a shard file that nobody ends: it was late, and does not know.
+    """Returns whether a dropped drive may still have an open shard file because it only timed out.
 
-    What fails there ends by itself, and one that syncs late has a whole file, which a commit may still use.
+    A drive discards a file whose operation failed, and a late StageSync leaves a complete file that a commit may
+    use.
     """
     return failed.fault == DriveFault.IO and not isinstance(op, drive_ops.StageSync)
 
 
 def operation_of(data: bytes) -> str | None:
-    """A verb's name by its tag, without decoding it; None when it is none."""
+    """Returns an encoded operation's name from its tag, or None if the tag is unknown."""
     return _OPERATIONS.get(data[1]) if len(data) > 1 else None
 
 

@@ -1,27 +1,19 @@
-"""A circuit breaker: stops asking a target that is sick, and finds out when it is well.
+"""A circuit breaker, which stops calls to a failing target and detects its recovery.
 
-Theory of operation. Three states. CLOSED lets every call pass. `failures` failures in a row, or a
-window of calls of which too large a share was slow, OPEN it: calls are refused without being sent.
-After a while (from `open_s`, growing with each reopening, never beyond `open_cap_s`, shortened by a
-random part so that nodes do not probe in step) the next call is let through alone: HALF_OPEN, with
-exactly one probe. Its success closes the breaker, its failure opens it again.
+A CLOSED breaker admits every call. It becomes OPEN after `failures` consecutive failures or too many slow calls,
+and then rejects calls without sending them. After a delay it becomes HALF_OPEN and admits exactly one probe, whose
+result closes or reopens it. The delay grows from `open_s` to `open_cap_s`, with jitter.
 
-Two verdicts come from outside, from membership: `force_open` (the target is dead) opens it without
-a time limit, so that no client's request has to be the probe of a machine without power; `release`
-(its heartbeats are back) makes it half-open at once.
+Membership can override this. `force_open` opens the breaker indefinitely for an offline node, so that no client
+request has to probe it. `release` makes it half-open when heartbeats resume.
 
-A call carries the ticket it was admitted with. Results that arrive after the state has moved on are
-recognised by their ticket and change nothing: a success sent before the breaker opened does not
-close it, and an old probe does not decide for a new one. A neutral result (the caller gave up, the
-target was not to blame) returns the probe's place without a verdict.
+Each call carries its admission ticket, so a result that arrives after a state change is ignored. A neutral result,
+such as a cancellation, frees the probe slot without changing the state.
 
-A breaker that nobody asks would stay open for ever, and tell an operator of a sick peer that is well. `is_idle`
-says when the owner should send a probe of its own.
+Without traffic a breaker would stay open and misreport a healthy peer, so `is_idle` asks the owner to send a probe.
+The owner may also veto an opening caused by failures, to keep breakers from removing enough targets to lose quorum.
 
-Whoever owns many breakers may withhold the permission to open one by failures (never a dead
-verdict's), so that breakers do not take away so many targets that a quorum is lost by our own choice.
-
-Pure: time and randomness come in as values.
+This module does no I/O: time and randomness are arguments.
 """
 
 from __future__ import annotations
@@ -32,23 +24,23 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 REFUSED = -1
-PASS = 0  # tickets above it are probes
+PASS = 0  # higher tickets are probes
 
 
 class BreakerState(enum.IntEnum):
-    """Values are those of the metric."""
+    """The state of a circuit breaker. The values are exported as a metric."""
 
     CLOSED = 0
     HALF_OPEN = 1
     OPEN = 2
 
 
-CLOSED = BreakerState.CLOSED  # every call asks for it, and members of enums are slow to look up
+CLOSED = BreakerState.CLOSED  # read on every call, and enum lookups are slow
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BreakerRules:
-    """`slow_share` of `slow_window` calls that took `slow_s` or longer open the breaker."""
+    """Breaker thresholds. It opens when `slow_share` of `slow_window` calls take at least `slow_s`."""
 
     failures: int = 3
     slow_s: float = 1.0
@@ -83,20 +75,20 @@ class Breaker:
     )
 
     def __init__(self, rules: BreakerRules, permit: Callable[[], bool] = always) -> None:
-        """`permit` is asked before failures open a closed breaker; while it says no, it stays closed."""
+        """`permit` is called before failures open the breaker, and keeps it closed by returning False."""
         self.state = BreakerState.CLOSED
         self._rules = rules
         self._permit = permit
         self._failures = 0
         self._calls = 0
         self._slow = 0
-        self._openings = 0  # in a row, without a close in between
+        self._openings = 0  # consecutive, since it was last closed
         self._reopen_at = 0.0
-        self._probe = 0  # ticket of the probe under way, 0: none
+        self._probe = 0  # ticket of the probe in flight, or 0
         self._next_probe = 1
 
     def admit(self, now: float) -> int:
-        """REFUSED, PASS, or the ticket of a probe. Every admitted call must end in one result."""
+        """Returns REFUSED, PASS or a probe ticket. Every admitted call must report exactly one result."""
         if self.state is CLOSED:
             return PASS
         if self.state is BreakerState.OPEN:
@@ -110,7 +102,7 @@ class Breaker:
         return self._probe
 
     def would_refuse(self, now: float) -> bool:
-        """Whether `admit` would refuse, without taking the probe's place."""
+        """Returns whether `admit` would refuse, without taking the probe slot."""
         if self.state is CLOSED:
             return False
         if self.state is BreakerState.OPEN:
@@ -118,13 +110,13 @@ class Breaker:
         return self._probe != 0
 
     def is_idle(self, now: float) -> bool:
-        """Whether a probe has been allowed for a while, and no call came to be it."""
+        """Returns whether a probe has been allowed for a while but no call has arrived to be one."""
         waited_s = now - self._reopen_at
         closed = self.state is CLOSED
         return not closed and not self._probe and waited_s >= self._rules.open_cap_s
 
     def succeeded(self, ticket: int, now: float, seconds: float) -> bool:
-        """The target answered, after `seconds`; -> whether that changes the state."""
+        """Records a response that took `seconds`. Returns whether the state changed."""
         if self.state is CLOSED:
             self._failures = 0
             self._calls += 1
@@ -142,7 +134,7 @@ class Breaker:
         return False
 
     def failed(self, ticket: int, now: float, jitter: float) -> None:
-        """The target is to blame. `jitter` is in [0, 1)."""
+        """Records a failure of the target. `jitter` is in [0, 1)."""
         if self.state is CLOSED:
             self._failures += 1
             if self._failures >= self._rules.failures and self._permit():
@@ -151,30 +143,30 @@ class Breaker:
             self._open(now, jitter)
 
     def neutral(self, ticket: int) -> None:
-        """Nobody learned anything about the target."""
+        """Records a result that reveals nothing about the target."""
         if ticket > PASS and ticket == self._probe:
             self._probe = 0
 
     def force_open(self) -> None:
-        """The target is dead: refuse everything until `release`."""
+        """Rejects every call until `release`, because the target is offline."""
         self.state = BreakerState.OPEN
         self._reopen_at = math.inf
         self._probe = 0
 
     def release(self) -> None:
-        """The target gives signs of life: let one probe through at once."""
+        """Allows one probe immediately, because the target is responding again."""
         if self.state is BreakerState.OPEN:
             self.state = BreakerState.HALF_OPEN
             self._probe = 0
             self._reopen_at = 0.0
 
     def mark_healthy(self) -> None:
-        """Something other than a call showed that the target works; a dead verdict stands nevertheless."""
+        """Closes the breaker on evidence other than a call, unless it was forced open."""
         if self.state is BreakerState.HALF_OPEN or self._reopen_at != math.inf:
             self._close()
 
     def reopens_in(self, now: float) -> float:
-        """Seconds until a probe is let through; 0 when one is now, infinite while forced open."""
+        """Returns the seconds until a probe is allowed: 0 if now, infinity while forced open."""
         if self.state is not BreakerState.OPEN:
             return 0.0
         return max(0.0, self._reopen_at - now)
@@ -182,7 +174,7 @@ class Breaker:
     def _open(self, now: float, jitter: float) -> None:
         rules = self._rules
         pause_s = min(rules.open_cap_s, rules.open_s * rules.growth**self._openings)
-        self._openings = min(self._openings + 1, 32)  # the power stays finite; the cap rules anyway
+        self._openings = min(self._openings + 1, 32)  # keeps the power finite
         self._reopen_at = now + pause_s * (1 - rules.jitter * jitter)
         self._probe = 0
         self.state = BreakerState.OPEN

@@ -1,4 +1,4 @@
-"""A bulkhead: so much runs, so many wait, the rest is refused at once."""
+"""A bulkhead: a concurrency limit with a bounded queue. Further callers are rejected immediately."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from node.errors import Shed
 
 
 class Bulkhead:
-    """First come, first served. Used on one event loop.
+    """A first-come, first-served weighted semaphore for one event loop.
 
-    Who enters takes one permit, or as much of `max_running` as its `weight` says, and leaves with the same.
+    A caller takes `weight` permits of `max_running` and must release the same number.
     """
 
     __slots__ = ("_max_running", "_max_waiting", "_queue", "name", "running")
@@ -37,15 +37,15 @@ class Bulkhead:
         return self._max_running + self._max_waiting
 
     def try_enter(self, weight: int = 1) -> bool:
-        """Take a permit without waiting."""
+        """Takes permits without waiting. Returns whether it succeeded."""
         if self.running + weight > self._max_running or self._queue:
             return False
         self.running += weight
         return True
 
     async def enter(self, weight: int = 1) -> None:
-        """Take a permit, waiting in the queue; Shed when the queue is full. The caller bounds the wait."""
-        assert weight <= self._max_running, f"{self.name}: {weight} can never enter"
+        """Waits for permits. Raises Shed if the queue is full. The caller sets the timeout."""
+        assert weight <= self._max_running, f"{self.name}: weight {weight} exceeds the limit"
         if self.try_enter(weight):
             return
         if len(self._queue) >= self._max_waiting:
@@ -57,14 +57,14 @@ class Bulkhead:
             await turn
         except asyncio.CancelledError:
             if turn.done() and not turn.cancelled():
-                self.leave(weight)  # the permit was handed over in the same moment: pass it on
-            elif place in self._queue:  # or a permit came free since, and it was passed over
+                self.leave(weight)  # granted at the moment of cancellation: pass it on
+            elif place in self._queue:  # otherwise _admit has already skipped it
                 self._queue.remove(place)
-                self._admit()  # whoever stood behind a heavy one may fit
+                self._admit()  # a lighter waiter behind it may now fit
             raise
 
     def leave(self, weight: int = 1) -> None:
-        """Give the permit to the next in the queue."""
+        """Releases permits and admits waiters."""
         self.running -= weight
         assert self.running >= 0
         if self._queue:

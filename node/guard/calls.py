@@ -1,9 +1,8 @@
-"""Calls that the guard watches while they are under way: one alone, or a call group to several targets at once.
+"""Tracks calls in flight for the guard: single calls, and call groups sent to several targets concurrently.
 
-A call group is for the drives of a node: one operation asked of each of them, one future with all their answers,
-one bound. Each drive is admitted and judged by itself; what one drive does never hides what its
-neighbours said: once half of those that can have answered, the others get `late_s` more, then the
-answers are handed over as they are. Those that come later are still judged, by their own bound.
+A call group sends one operation to several local drives, with one future and one timeout. Each drive is admitted
+and evaluated separately. Once half have responded, the rest get `late_s` more, and then the available responses are
+delivered. Later responses still update their drive's circuit breaker.
 """
 
 from __future__ import annotations
@@ -21,12 +20,12 @@ from node.guard.timer_wheel import Cancel, TimerWheel
 from node.runtime.ports import Clock
 
 T = TypeVar("T")
-Answered = Callable[[Any], None]  # with the answer, or with the HoldfastError that it failed with
+Answered = Callable[[Any], None]  # receives the response or a HoldfastError
 Send = Callable[[Answered], None]
 
 
 class Guard(Protocol):
-    """Of node.guard.guard."""
+    """The part of node.guard.guard.Guard that calls use, declared here to avoid an import cycle."""
 
     clock: Clock
     observer: Observer
@@ -45,7 +44,7 @@ class Guard(Protocol):
 
 
 class Call:
-    """One watched future of Guard.start."""
+    """One call in flight, created by Guard.start."""
 
     __slots__ = (
         "began",
@@ -68,7 +67,7 @@ class Call:
     ticket: int
     began: float
     bound_s: float
-    blames: bool  # whether an expiry is the target's fault
+    blames: bool  # whether a timeout counts against the target
     future: asyncio.Future[Any]
     cancel_bound: Cancel | None
 
@@ -76,7 +75,7 @@ class Call:
         future = self.future
         if not future.done():
             future.set_exception(
-                DeadlineExceeded(f"{self.path} {self.name}: no answer in {self.bound_s:.3g} s")
+                DeadlineExceeded(f"{self.path} {self.name}: no response in {self.bound_s:.3g} s")
             )
 
     def fail(self, error: HoldfastError) -> None:
@@ -111,16 +110,16 @@ class Call:
 
 
 class _Pending:
-    """Stands where an answer has not come."""
+    """Placeholder for a response that has not arrived."""
 
 
 PENDING = _Pending()
 
 
 class CallGroup(msgspec.Struct, Generic[T], eq=False):
-    """Made by Guard.call_group. `future` ends with made(answers): an answer, a HoldfastError or PENDING each.
+    """Concurrent calls created by Guard.call_group. `future` resolves to `made(answers)`.
 
-    `stand_in` gives what takes the place of the last two.
+    Each entry is a response, a HoldfastError or PENDING. `stand_in`, if given, converts the last two.
     """
 
     guard: Guard
@@ -131,19 +130,19 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
     stand_in: Callable[[Any], Any] | None
     began: float
     bound_s: float
-    blames: bool  # whether an expiry is the target's fault
+    blames: bool  # whether a timeout counts against the target
     late_s: float
     future: asyncio.Future[T]
     answers: list[Any]
-    sent: dict[int, tuple[Target, int, Answered]] = {}  # under way, each with its ticket
-    took_s: list[float] = []  # of good answers that the observer has not heard of
+    sent: dict[int, tuple[Target, int, Answered]] = {}  # in flight, with breaker tickets
+    took_s: list[float] = []  # latencies not yet reported to the observer
     good: int = 0
-    cancel_bound: Cancel | None = None  # None: it is still being sent
+    cancel_bound: Cancel | None = None  # None while the group is being sent
     cancel_late: Cancel | None = None
 
     def answered(self, index: int, answer: Any) -> None:
         if index not in self.sent:
-            return  # its bound was reached, or its target declared dead
+            return  # already timed out, or the target was declared offline
         target, ticket, answered = self.sent.pop(index)
         del target.waiting[answered]
         self.row.running -= 1
@@ -165,11 +164,11 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
             self.cancel_bound()
             self.deliver()
         elif self.cancel_late is None and len(self.sent) <= self.good:
-            # Failures do not count: a refusal does not tell how long an answer takes.
+            # Only successes count: a rejection does not show how long a response takes.
             self.cancel_late = guard.bounds.add(now + self.late_s, self.deliver)
 
     def expire(self) -> None:
-        text = f"{self.path} {self.name}: no answer in {self.bound_s:.3g} s"
+        text = f"{self.path} {self.name}: no response in {self.bound_s:.3g} s"
         for index in tuple(self.sent):
             self.answered(index, DeadlineExceeded(text))
 
@@ -186,5 +185,5 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
             answers = tuple(map(self.stand_in, answers))
         try:
             self.future.set_result(self.made(answers))
-        except Exception as error:  # the caller's, not the target's whose answer came last
+        except Exception as error:  # belongs to the caller, not to the last target that responded
             self.future.set_exception(error)

@@ -1,18 +1,15 @@
-"""The one implementation behind every path into and out of the node.
+"""Applies deadlines, concurrency limits, circuit breakers and retries to every call into and out of the node.
 
-Order, always: deadline (nothing left: fail at once) - bulkhead (full: Shed) - breaker of the target
-(open: TargetDown, nothing sent) - the attempt under its bound - classify - retry where the policy, the
-retry budget and the deadline allow it - one outcome, one latency observation.
+The order is fixed: deadline, bulkhead (Shed), circuit breaker (TargetDown), the attempt with its timeout, error
+classification, and a retry if the policy, budget and deadline allow. Each call records one outcome and latency.
 
-Four entrances share these parts. `start` is one attempt of a call that is already a future (peer
-calls, drive verbs): no task, no coroutine, the future itself is returned and the guard watches it.
-`call_group` is one attempt at each of several targets with one future for all (node.guard.calls).
-`within` is a client's S3 request, which was admitted by its class: a deadline and a measurement.
-`run` is the whole order around a coroutine (jobs, reads of configuration, the console).
+- `start` watches one attempt that is already a future (peer calls, drive operations), without creating a task.
+- `call_group` makes one attempt at each of several targets, with a single future (node.guard.calls).
+- `within` applies a deadline to an S3 request that has already been admitted, and measures it.
+- `run` applies all steps to a coroutine (jobs, configuration reads, the console).
 
-Classification: TargetFailed and an expired attempt are the target's sickness. An error that the
-target itself answered with (`answered` is set on it) shows that the target is well. A ClientError is
-an answer. The caller's own cancel or a deadline shorter than the attempt's bound blames nobody.
+TargetFailed and timeouts count against the target. A ClientError, or any error that the target itself returned
+(`answered` is set), shows that it is healthy. Cancellations and short caller deadlines are neutral.
 """
 
 from __future__ import annotations
@@ -46,7 +43,7 @@ from node.runtime.ports import Clock, Rng
 
 T = TypeVar("T")
 
-# A wait that ended before this share of the attempt's bound says nothing about the target.
+# A timeout counts against the target only if it had at least this share of the policy's attempt time.
 BLAME_SHARE = 0.5
 
 RETRYABLE: tuple[type[HoldfastError], ...] = (TargetFailed, DeadlineExceeded, QuorumLost)
@@ -58,18 +55,18 @@ RULES: dict[str, BreakerRules] = {
     "control": BreakerRules(slow_s=1.5),
     "bulk": BreakerRules(slow_s=2.5),
     "drive": BreakerRules(slow_s=1.5),
-    "remote": BreakerRules(slow_s=math.inf),  # a large object takes its time
+    "remote": BreakerRules(slow_s=math.inf),  # large objects are legitimately slow
 }
 _DEFAULT_RULES = BreakerRules()
 
 
 def is_answer(error: BaseException) -> bool:
-    """Whether the target itself answered with this error, and so is well."""
+    """Returns whether the target itself returned this error, which shows that it is healthy."""
     return isinstance(error, ClientError) or bool(getattr(error, "answered", False))
 
 
 class Guard:
-    """`enabled=False` is for benchmarks only: it measures what the protections cost."""
+    """Protects calls according to their policies. `enabled=False` exists only to benchmark the overhead."""
 
     def __init__(
         self,
@@ -84,17 +81,17 @@ class Guard:
         self._rng = rng
         self._enabled = enabled
         self._targets: dict[tuple[str, str, str], Target] = {}
-        self.rows: dict[tuple[str, str], PolicyState] = {}  # of `run`
+        self.rows: dict[tuple[str, str], PolicyState] = {}  # for `run`
         self.calls = defaultdict[tuple[str, str], InFlightCount](
             InFlightCount
-        )  # of `start` and `call_group`
+        )  # for `start` and `call_group`
         self._may_open: Callable[[Target], bool] | None = None
         self.requests = RequestStats()
         self.bounds = TimerWheel(clock)
 
     # ---- targets ------------------------------------------------------------------------------------
     def target(self, kind: str, name: str, klass: str) -> Target:
-        """The target of this name, always the same one. `kind`: peer, drive or remote."""
+        """Returns the target with this name, creating it on first use. `kind` is peer, drive or remote."""
         key = (kind, name, klass)
         found = self._targets.get(key)
         if found is None:
@@ -110,16 +107,16 @@ class Guard:
         return found
 
     def targets(self, kind: str | None = None) -> tuple[Target, ...]:
-        """All targets so far, for the console."""
+        """Returns the known targets, optionally of one kind."""
         return tuple(t for t in self._targets.values() if kind is None or t.kind == kind)
 
     def ask_before_opening(self, may_open: Callable[[Target], bool]) -> None:
-        """`may_open` may keep a breaker closed that errors would open (never one of a dead target)."""
+        """Lets `may_open` veto opening a breaker because of errors. It cannot veto an offline target."""
         self._may_open = may_open
 
     def fail_waiting(self, name: str) -> None:
-        """A peer is declared dead: everything that waits for it fails now, its breakers open."""
-        error = TargetDown(f"{name} is down")
+        """Fails all calls to a peer that was declared offline, and opens its breakers."""
+        error = TargetDown(f"{name} is offline")
         for target in list(self._targets.values()):
             if target.name == name:
                 before = target.breaker.state
@@ -129,7 +126,7 @@ class Guard:
                     fail(error)
 
     def allow(self, name: str) -> None:
-        """A peer gives signs of life again: its breakers let one probe through at once."""
+        """Lets the breakers of a peer that is responding again admit one probe immediately."""
         for target in self._targets.values():
             if target.name == name:
                 before = target.breaker.state
@@ -147,10 +144,10 @@ class Guard:
         *,
         deadline: float,
     ) -> asyncio.Future[T]:
-        """One guarded attempt of a call that `begin` sends off.
+        """Makes one guarded attempt of the call that `begin` sends.
 
-        Returns the future that `begin` made, or one that has failed already. The guard may complete
-        it first (bound reached, target dead), so whoever answers it must look whether it is done.
+        Returns `begin`'s future, or one that has already failed. The guard may complete the future first (timeout,
+        target offline), so its producer must check `done()`.
         """
         if not self._enabled:
             return begin()
@@ -158,10 +155,14 @@ class Guard:
         now = self.clock.monotonic()
         bound = min(policy.attempt_s, deadline - now)
         if bound <= 0:
-            return self._refuse(loop, path, name, DeadlineExceeded(f"{path} {name}: no time left"))
+            return self._refuse(
+                loop, path, name, DeadlineExceeded(f"{path} {name}: deadline exceeded")
+            )
         row = self.calls[path, name]
         if row.running >= policy.max_running:
-            return self._refuse(loop, path, name, Shed(f"{path} {name}: {row.running} under way"))
+            return self._refuse(
+                loop, path, name, Shed(f"{path} {name}: {row.running} calls in flight")
+            )
         ticket = PASS
         if target is not None and target.breaker.state is not CLOSED:
             try:
@@ -188,7 +189,7 @@ class Guard:
         if target is not None:
             target.waiting[call] = call.fail
         if future.done():
-            # Judged here and now: whoever asks in a circle may never let the loop run callbacks.
+            # Record it now: a caller that retries in a tight loop may never let callbacks run.
             call.cancel_bound = None
             call.finished(future)
         else:
@@ -208,11 +209,10 @@ class Guard:
         late_s: float,
         deadline: float,
     ) -> asyncio.Future[T]:
-        """One guarded attempt at each of several targets; -> made(their answers, in order).
+        """Makes one guarded attempt at each of several targets. The future resolves to `made(responses)`, in order.
 
-        `sends`: the target and how to send to it, or why nothing is sent there. In place of an answer stands
-        the HoldfastError that it failed with, or PENDING where one stays behind the others by `late_s`; or what
-        `stand_in` makes of these.
+        Each item of `sends` is a target with its send function, or the error that prevents sending. A missing
+        response is a HoldfastError, or PENDING if it lags the others by `late_s`; `stand_in` converts both.
         """
         now = self.clock.monotonic()
         bound = min(policy.attempt_s, deadline - now) if self._enabled else policy.attempt_s
@@ -229,22 +229,22 @@ class Guard:
                     raise item
                 target, send = item
                 if bound <= 0:
-                    raise DeadlineExceeded(f"{path} {name}: no time left")
+                    raise DeadlineExceeded(f"{path} {name}: deadline exceeded")
                 if row.running >= policy.max_running:
-                    raise Shed(f"{path} {name}: {row.running} under way")
+                    raise Shed(f"{path} {name}: {row.running} calls in flight")
                 well = target.breaker.state is CLOSED or not self._enabled
                 ticket = PASS if well else self._admit(target, now)
             except HoldfastError as error:
                 self.observer.guard_outcome(path, name, _outcome(error), 0.0)
                 answers[index] = error.with_traceback(
                     None
-                )  # which would hold all that was to be sent
+                )  # the traceback would keep the payloads alive
                 continue
             answered = partial(group.answered, index)
             group.sent[index] = target, ticket, answered
             target.waiting[answered] = answered
             row.running += 1
-            send(answered)  # which may answer at once
+            send(answered)  # may call back synchronously
         if not group.sent:
             group.deliver()
             return future
@@ -265,13 +265,13 @@ class Guard:
     async def within(
         self, path: str, name: str, work: Coroutine[Any, Any, T], *, deadline: float
     ) -> T:
-        """`work` of a client's request, once, until its deadline."""
+        """Runs a client request once, with a deadline."""
         if not self._enabled:
             return await work
         began = self.clock.monotonic()
         if deadline <= began:
             work.close()
-            raise DeadlineExceeded(f"{path} {name}: no time left")
+            raise DeadlineExceeded(f"{path} {name}: deadline exceeded")
         requests, outcome = self.requests, "error"
         requests.begun += 1
         requests.running += 1
@@ -285,11 +285,11 @@ class Guard:
             outcome = "cancelled"
             raise
         except TimeoutError as error:
-            if not bound.expired():  # of a wait further in
+            if not bound.expired():  # raised by an inner timeout
                 raise
             outcome = "timeout"
             raise DeadlineExceeded(
-                f"{path} {name}: not done in {deadline - began:.3g} s"
+                f"{path} {name}: timed out after {deadline - began:.3g} s"
             ) from error
         except HoldfastError as error:
             outcome = _outcome(error)
@@ -301,7 +301,7 @@ class Guard:
             if outcome == "ok":
                 requests.took(seconds)
 
-    # ---- the whole order -----------------------------------------------------------------------------
+    # ---- calls with retries ----
     async def run(
         self,
         path: str,
@@ -313,7 +313,7 @@ class Guard:
         deadline: float,
         retry_on: tuple[type[HoldfastError], ...] = RETRYABLE,
     ) -> T:
-        """Run `attempt(deadline of the attempt)` under everything the policy says."""
+        """Runs `attempt(attempt_deadline)` with the policy's limits, timeouts and retries."""
         if not self._enabled:
             return await attempt(deadline)
         clock = self.clock
@@ -345,7 +345,7 @@ class Guard:
             return
         left_s = deadline - self.clock.monotonic()
         if left_s <= 0:
-            raise DeadlineExceeded(f"{path} {name}: no time left")
+            raise DeadlineExceeded(f"{path} {name}: deadline exceeded")
         timeout = asyncio.timeout(left_s)
         try:
             async with timeout:
@@ -393,7 +393,7 @@ class Guard:
         now = self.clock.monotonic()
         bound = min(policy.attempt_s, deadline - now)
         if bound <= 0:
-            raise DeadlineExceeded(f"{path} {name}: no time left")
+            raise DeadlineExceeded(f"{path} {name}: deadline exceeded")
         ticket = 0 if target is None else self._admit(target, now)
         timeout = asyncio.timeout(bound)
         failed: list[HoldfastError] = []
@@ -413,21 +413,21 @@ class Guard:
                 target.breaker.neutral(ticket)
             raise
         except TimeoutError as error:
-            if not timeout.expired():  # of a wait further in
+            if not timeout.expired():  # raised by an inner timeout
                 if target is not None:
                     target.breaker.neutral(ticket)
                 raise
             ended: HoldfastError = (
                 failed[0]
                 if failed
-                else DeadlineExceeded(f"{path} {name}: not done in {bound:.3g} s")
+                else DeadlineExceeded(f"{path} {name}: timed out after {bound:.3g} s")
             )
             seconds = self.clock.monotonic() - now
             blame = bound >= BLAME_SHARE * policy.attempt_s
             self.classify(target, ticket, ended, seconds, expired_blames=blame)
             raise ended from error
         except HoldfastError as error:
-            # An expiry further in has judged its own target already.
+            # An inner timeout has already been counted against its own target.
             self.classify(target, ticket, error, self.clock.monotonic() - now, expired_blames=False)
             raise
         except BaseException:
@@ -441,22 +441,24 @@ class Guard:
             self.succeeded(target, ticket, self.clock.monotonic() - now)
         return result
 
-    # ---- verdicts --------------------------------------------------------------------------------------
+    # ---- circuit breakers ----
     def _admit(self, target: Target, now: float) -> int:
         before = target.breaker.state
         ticket = target.breaker.admit(now)
         if target.breaker.state is not before:
             self._moved(target, before)
         if ticket == REFUSED:
-            raise TargetDown(f"{target.kind} {target.name} ({target.klass}) is known to be down")
+            raise TargetDown(
+                f"{target.kind} {target.name} ({target.klass}) is unavailable: circuit breaker open"
+            )
         return ticket
 
     def admit(self, target: Target) -> int:
-        """A ticket for work that is judged later by `succeeded` or `classify`; TargetDown when refused."""
+        """Returns a ticket to pass to `succeeded` or `classify` later. Raises TargetDown if the breaker refuses."""
         return self._admit(target, self.clock.monotonic())
 
     def succeeded(self, target: Target, ticket: int, seconds: float) -> None:
-        """The target answered."""
+        """Records a successful response."""
         if target.breaker.succeeded(ticket, self.clock.monotonic(), seconds):
             self.publish(target)
 
@@ -469,7 +471,7 @@ class Guard:
         *,
         expired_blames: bool = True,
     ) -> str:
-        """Tell the target's breaker what an error means for it; the outcome's name for the metrics."""
+        """Reports an error to the target's breaker and returns the outcome label for metrics."""
         outcome = _outcome(error)
         if target is None:
             return outcome
@@ -488,7 +490,7 @@ class Guard:
         return outcome
 
     def probe_succeeded(self, target: Target) -> None:
-        """Something outside the calls (a link that opened) showed that the target is well."""
+        """Closes the breaker after evidence other than a call, such as a new connection."""
         before = target.breaker.state
         if before is not BreakerState.CLOSED:
             target.breaker.mark_healthy()
@@ -499,7 +501,7 @@ class Guard:
             self.publish(target)
 
     def publish(self, target: Target) -> None:
-        """Its breaker's state has changed."""
+        """Reports the breaker's state to the observer."""
         if target.kind == "peer":
             self.observer.breaker_state(target.name, target.klass, int(target.breaker.state))
 
@@ -509,7 +511,7 @@ class Guard:
 
 
 def _outcome(error: BaseException) -> str:
-    """A closed set of names, for the metric's label."""
+    """Returns the metric label for an error."""
     if isinstance(error, ClientError):
         return "client_error"
     if isinstance(error, Shed):

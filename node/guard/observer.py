@@ -1,4 +1,4 @@
-"""What the guard and the peers' layer report; node.observe.metrics.Metrics is the real one."""
+"""The metrics interface of the guard and the RPC layer. Implemented by node.observe.metrics."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from typing import Protocol
 
 class Observer(Protocol):
     def guard_outcome(self, path: str, name: str, outcome: str, *seconds: float) -> None:
-        """Calls that ended alike, and how long each took."""
+        """Records the durations of calls with the same outcome."""
         ...
 
     def breaker_state(self, peer: str, klass: str, state: int) -> None:
-        """0 closed, 1 half-open, 2 open."""
+        """Records a breaker's state: 0 closed, 1 half-open, 2 open."""
         ...
 
     def peer_state(self, peer: str, up: bool, suspicion: float, incarnation: int) -> None: ...
@@ -20,7 +20,7 @@ class Observer(Protocol):
 
 
 class NullObserver:
-    """Reports nothing."""
+    """Discards all metrics."""
 
     def guard_outcome(self, path: str, name: str, outcome: str, *seconds: float) -> None:
         pass

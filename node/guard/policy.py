@@ -1,8 +1,7 @@
-"""The policy tables: one row per peer method, drive operation, S3 operation and job, with what is obeyed of each.
+"""Timeouts, concurrency limits and retries for each peer method, drive operation, S3 operation and job.
 
-Retries do not count the first attempt. `assert_tables` runs at start and checks the relations that
-make the rows fit together; a method without a row is an error there, not a surprise later.
-Source of the numbers: the promises and classes of docs/FAILURE_MODEL.md.
+`retries` excludes the first attempt. `assert_tables` checks at startup that the tables are complete and consistent.
+The numbers follow from the guarantees in docs/FAILURE_MODEL.md.
 """
 
 from __future__ import annotations
@@ -19,9 +18,9 @@ HOUR_S = 3600.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CallPolicy:
-    """A question to a peer or a drive, asked once: who asks decides whether to ask again.
+    """Limits for a call to a peer or drive. The guard makes one attempt; the caller decides whether to retry.
 
-    `attempt_s` bounds it; `max_running` are under way at once, the next is refused.
+    `attempt_s` is the timeout. Calls beyond `max_running` are rejected.
     """
 
     attempt_s: float
@@ -30,7 +29,7 @@ class CallPolicy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Policy:
-    """Work that Guard.run may repeat. `attempt_s` bounds one attempt, `total_s` all of them."""
+    """Limits for work that Guard.run may retry. `attempt_s` limits one attempt and `total_s` all of them."""
 
     attempt_s: float
     total_s: float
@@ -63,8 +62,7 @@ def _row(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdmissionClass:
-    """A class of requests: its share of the memory for requests, how many of it may run and wait, and how
-    long one may have to wait before it is refused at once instead."""
+    """Admission limits for one class of S3 requests: memory share, concurrency, queue length and maximum wait."""
 
     share: float
     max_running: int
@@ -74,26 +72,26 @@ class AdmissionClass:
 
 _QUEUE = limits.PEER_QUEUE_FRAMES
 
-# ---- us to a peer: by name of node.rpc.methods.Method, and the two kinds of byte stream ---------------
+# ---- peer calls, by node.rpc.methods.Method name, and byte streams ----
 PEER_METHODS: dict[str, CallPolicy] = {
     "HELLO": CallPolicy(attempt_s=2.0, max_running=128),
     "HEARTBEAT": CallPolicy(attempt_s=1.0, max_running=64),
     "PREPARE": CallPolicy(attempt_s=3.0, max_running=_QUEUE),
     "COMMIT": CallPolicy(attempt_s=3.0, max_running=_QUEUE),
     "FINISH": CallPolicy(attempt_s=3.0, max_running=_QUEUE),
-    "VERBS": CallPolicy(attempt_s=3.0, max_running=_QUEUE),
+    "DRIVE_OPS": CallPolicy(attempt_s=3.0, max_running=_QUEUE),
     "LOCK": CallPolicy(attempt_s=1.0, max_running=_QUEUE),
     "IDENTITY": CallPolicy(attempt_s=3.0, max_running=512),
     "INFO": CallPolicy(attempt_s=2.0, max_running=512),
     "FORMING": CallPolicy(attempt_s=3.0, max_running=128),
     "ADMIN": CallPolicy(attempt_s=2.0, max_running=128),
     "BUCKET": CallPolicy(attempt_s=2.0, max_running=512),
-    # Byte streams: what is bounded is a wait without progress.
+    # For byte streams, the timeout applies to time without progress.
     "upload": CallPolicy(attempt_s=3.0, max_running=2048),
     "download": CallPolicy(attempt_s=3.0, max_running=4096),
 }
 
-# ---- us to a drive: by verb ---------------------------------------------------------------------------
+# ---- drive operations ----
 _DQ = limits.DRIVE_QUEUE_CALLS
 DRIVE_OPERATIONS: dict[str, CallPolicy] = {
     "Read": CallPolicy(attempt_s=2.0, max_running=_DQ),
@@ -138,7 +136,7 @@ DRIVE_OPERATIONS: dict[str, CallPolicy] = {
     "Several": CallPolicy(attempt_s=3.0, max_running=_DQ),
 }
 
-# ---- client to us: seconds by S3 operation. Bodies are bounded by progress, so those only end the absurd.
+# ---- S3 operations, in seconds. Bodies have a progress timeout, so their limit is only a backstop.
 DAY_S = 24 * HOUR_S
 S3_OPERATIONS: dict[str, float] = {
     "ListBuckets": 15.0,
@@ -166,7 +164,7 @@ S3_OPERATIONS: dict[str, float] = {
     "DEFAULT": 15.0,
 }
 
-# ---- places at the S3 port, by class of work (node.s3.admission.Traffic) ------------------------------------
+# ---- S3 admission, by request class (node.s3.admission) ----
 S3_LANES: dict[str, AdmissionClass] = {
     "read": AdmissionClass(
         share=0.06, max_running=256, waiting=256, wait_s=limits.ADMISSION_WAIT_S
@@ -186,7 +184,7 @@ S3_LANES: dict[str, AdmissionClass] = {
     ),
 }
 
-# ---- clock to us --------------------------------------------------------------------------------------
+# ---- background jobs ----
 JOBS: dict[str, Policy] = {
     "heal": _row(            120.0, 120.0, 0, (),          4, 0, True),
     "upload_sweep": _row(     60.0, 60.0, 0, (),          1, 0, True),
@@ -221,7 +219,7 @@ JOBS: dict[str, Policy] = {
     "gauges": _row(            1.0,  1.0, 0, (),          1, 0, True),
 }  # fmt: skip
 
-# ---- the console and the command line to us, and what they ask of others on the way ------------------------
+# ---- console and admin API requests, and the calls that they make ----
 ADMIN: dict[str, Policy] = {
     "config_read": _row(   3.0, 10.0, 2, (0.1, 0.2), 64, 256, True),
     "change": _row(       10.0, 10.0, 0, (),         16,  64, False),
@@ -236,21 +234,21 @@ STREAMS = frozenset({"upload", "download"})
 
 
 def drive_operation_names() -> frozenset[str]:
-    """Every verb of node.protocol.drive_ops, by class name."""
+    """Returns the class name of every drive operation."""
     return frozenset(op.__name__ for op in typing.get_args(drive_ops.DriveOp))
 
 
 def assert_tables(peer_methods: Iterable[str]) -> None:
-    """AssertionError that names the row, unless every table is complete and its rows fit together.
+    """Raises an AssertionError naming the row unless every table is complete and consistent.
 
-    `peer_methods` are the names of node.rpc.methods.Method (a layer above this one).
+    `peer_methods` are the names in node.rpc.methods.Method, which is in a higher layer.
     """
     _assert_keys("PEER_METHODS", PEER_METHODS, frozenset(peer_methods) | STREAMS)
     _assert_keys("DRIVE_OPERATIONS", DRIVE_OPERATIONS, drive_operation_names())
     for table, rows in {"JOBS": JOBS, "ADMIN": ADMIN}.items():
         for name, row in rows.items():
             _assert_row(f"{table}[{name}]", row)
-    assert sum(lane.share for lane in S3_LANES.values()) <= 1 + 1e-9, "S3_LANES: shares beyond all"
+    assert sum(lane.share for lane in S3_LANES.values()) <= 1 + 1e-9, "S3_LANES: shares exceed 1"
     shortest_s = min(S3_OPERATIONS.values())
     for table, calls in {
         "PEER_METHODS": PEER_METHODS,

@@ -1,8 +1,7 @@
-"""A retry budget: retries may be a share of the calls, never a multiplier of a failure.
+"""A retry budget, which limits retries to a fraction of calls so that they cannot amplify an outage.
 
-Each first attempt earns a fraction of a token, each retry costs a whole one. While things work the
-budget is full and a hiccup is retried at once; when everything fails, retries add at most
-`earn_per_call` to the load.
+Each first attempt earns a fraction of a token and each retry costs one. The budget is normally full, so occasional
+errors are retried immediately. When everything fails, retries add at most `earn_per_call` to the load.
 """
 
 from __future__ import annotations
@@ -18,11 +17,11 @@ class RetryBudget:
         self._earn = earn_per_call
 
     def earn(self) -> None:
-        """A first attempt was made."""
+        """Records a first attempt."""
         self.tokens = min(self._cap, self.tokens + self._earn)
 
     def spend(self) -> bool:
-        """Whether a retry may be made; takes its token."""
+        """Takes a token for a retry. Returns False if none is available."""
         if self.tokens < 1.0:
             return False
         self.tokens -= 1.0
@@ -30,7 +29,7 @@ class RetryBudget:
 
 
 def backoff_s(backoffs: tuple[float, ...], retry: int, jitter: float) -> float:
-    """Pause before retry number `retry` (0 is the first), up to a fifth shorter by `jitter` in [0, 1)."""
+    """Returns the delay before retry number `retry` (from 0), shortened by up to 20 % by `jitter` in [0, 1)."""
     if not backoffs:
         return 0.0
     return backoffs[min(retry, len(backoffs) - 1)] * (1 - 0.2 * jitter)

@@ -1,4 +1,4 @@
-"""What the guard keeps for each target and for each row of the policy."""
+"""The guard's runtime state for each target and each policy."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from node.guard.retry import RetryBudget
 
 
 class Target:
-    """Something that can be sick on its own: a peer's lane or a drive. Made by Guard.target."""
+    """A peer lane, drive or remote endpoint with its own circuit breaker. Created by Guard.target."""
 
     __slots__ = ("breaker", "kind", "klass", "name", "waiting")
 
@@ -23,7 +23,7 @@ class Target:
         self.name = name
         self.klass = klass
         self.breaker = breaker
-        # What fails at once when the target is declared dead: each entry ends one call.
+        # Callbacks that fail each call in flight when the target is declared offline.
         self.waiting: dict[object, Callable[[HoldfastError], None]] = {}
 
     def __repr__(self) -> str:
@@ -31,7 +31,7 @@ class Target:
 
 
 class InFlightCount:
-    """The calls of one kind that have no answer yet."""
+    """The number of calls of one kind that are in flight."""
 
     __slots__ = ("running",)
 
@@ -40,7 +40,7 @@ class InFlightCount:
 
 
 class PolicyState:
-    """What a policy of Guard.run needs at run time."""
+    """The bulkhead and retry budget of one Guard.run policy."""
 
     __slots__ = ("budget", "bulkhead")
 
@@ -50,7 +50,7 @@ class PolicyState:
 
 
 class RequestStats:
-    """The S3 requests of clients: those under way, those begun so far, and who hears how long each took."""
+    """Counts of running and started S3 requests, with a callback for their latency."""
 
     __slots__ = ("begun", "running", "took")
 
@@ -58,7 +58,7 @@ class RequestStats:
         self.running = 0
         self.begun = 0
         self.took: Callable[[float], None] = (
-            _ignore_latency  # with the seconds of each that went well
+            _ignore_latency  # gets the duration of each successful request
         )
 
     def activity(self) -> tuple[int, int]:
@@ -66,4 +66,4 @@ class RequestStats:
 
 
 def _ignore_latency(_seconds: float) -> None:
-    """Nobody goes by it."""
+    """The default latency callback, which does nothing."""

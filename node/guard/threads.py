@@ -1,4 +1,4 @@
-"""Work that threads do has a bound, too: who waits for it is told, though no thread can be called off."""
+"""Applies a timeout to work in a thread. The caller stops waiting, but the thread cannot be cancelled."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ T = TypeVar("T")
 
 
 async def done_in_time(work: Awaitable[T]) -> T:
-    """The result of a thread's work; DeadlineExceeded after CPU_WORK_S.
+    """Returns the result of work in a thread. Raises DeadlineExceeded after CPU_WORK_S.
 
-    The work goes on, also when whoever waits is cancelled: what it uses stays its own until it is done.
+    The work continues even if the caller is cancelled, and owns its buffers until it finishes.
     """
     running = asyncio.ensure_future(work)
     done, _ = await asyncio.wait((running,), timeout=CPU_WORK_S)
     if not done:
-        raise DeadlineExceeded(f"a thread's work was not done in {CPU_WORK_S:.3g} s")
+        raise DeadlineExceeded(f"work in a thread timed out after {CPU_WORK_S:.3g} s")
     return running.result()

@@ -1,10 +1,8 @@
-"""The bounds of many calls on one timer.
+"""A timer wheel that serves the timeouts of many calls with one event loop timer.
 
-Theory of operation. Nearly every call ends long before its bound, so a timer of the loop for each is made
-only to be cancelled. Here bounds lie in slots of TICK_S; a slot is looked at when its time has come, and
-by then it is nearly always empty. A bound is met up to TICK_S late, never early. One timer of the
-loop stands while anything waits. When it fires, empty slots are thrown away as far as the first that is
-not: a node that has little to do is not woken for each call that ended long ago.
+Nearly every call finishes long before its timeout, so a loop timer per call would be created only to be cancelled.
+Timeouts are grouped in slots of TICK_S, and fire up to TICK_S late but never early. When the timer fires, leading
+empty slots are discarded, so an idle node is not woken for calls that have already finished.
 """
 
 from __future__ import annotations
@@ -16,25 +14,25 @@ from functools import partial
 
 from node.runtime.ports import Clock
 
-Cancel = Callable[[], object]  # of a bound; again, or after it was reached, is harmless
+Cancel = Callable[[], object]  # cancels a timeout; safe to call twice or after expiry
 
 TICK_S = 0.01
-_ROUND_UP = 0.999999  # what lies on a slot's time but for the last digits belongs to that slot
+_ROUND_UP = 0.999999  # tolerates floating-point error at a slot boundary
 
 
 class TimerWheel:
-    """For one event loop."""
+    """Schedules timeouts on one event loop."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._slots: dict[int, dict[int, Callable[[], None]]] = {}
         self._count = 0
-        self._order: list[int] = []  # a heap of the slots there are
+        self._order: list[int] = []  # a heap of slot numbers
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = 0
 
     def add(self, at: float, action: Callable[[], None]) -> Cancel:
-        """`action()` once clock.monotonic() has reached `at`."""
+        """Calls `action()` once clock.monotonic() reaches `at`."""
         number = int(at / TICK_S + _ROUND_UP)
         slot = self._slots.get(number)
         if slot is None:

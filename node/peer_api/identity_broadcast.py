@@ -1,4 +1,4 @@
-"""Telling the peers of a change of the identities, and hearing that they have applied it."""
+"""Notifies peers and local workers of an IAM change and waits until they have applied it."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from node.rpc.methods import Method
 
 
 class PeerBroadcast:
-    """node.identity.ports.Broadcaster over Method.IDENTITY."""
+    """Broadcasts an identity version with Method.IDENTITY and counts the peers that applied it."""
 
     def __init__(self, peers: Peers, membership: Membership) -> None:
         self._peers = peers
         self._membership = membership
 
-    async def spread(self, version: int, *, needed: int, deadline: float) -> int:
+    async def broadcast(self, version: int, *, needed: int, deadline: float) -> int:
         payload = announcement(version)
         fan_out: FanOut[str, bytes] = FanOut()
         for peer in self._membership.alive():
@@ -35,7 +35,7 @@ class PeerBroadcast:
 
 
 class PeerAndWorkerBroadcast:
-    """The same, and the other processes of this node, who apply it meanwhile: `notify(announcement, deadline)`."""
+    """Broadcasts to the peers and, concurrently, to this node's other processes through `notify`."""
 
     def __init__(
         self, peers: Broadcaster, notify: Callable[[bytes, float], Awaitable[object]]
@@ -43,9 +43,9 @@ class PeerAndWorkerBroadcast:
         self._peers = peers
         self._notify = notify
 
-    async def spread(self, version: int, *, needed: int, deadline: float) -> int:
+    async def broadcast(self, version: int, *, needed: int, deadline: float) -> int:
         count, _ = await asyncio.gather(
-            self._peers.spread(version, needed=needed, deadline=deadline),
+            self._peers.broadcast(version, needed=needed, deadline=deadline),
             self._notify(announcement(version), deadline),
         )
         return count

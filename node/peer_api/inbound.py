@@ -1,15 +1,13 @@
-"""Peer calls that come in: who calls, may they, and to which handler does it go.
+"""Authenticates incoming peer connections and dispatches their calls to handlers.
 
-Theory of operation. A caller opens one link per lane (node.rpc.link) and is known by its proof of the
-cluster's secret (node.rpc.auth). Each link has a reader, which hands every call of a batch to its
-handler, and a writer, which sends the replies that have gathered meanwhile. A handler answers with
-bytes at once, with a future, or with a coroutine (the only case that costs a task). What it raises
-travels back by class name; a handler's error never breaks the link.
+A caller opens one link per lane (node.rpc.link) and proves that it knows the cluster secret (node.rpc.auth). Each
+link has a reader that dispatches calls and a writer that batches replies. A handler returns bytes, a future or a
+coroutine; only the last costs a task. Its exceptions are sent back by class name and never break the link.
 
-A node that comes back has a higher incarnation. As soon as one is heard of, by a new link or by a
-heartbeat, the links of the older one are closed and what they still bring is refused.
+A restarted node has a higher incarnation. Once a link or heartbeat shows it, the older incarnation's links are
+closed and its calls are rejected.
 
-Byte streams name the session of the caller's bulk link in their opening, so they need no handshake.
+A byte stream refers to the session of the caller's bulk link, so it needs no handshake.
 """
 
 from __future__ import annotations
@@ -47,14 +45,14 @@ T = TypeVar("T")
 
 HANDSHAKE_S = 3.0
 STANDSTILL_S = 1.0
-# A handler's coroutine bounds itself by its deadline; this ends one that does not.
+# A handler should honour its deadline. One that overruns by this much is cancelled.
 OVERTIME_S = 1.0
-# For each ms of a caller's patience. A tenth less, so that a handler's own error arrives first.
+# 10 % less than the caller's timeout, so that a handler's own error arrives first.
 _DEADLINE_S_PER_MS = 0.0009
 
 
 class PeerContext(msgspec.Struct, frozen=True, kw_only=True):
-    """Who asks, and how long it will wait. `deadline` is a value of this node's Clock.monotonic()."""
+    """The calling peer and its deadline, as a value of this node's Clock.monotonic()."""
 
     peer: str
     incarnation: int
@@ -69,7 +67,7 @@ DownloadHandler = Callable[[PeerContext, bytes], AsyncIterator[bytes | memoryvie
 
 
 def answer_hello(_context: PeerContext, _payload: bytes) -> bytes:
-    """Who says hello wants to know that this lane works; every lane answers it."""
+    """Responds to HELLO, which probes whether a lane works."""
     return b""
 
 
@@ -78,7 +76,7 @@ def _ignore(_request_id: str) -> None:
 
 
 class Inbound:
-    """Give `accept` to the listening side of the wire."""
+    """Serves incoming peer streams. Pass `accept` to the transport's listener."""
 
     def __init__(
         self,
@@ -95,7 +93,7 @@ class Inbound:
         on_life: Callable[[str], None] = _ignore,
         on_refused: Callable[[str, PeerRefused], None] | None = None,
     ) -> None:
-        """`on_life(peer)` is called for every batch; `on_refused(peer, why)` for every caller refused."""
+        """`on_life(peer)` is called for every batch, and `on_refused(peer, error)` for every rejected caller."""
         self.me = me
         self.clock = clock
         self.rng = rng
@@ -103,7 +101,7 @@ class Inbound:
         self.handlers: dict[Method, Handler] = {Method.HELLO: answer_hello, **handlers}
         self.set_request_id = set_request_id
         self.on_life = on_life
-        self.refused: dict[str, int] = {}  # reason -> callers refused for it
+        self.refused: dict[str, int] = {}  # rejected callers, by reason
         self._peers = frozenset(peers)
         self._upload = upload
         self._download = download
@@ -111,7 +109,7 @@ class Inbound:
         self._sessions: dict[bytes, _Session] = {}
 
     async def accept(self, kind: str, stream: WireStream) -> None:
-        """Serve one stream until it ends. TargetFailed and PeerRefused end it with their message."""
+        """Serves one stream until it ends. Raises TargetFailed or PeerRefused to end it with a message."""
         try:
             if kind == "frames":
                 await self._frames(stream)
@@ -120,18 +118,18 @@ class Inbound:
             elif kind == "download":
                 await self._give_download(stream)
             else:
-                raise PeerRefused(BAD_MESSAGE, f"no such kind of stream: {kind}")
+                raise PeerRefused(BAD_MESSAGE, f"unknown stream kind: {kind}")
         except DecodeError as error:
-            raise self.refuse("", PeerRefused(BAD_MESSAGE, "not a message of ours")) from error
+            raise self.refuse("", PeerRefused(BAD_MESSAGE, "malformed peer message")) from error
 
     def drop(self, peer: str) -> None:
-        """The peer is declared dead: close its links, and its transfers that stand still."""
+        """Closes the links and stalled transfers of a peer that was declared offline."""
         for session in list(self._sessions.values()):
             if session.peer == peer:
                 session.close()
 
     def superseded(self, peer: str) -> None:
-        """A new incarnation of the peer was heard: close the links of the older ones."""
+        """Closes the links of the peer's older incarnations."""
         current = self.roster.current(peer)
         for session in list(self._sessions.values()):
             if session.peer == peer and session.incarnation < current:
@@ -143,7 +141,7 @@ class Inbound:
             async with asyncio.timeout(HANDSHAKE_S):
                 session = await self._shake_hands(stream)
         except TimeoutError:
-            raise TargetFailed("the handshake was not finished in time") from None
+            raise TargetFailed("handshake timed out") from None
         self._sessions[session.name] = session
         try:
             await session.serve()
@@ -187,7 +185,7 @@ class Inbound:
         if hello.protocol != auth.PROTOCOL:
             raise PeerRefused(
                 WRONG_PROTOCOL,
-                f"{self.me.node} speaks peer protocol {auth.PROTOCOL}, {hello.node} {hello.protocol}",
+                f"{self.me.node} uses peer protocol {auth.PROTOCOL}, but {hello.node} uses {hello.protocol}",
             )
         if hello.target != self.me.node:
             raise PeerRefused(
@@ -204,11 +202,11 @@ class Inbound:
     def _stale(self, node: str) -> PeerRefused:
         current = self.roster.current(node)
         return PeerRefused(
-            STALE_INCARNATION, f"{node} calls with a stale incarnation", current=current
+            STALE_INCARNATION, f"{node} connected with a stale incarnation", current=current
         )
 
     def refuse(self, peer: str, error: PeerRefused) -> PeerRefused:
-        """Count and report a caller that is refused; the error to raise."""
+        """Counts and reports a rejected caller, and returns the error to raise."""
         self.refused[error.reason] = self.refused.get(error.reason, 0) + 1
         if self._on_refused is not None:
             self._on_refused(peer, error)
@@ -221,11 +219,11 @@ class Inbound:
             async with asyncio.timeout(HANDSHAKE_S):
                 opening.ParseFromString(await _expect(stream))
         except TimeoutError:
-            raise TargetFailed("a stream was opened and nothing said") from None
+            raise TargetFailed("timed out waiting for the stream header") from None
         session = self._sessions.get(opening.session)
         try:
             if session is None:
-                raise PeerRefused(UNKNOWN_SESSION, "no such session (any more)")
+                raise PeerRefused(UNKNOWN_SESSION, "unknown or closed session")
             session.check_incarnation()
             session.openings.check(opening)
         except PeerRefused as error:
@@ -250,7 +248,7 @@ class Inbound:
                 transfer.over()
         except TransferBroken:
             raise
-        except Exception as error:  # the chokepoint: whatever a handler raises becomes an answer
+        except Exception as error:  # every handler error is returned to the caller
             ending.error, ending.detail = encode_error(error)
         await stream.send(ending.SerializeToString())
 
@@ -259,7 +257,7 @@ class Inbound:
             session, context, header = await self._opening(stream)
             source = self._download(context, header)
             first = await anext(source, None)
-        except Exception as error:  # the chokepoint: see above
+        except Exception as error:  # every handler error is returned to the caller
             name, detail = encode_error(error)
             await stream.send(pb.Ending(error=name, detail=detail).SerializeToString())
             return
@@ -277,11 +275,11 @@ class Inbound:
 
 
 class TransferBroken(TargetFailed):
-    """The stream under a transfer broke or stood still: there is nobody left to tell."""
+    """A transfer's stream failed or stalled, so the error cannot be sent to the peer."""
 
 
 class _Transfer:
-    """The progress bound of one byte stream, and the end it meets when its peer is declared dead."""
+    """Applies the progress timeout to one byte stream, and aborts it if it stalls when its peer goes offline."""
 
     __slots__ = ("_clock", "_moved_at", "_session", "_stream")
 
@@ -303,7 +301,7 @@ class _Transfer:
         while True:
             data = await self._bounded(self._stream.receive(), limits.PEER_UPLOAD_IDLE_S)
             if data is None:
-                raise TransferBroken("the upload broke off before its end mark")
+                raise TransferBroken("the upload ended before its end marker")
             if not data:
                 return
             yield data
@@ -325,7 +323,7 @@ class _Transfer:
 
 
 class _Session:
-    """One link of one caller."""
+    """The server side of one authenticated link."""
 
     def __init__(
         self,
@@ -353,13 +351,13 @@ class _Session:
 
     def check_incarnation(self) -> None:
         if self.incarnation < self.inbound.roster.current(self.peer):
-            raise PeerRefused(STALE_INCARNATION, f"{self.peer} calls with a stale incarnation")
+            raise PeerRefused(STALE_INCARNATION, f"{self.peer} connected with a stale incarnation")
 
     def close(self) -> None:
         self._stream.abort()
 
     def closed(self) -> None:
-        """Its stream is gone: nobody hears what still runs for it."""
+        """Marks the stream as closed. Replies of calls that are still running are discarded."""
         self._open = False
         for transfer in list(self.transfers):
             transfer.peer_gone()
@@ -404,7 +402,7 @@ class _Session:
             if handler is None:
                 raise TargetFailed(f"no handler for method {call.method}")
             if self._running >= limits.PEER_QUEUE_FRAMES:
-                raise Shed(f"{self._running} calls of {self.peer} run here")
+                raise Shed(f"too many calls from {self.peer}: {self._running} running")
             answer = handler(context, call.payload)
             if isinstance(answer, bytes):
                 if call_id:
@@ -413,7 +411,7 @@ class _Session:
             pending = (
                 answer if isinstance(answer, asyncio.Future) else self._run(answer, call.bound_ms)
             )
-        except Exception as error:  # the chokepoint: whatever a handler raises becomes an answer
+        except Exception as error:  # every handler error is returned to the caller
             self._reply_error(call_id, error)
             return
         self._running += 1
@@ -436,13 +434,13 @@ class _Session:
     def _answered(self, call_id: int, done: asyncio.Future[bytes]) -> None:
         self._running -= 1
         if done.cancelled():
-            self._reply_error(call_id, TargetFailed("the call was given up here"))
+            self._reply_error(call_id, TargetFailed("the call was cancelled by the receiver"))
             return
         error = done.exception()
         if error is None and isinstance(done.result(), bytes):
             self._reply(call_id, done.result())
         else:
-            self._reply_error(call_id, error or TypeError("a handler's answer is no bytes"))
+            self._reply_error(call_id, error or TypeError("the handler did not return bytes"))
 
     # ---- out ----------------------------------------------------------------------------------------
     def _reply(self, call_id: int, payload: bytes, error: str = "", detail: str = "") -> None:
@@ -463,7 +461,7 @@ class _Session:
                     self._gate = loop.create_future()
                     await self._gate
                 await self._stream.send(self._outgoing.seal(self._gather()))
-        except Exception:  # whatever it is, a session without a writer must not stand
+        except Exception:  # a session must not outlive its writer
             self._stream.abort()  # wakes the reader, which ends the session
             raise
 
@@ -484,5 +482,5 @@ async def _awaited(answer: Awaitable[bytes]) -> bytes:
 async def _expect(stream: WireStream) -> bytes:
     message = await stream.receive()
     if message is None:
-        raise TargetFailed("the caller ended the handshake")
+        raise TargetFailed("the caller closed the connection during the handshake")
     return message

@@ -1,4 +1,4 @@
-"""What peers ask of this node's drives and lock server: handlers for node.peer_api.inbound."""
+"""RPC handlers that give peers access to this node's drives and lock server."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from node.shards.receiver import ShardReceiver
 
 
 class StorageHandlers:
-    """PREPARE, COMMIT, FINISH, VERBS, LOCK, and the two byte streams."""
+    """Handles PREPARE, COMMIT, FINISH, DRIVE_OPS, LOCK, and shard uploads and downloads."""
 
     def __init__(
         self, member: LocalMember, locks: LockServer, gate: DriveGate, arena: Arena, clock: Clock
@@ -51,7 +51,7 @@ class StorageHandlers:
     async def upload(
         self, _context: PeerContext, header: bytes, data: AsyncIterator[bytes]
     ) -> bytes:
-        """Receives this node's rows of every stripe; the reply says which drives hold a durable file."""
+        """Receives this node's shards of every stripe. The reply shows which drives stored a durable file."""
         receiver = ShardReceiver(
             messages.decode_shard_write(header), self._gate, self._arena, self._clock
         )

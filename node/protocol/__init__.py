@@ -1,6 +1,5 @@
-"""The commit protocol of one key, pure: epochs, records, a drive's register, judging, and the drive's verbs.
+"""The per-key commit protocol: epochs, records, registers, read rules and drive operation messages.
 
-The rules are the ones that were model-checked (docs/decisions/0002). Nothing in here does I/O, reads
-a clock or draws a random number, so the same code runs in a drive process, in a coordinator, in a
-simulation and in a property test.
+The rules are model-checked (docs/decisions/0002). This package uses no I/O, clock or randomness, so the same code
+runs in drive processes, coordinators, the simulation and property tests.
 """

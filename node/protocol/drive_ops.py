@@ -1,10 +1,9 @@
-"""The verbs of a drive: what may be asked of a drive process, and what it answers.
+"""The requests that a drive process accepts (drive operations) and its replies.
 
-One message is a MessagePack array whose first element is its tag. Verbs travel unchanged from a
-coordinator over a peer to the drive process, so a peer forwards bytes it never decodes. Bulk bytes
-do not travel here: they lie in the node's arena (shared memory), and verbs name offsets in it.
+A message is a MessagePack array whose first element is its tag. Peers forward a coordinator's operations to the
+drive process without decoding them. Bulk data stays in the node's shared-memory arena and is referred to by offset.
 
-`sync`: the drive answers only after what the verb changed is durable (relaxed durability aside).
+"Synced" means that the drive replies only after the change is durable, except with relaxed durability.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from xxhash import xxh3_128_digest
 
-# A framed inline shard. It is decoded as a view of its message: each hand on its way would else copy it.
+# A framed inline shard. It is decoded as a view of its message, to avoid a copy at every hop.
 if TYPE_CHECKING:
     Shard = bytes | memoryview
 else:
@@ -24,43 +23,41 @@ else:
 
 
 class DriveFault(enum.StrEnum):
-    """Closed set of reasons why a drive could not do as asked."""
+    """The reasons why a drive operation can fail."""
 
-    WRONG_DRIVE = "wrong_drive"  # the drive behind this id is another one
-    FOREIGN = "foreign"  # the directory holds something that is not ours
+    WRONG_DRIVE = "wrong_drive"  # the operation was addressed to another drive id
+    FOREIGN = "foreign"  # the directory contains other data
     UNFORMATTED = "unformatted"
     NO_SPACE = "no_space"
-    IO = "io"  # EIO, EROFS, a failed sync: the drive is sick
+    IO = "io"  # EIO, EROFS or a failed sync
     CORRUPT = "corrupt"  # the catalog or a record fails its checks
-    ROLLED_BACK = "forgetful"  # it has lost what it had acknowledged, and says nothing any more
+    ROLLED_BACK = "forgetful"  # lost acknowledged writes and no longer serves
     NOT_FOUND = "not_found"  # no such staged or shard file
-    CONDEMNED = "condemned"  # an earlier sync failed; nothing is acknowledged until it is checked
+    CONDEMNED = "condemned"  # a sync failed; nothing is acknowledged until a recheck
     BAD_REQUEST = "bad_request"
     OLD_VIEW = "old_view"  # the commit was sent before a drive of the set was replaced
-    REBUILDING = (
-        "filling"  # a replaced drive that has not got this key back yet: it may have had it
-    )
+    REBUILDING = "filling"  # a replacement drive has not recovered this key yet
 
 
 # ---- the commit protocol ---------------------------------------------------------------------------
 class Read(msgspec.Struct, array_like=True, frozen=True, tag=1):
-    """-> State. `inline`: send inline shards along."""
+    """Reads a key's register, with inline shards if `inline` is set. Returns State."""
 
     key: bytes
     inline: bool = False
 
 
 class Fence(msgspec.Struct, array_like=True, frozen=True, tag=2):
-    """sync -> State (without inline shards)."""
+    """Raises a key's highest epoch. Synced. Returns State, without inline shards."""
 
     key: bytes
     epoch: bytes
 
 
 class Commit(msgspec.Struct, array_like=True, frozen=True, tag=3):
-    """sync -> Committed. `record` is encoded (node.protocol.record); data files it names are staged here.
+    """Stores an encoded record whose shard files are already staged. Synced. Returns Committed.
 
-    `view`: how often drives of the set were replaced, as the sender knows; OLD_VIEW below what was adopted.
+    `view` is the sender's count of drive replacements in the set. A view below the adopted one fails with OLD_VIEW.
     """
 
     key: bytes
@@ -70,9 +67,9 @@ class Commit(msgspec.Struct, array_like=True, frozen=True, tag=3):
 
 
 class CommitCopy(msgspec.Struct, array_like=True, frozen=True, tag=45):
-    """A Commit of a record over the data of another version, whose inline shard the drive takes from its own copy.
+    """A Commit that reuses the inline shard of another version on the same drive.
 
-    `source`: that version's key and epoch. NOT_FOUND where its shard is needed and not here.
+    `source` is that version's key and epoch. Fails with NOT_FOUND if the shard is needed but missing.
     """
 
     key: bytes
@@ -82,7 +79,7 @@ class CommitCopy(msgspec.Struct, array_like=True, frozen=True, tag=45):
 
 
 class Mark(msgspec.Struct, array_like=True, frozen=True):
-    """An epoch of a key is decided. `missed`: slots that lack the version, kept as repair entry."""
+    """A commit notification for one key. The slots in `missed` lack the version and are queued for repair."""
 
     key: bytes
     epoch: bytes
@@ -90,7 +87,7 @@ class Mark(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Decided(msgspec.Struct, array_like=True, frozen=True, tag=4):
-    """Not synced at once (within 1 s) -> Done. `also`: further marks; a failed one stops no other."""
+    """Marks epochs as committed; durable within 1 s. Returns Done. A failed mark does not stop those in `also`."""
 
     key: bytes
     epoch: bytes
@@ -99,24 +96,24 @@ class Decided(msgspec.Struct, array_like=True, frozen=True, tag=4):
 
     @classmethod
     def of(cls, marks: Sequence[Mark]) -> Decided:
-        """`marks`: at least one."""
+        """Builds the operation from one or more marks."""
         first = marks[0]
         return cls(first.key, first.epoch, first.missed, tuple(marks[1:]))
 
 
 class Discard(msgspec.Struct, array_like=True, frozen=True, tag=5):
-    """-> Done."""
+    """Drops an entry that can never commit. Returns Done."""
 
     key: bytes
     epoch: bytes
 
 
 class Repair(msgspec.Struct, array_like=True, frozen=True, tag=6):
-    """sync -> RepairDone. A decided version for a drive that missed it; its data files are staged here.
+    """Stores a committed version that the drive missed; its files are already staged. Synced. Returns RepairDone.
 
-    `highest` rebuilds a register that the drive has lost (a rotten row, or with `refill` that of a replaced drive):
-    what it may have promised. Without them such a drive answers CORRUPT or FILLING. Others ignore both.
-    `bare`: the record comes without its data, of which too little is left.
+    `highest` restores the promise of a lost register: a corrupt row or, with `refill`, a key on a replacement
+    drive. Without them such a drive fails with CORRUPT or REBUILDING; other drives ignore both. `bare` stores the
+    record without data, when too few shards remain.
     """
 
     key: bytes
@@ -128,9 +125,9 @@ class Repair(msgspec.Struct, array_like=True, frozen=True, tag=6):
 
 
 class Collect(msgspec.Struct, array_like=True, frozen=True, tag=7):
-    """sync -> Done. Lets a decided tombstone that stands alone go.
+    """Removes committed tombstones that are their key's only entry. Synced. Returns Done.
 
-    `also`: further ones; a failed one stops no other.
+    A failure does not stop the tombstones in `also`.
     """
 
     key: bytes
@@ -139,7 +136,7 @@ class Collect(msgspec.Struct, array_like=True, frozen=True, tag=7):
 
 
 class Tombstones(msgspec.Struct, array_like=True, frozen=True, tag=9):
-    """-> TombstonePage. Decided tombstones that stand alone here since before `before_s` (this drive's wall clock)."""
+    """Lists collectable tombstones older than `before_s` on this drive's wall clock. Returns TombstonePage."""
 
     after: bytes = b""
     limit: int = 256
@@ -147,18 +144,18 @@ class Tombstones(msgspec.Struct, array_like=True, frozen=True, tag=9):
 
 
 class Standing(msgspec.Struct, array_like=True, frozen=True, tag=17):
-    """sync -> Standings, by tombstone (key, epoch). FILLING from a replaced drive.
+    """Reports the state of each (key, epoch) tombstone. Returns TombstoneStates, or REBUILDING.
 
-    Answered after a flush, so that no power-off takes back what it says: flags are not synced by themselves.
+    The reply follows a flush, because commit flags are not synced on their own and a power failure could undo them.
     """
 
     tombstones: tuple[tuple[bytes, bytes], ...]
 
 
 class Scrub(msgspec.Struct, array_like=True, frozen=True, tag=18):
-    """-> ScrubPage. Verifies rows and inline shards after `after`, and names the shard files to be verified.
+    """Verifies rows and inline shards after `after`, and lists shard files to verify. Returns ScrubPage.
 
-    `slot` and `drives_per_node` of the drive's set say which shard of a record belongs here.
+    `slot` and `drives_per_node` determine which shard of a record belongs on this drive.
     """
 
     after: bytes
@@ -169,37 +166,37 @@ class Scrub(msgspec.Struct, array_like=True, frozen=True, tag=18):
 
 
 class ScrubState(msgspec.Struct, array_like=True, frozen=True):
-    """How far the scrub of a drive is. Wall clock; `finished_s`: of the last full pass, or of the taking in."""
+    """A drive's scrub progress. `finished_s` is the wall-clock time of the last full pass, or of joining."""
 
     after: bytes = b""
-    started_s: float = 0.0  # of the pass under way; 0: none is
+    started_s: float = 0.0  # start of the current pass, or 0
     finished_s: float = 0.0
-    keys: int = 0  # of the pass under way, or of the last one
+    keys: int = 0  # in the current or last pass
     size_bytes: int = 0
     faults: int = 0
 
 
 class ScrubMark(msgspec.Struct, array_like=True, frozen=True, tag=19):
-    """-> Done. Keeps the progress; not synced at once: what a power-off takes is verified again."""
+    """Saves scrub progress without a sync; lost progress is verified again. Returns Done."""
 
     state: ScrubState
 
 
 class BucketFence(msgspec.Struct, array_like=True, frozen=True, tag=8):
-    """sync -> Done. Commits into `bucket` with a generation at or below `generation` are refused from now on."""
+    """Rejects future commits to `bucket` at or below `generation`. Synced. Returns Done."""
 
     bucket: str
     generation: int
 
 
 class Adopt(msgspec.Struct, array_like=True, frozen=True, tag=15):
-    """sync -> Promised. Commits that carry an older view of the set are refused from now on."""
+    """Rejects future commits that carry an older view of the set. Synced. Returns Promised."""
 
     view: int
 
 
 class Promise(msgspec.Struct, array_like=True, frozen=True, tag=16):
-    """sync -> Done. Rebuilds the register of a key that nobody holds: what a lost drive may have promised."""
+    """Restores what a lost drive may have promised for a key that has no entries. Synced. Returns Done."""
 
     key: bytes
     highest: bytes
@@ -207,10 +204,10 @@ class Promise(msgspec.Struct, array_like=True, frozen=True, tag=16):
 
 # ---- scans -----------------------------------------------------------------------------------------
 class Scan(msgspec.Struct, array_like=True, frozen=True, tag=10):
-    """-> Page. Keys of `bucket` with `prefix`, after `after` (exclusive), ascending by bytes.
+    """Lists the keys of `bucket` with `prefix` after `after`, in byte order. Returns Page.
 
-    With a `delimiter`, keys that share a common prefix are rolled up into one entry of kind 0, and the
-    scan seeks over them. Tombstones are listed too (kind 2): a reader that merges drives needs them.
+    With a `delimiter`, keys with a common prefix become one entry of kind 0. Tombstones (kind 2) are included,
+    because merging the pages of several drives needs them.
     """
 
     bucket: str
@@ -218,28 +215,24 @@ class Scan(msgspec.Struct, array_like=True, frozen=True, tag=10):
     after: bytes = b""
     delimiter: bytes = b""
     limit: int = 1000
-    records: bool = False  # send the newest entry's whole record along
-    known: bytes = (
-        b""  # digest of another drive's page: -> Same where this drive's has that one, too
-    )
+    records: bool = False  # include the newest entry's full record
+    known: bytes = b""  # another drive's page digest; if it matches, the reply is Same
 
 
 class Entries(msgspec.Struct, array_like=True, frozen=True, tag=11):
-    """-> RawPage. All catalog keys after `after`, with the newest epochs: the census and the full walk.
+    """Lists all catalog keys after `after` with their newest epochs, for scans and rebuilds. Returns RawPage.
 
-    `epochs`: keys that have a promise alone are listed as well, with kind 0 and an empty `newest`.
+    With `epochs`, keys that have only a promise are included, with kind 0 and an empty `newest`.
     """
 
     after: bytes = b""
     limit: int = 1000
     epochs: bool = False
-    known: bytes = (
-        b""  # digest of another drive's page: only `same` comes back where this one's is alike
-    )
+    known: bytes = b""  # another drive's page digest; if it matches, the reply has only `same`
 
 
 class Pending(msgspec.Struct, array_like=True, frozen=True, tag=12):
-    """-> PendingPage. In-doubt writes and queued repairs on this drive, or one of both alone."""
+    """Lists in-doubt writes, queued repairs or both. Returns PendingPage."""
 
     after: bytes = b""
     limit: int = 1000
@@ -248,9 +241,9 @@ class Pending(msgspec.Struct, array_like=True, frozen=True, tag=12):
 
 
 class Repaired(msgspec.Struct, array_like=True, frozen=True, tag=13):
-    """-> Done. Takes `slots` (none named: all) out of a key's repair entry at this epoch or an older one.
+    """Removes `slots` (all if empty) from a key's repair entry at this or an older epoch. Returns Done.
 
-    Drives may have queued different slots, so an entry goes only when none of its own are left.
+    Drives may have queued different slots, so an entry is deleted only when it has none left.
     """
 
     key: bytes
@@ -259,7 +252,7 @@ class Repaired(msgspec.Struct, array_like=True, frozen=True, tag=13):
 
 
 class Enqueue(msgspec.Struct, array_like=True, frozen=True, tag=14):
-    """-> Done. Adds a repair entry (rot met on a read, a drive that was replaced)."""
+    """Queues a repair, for example after a read found corruption. Returns Done."""
 
     key: bytes
     epoch: bytes
@@ -268,14 +261,14 @@ class Enqueue(msgspec.Struct, array_like=True, frozen=True, tag=14):
 
 # ---- shard files -----------------------------------------------------------------------------------
 class StageOpen(msgspec.Struct, array_like=True, frozen=True, tag=20):
-    """-> Done. Creates the shard file of `data_id` and writes its header (erasure.frame)."""
+    """Creates the shard file for `data_id` and writes its header (erasure.frame). Returns Done."""
 
     data_id: bytes
     header: bytes
 
 
 class StageWrite(msgspec.Struct, array_like=True, frozen=True, tag=21):
-    """-> Done. Copies `length` bytes at `arena_offset` of the node's arena to `offset` of the file."""
+    """Copies `length` bytes from `arena_offset` in the arena to `offset` in the file. Returns Done."""
 
     data_id: bytes
     offset: int
@@ -284,22 +277,22 @@ class StageWrite(msgspec.Struct, array_like=True, frozen=True, tag=21):
 
 
 class StageSync(msgspec.Struct, array_like=True, frozen=True, tag=22):
-    """sync (file, directory entry, stage row) -> Done. `size` is the whole file's."""
+    """Syncs the file of `size` bytes, its directory entry and its staged row. Returns Done."""
 
     data_id: bytes
     size: int
 
 
 class StageDrop(msgspec.Struct, array_like=True, frozen=True, tag=23):
-    """-> Done. Removes a staged file that no record refers to; one that is referred to stays."""
+    """Removes a staged file unless a record refers to it. Returns Done."""
 
     data_id: bytes
 
 
 class ShardRead(msgspec.Struct, array_like=True, frozen=True, tag=24):
-    """-> Count. Reads `length` bytes at `offset` of the shard file into the arena at `arena_offset`.
+    """Reads `length` bytes at `offset` of a shard file into the arena. Returns the total as Count.
 
-    `more`: (length, arena offset) for what follows in the file. The count is of all together.
+    `more` lists (length, arena offset) for the bytes that follow in the file.
     """
 
     data_id: bytes
@@ -310,7 +303,7 @@ class ShardRead(msgspec.Struct, array_like=True, frozen=True, tag=24):
 
 
 class ShardCheck(msgspec.Struct, array_like=True, frozen=True, tag=25):
-    """-> Count of bytes if the file is whole (size and, with `deep`, each block's checksum); CORRUPT or NOT_FOUND."""
+    """Verifies a shard file's size and, with `deep`, its checksums. Returns Count, CORRUPT or NOT_FOUND."""
 
     data_id: bytes
     size: int
@@ -318,7 +311,7 @@ class ShardCheck(msgspec.Struct, array_like=True, frozen=True, tag=25):
 
 
 class ShardScan(msgspec.Struct, array_like=True, frozen=True, tag=26):
-    """-> ShardScanned. Verifies a shard file from `block` on, `max_bytes` or one block of it; CORRUPT, NOT_FOUND."""
+    """Verifies `max_bytes` (at least one block) from `block`. Returns ShardScanned, CORRUPT or NOT_FOUND."""
 
     data_id: bytes
     size: int
@@ -327,64 +320,63 @@ class ShardScan(msgspec.Struct, array_like=True, frozen=True, tag=26):
 
 
 class ShardKeep(msgspec.Struct, array_like=True, frozen=True, tag=27):
-    """-> Done. Somebody reads these: files that no record refers to any more stay for a while from now on."""
+    """Postpones the deletion of unreferenced shard files that are still being read. Returns Done."""
 
     data_ids: tuple[bytes, ...]
 
 
 # ---- the drive itself ------------------------------------------------------------------------------
 class Check(msgspec.Struct, array_like=True, frozen=True, tag=30):
-    """-> Usage. The drive state check: writes, syncs and reads back a small file."""
+    """The drive health check: writes, syncs and reads back a small file. Returns Usage."""
 
 
 class FormatRead(msgspec.Struct, array_like=True, frozen=True, tag=31):
-    """-> Blob: format.json as it is on the drive, empty when the drive is empty; FOREIGN otherwise."""
+    """Reads format.json. Returns Blob (empty for an empty drive), or FOREIGN if the drive holds other data."""
 
 
 class FormatWrite(msgspec.Struct, array_like=True, frozen=True, tag=32):
-    """sync -> Done. Writes format.json on an empty drive and opens its catalog.
+    """Writes format.json to an empty drive and opens its catalog. Synced. Returns Done.
 
-    On a formatted drive it replaces format.json if `cluster_id` and `drive_id` in it stay the same (the
-    same bytes again are fine; forming and accepted drives update the rest); else FOREIGN.
+    On a formatted drive it replaces the file, provided that `drive_id` is unchanged.
     """
 
     data: bytes
 
 
 class Filled(msgspec.Struct, array_like=True, frozen=True, tag=33):
-    """sync -> Done. A replaced drive has everything that it missed: its silence about a key counts again.
+    """Ends a rebuild, so that the drive's "key absent" responses count again. Synced. Returns Done.
 
-    `floor`: the highest floor of those it was rebuilt from.
+    `floor` is the highest floor of the drives that it was rebuilt from.
     """
 
     floor: bytes = b""
 
 
 class IdentityRead(msgspec.Struct, array_like=True, frozen=True, tag=40):
-    """-> Blob: this drive's copy of the node's identities as it was written, empty when there is none."""
+    """Reads this drive's copy of the IAM data. Returns Blob, which is empty if there is none."""
 
 
 class IdentityWrite(msgspec.Struct, array_like=True, frozen=True, tag=41):
-    """sync -> Done. Replaces the copy as a whole; one that is overtaken by a higher `version` does nothing."""
+    """Replaces the copy of the IAM data, unless a higher `version` was written. Synced. Returns Done."""
 
     version: int
     data: bytes
 
 
 class Tallies(msgspec.Struct, array_like=True, frozen=True, tag=37):
-    """-> Tallied, in the order of `buckets`; one tally of all buckets where none is named."""
+    """Reads the usage counters of `buckets`, or one total if it is empty. Returns BucketUsages."""
 
     buckets: tuple[str, ...]
 
 
 class Recount(msgspec.Struct, array_like=True, frozen=True, tag=38):
-    """-> Recounted. Goes on with counting all registers anew, `keys` of them; the first one begins."""
+    """Starts or continues a usage recount, for up to `keys` registers. Returns Recounted."""
 
     keys: int
 
 
 class Watermark(msgspec.Struct, array_like=True, frozen=True):
-    """How far a drive had come: `number` of the last write that it acknowledged, and the `incarnation` it belongs to."""
+    """The sequence `number` of a drive's last acknowledged write, within one drive `incarnation`."""
 
     drive: bytes
     incarnation: int
@@ -392,9 +384,9 @@ class Watermark(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Remember(msgspec.Struct, array_like=True, frozen=True, tag=42):
-    """-> Remembered. Keeps the watermarks of other drives; FORGETFUL where this one had come further than it knows.
+    """Stores other drives' watermarks and checks this drive's own. Returns Remembered, or ROLLED_BACK.
 
-    `pass_rollback_check`: enough nodes were heard, so it may answer questions about keys. `include_others`: what it keeps, too.
+    `pass_rollback_check` lets the drive serve keys, once enough nodes have responded.
     """
 
     watermarks: tuple[Watermark, ...] = ()
@@ -403,20 +395,20 @@ class Remember(msgspec.Struct, array_like=True, frozen=True, tag=42):
 
 
 class Believe(msgspec.Struct, array_like=True, frozen=True, tag=44):
-    """sync -> Done. A drive that has forgotten serves all the same: what its own `watermarks` say counts as known.
+    """Returns a rolled-back drive to service, accepting the loss up to `watermarks`. Synced. Returns Done.
 
-    BAD_REQUEST from one that has forgotten nothing.
+    Fails with BAD_REQUEST if the drive has not rolled back.
     """
 
     watermarks: tuple[Watermark, ...]
 
 
 class Retire(msgspec.Struct, array_like=True, frozen=True, tag=36):
-    """sync -> Done. Moves all that lies on a damaged drive aside; BAD_REQUEST on one that can be opened."""
+    """Moves a damaged drive's contents aside. Synced. Returns Done, or BAD_REQUEST if the drive can be opened."""
 
 
 class Several(msgspec.Struct, array_like=True, frozen=True, tag=43):
-    """-> Answers. Encoded verbs of the commit protocol, in order. A node says it to its own drives, never to a peer."""
+    """Runs encoded catalog operations in order. Returns BatchReply. Sent only to local drives, never to peers."""
 
     ops: tuple[bytes, ...]
 
@@ -431,7 +423,7 @@ DriveOp = (
 )  # fmt: skip
 
 
-# ---- answers ---------------------------------------------------------------------------------------
+# ---- replies ----
 class Failed(msgspec.Struct, array_like=True, frozen=True, tag=100):
     fault: str  # DriveFault
     detail: str = ""
@@ -447,11 +439,11 @@ class HeldEntry(msgspec.Struct, array_like=True, frozen=True):
     decided: bool
     record: bytes
     shard: Shard = b""
-    bare: bool = False  # its inline shard was lost before it came here
+    bare: bool = False  # stored by a repair without its inline shard
 
 
 class State(msgspec.Struct, array_like=True, frozen=True, tag=102):
-    """A register: highest epoch (the floor where nothing is held), the drive's floor, entries ascending by epoch."""
+    """A key's register: highest epoch (at least the floor, if empty), the drive's floor, and entries by epoch."""
 
     highest: bytes
     floor: bytes
@@ -459,10 +451,10 @@ class State(msgspec.Struct, array_like=True, frozen=True, tag=102):
 
 
 class Committed(msgspec.Struct, array_like=True, frozen=True, tag=103):
-    """`accepted`, or the highest epoch that was in the way; `bucket_gone`: refused by the bucket's generation.
+    """A drive's vote on a commit. If rejected, `highest` is the blocking epoch or `bucket_gone` is set.
 
-    `recalls_ms`: refused by a drive that knows only for so long what it took (0: for as long as a commit can be under
-    way). It may have had an older write, and forgotten: no proof that this one is dead.
+    A non-zero `recalls_ms` means that the drive remembers superseded epochs only that far back. It may have
+    accepted an older commit and forgotten it, so its rejection does not prove that the write failed.
     """
 
     accepted: bool
@@ -476,7 +468,7 @@ class RepairDone(msgspec.Struct, array_like=True, frozen=True, tag=104):
 
 
 class Listed(msgspec.Struct, array_like=True, frozen=True):
-    """kind 0: a common prefix, with the epoch of its first living object; 1 object; 2 tombstone."""
+    """A listing entry. `kind` is 0 (common prefix, with its first object's epoch), 1 (object) or 2 (tombstone)."""
 
     key: bytes
     kind: int
@@ -488,7 +480,7 @@ class Listed(msgspec.Struct, array_like=True, frozen=True):
     owner: str = ""
     record: bytes = b""
     checksums: dict[str, str] = {}
-    storage_class: str = ""  # of an object whose data lies elsewhere
+    storage_class: str = ""  # set for objects in cold storage
 
 
 class Page(msgspec.Struct, array_like=True, frozen=True, tag=105):
@@ -497,7 +489,7 @@ class Page(msgspec.Struct, array_like=True, frozen=True, tag=105):
 
 
 class Same(msgspec.Struct, array_like=True, frozen=True, tag=116):
-    """This drive holds the same writes as the page that the question named, decided or not."""
+    """The drive's page has the same writes, committed or not, as the digest in the request."""
 
 
 class RawEntry(msgspec.Struct, array_like=True, frozen=True):
@@ -514,13 +506,13 @@ class RawPage(msgspec.Struct, array_like=True, frozen=True, tag=106):
     entries: tuple[RawEntry, ...]
     floor: bytes
     more: bool
-    same: bool = False  # the entries are those of the page that the question named, and left out
+    same: bool = False  # the entries match the request's digest and are omitted
 
 
 class PendingEntry(msgspec.Struct, array_like=True, frozen=True):
     key: bytes
     epoch: bytes
-    decided: bool  # False: an in-doubt write; True: a decided one that some slots missed
+    decided: bool  # False: an in-doubt write; True: a committed write that some slots missed
     since_s: float  # wall clock when it was queued
     missed: tuple[int, ...] = ()
 
@@ -543,43 +535,41 @@ class Usage(msgspec.Struct, array_like=True, frozen=True, tag=109):
     undecided: int
     repair_queue: int
     sync_seconds: float
-    filling: bool = False  # a replaced drive that is not rebuilt yet
+    filling: bool = False  # a replacement drive that is still being rebuilt
     scrub: ScrubState = ScrubState()
     reserve_bytes: int = 0  # new data is refused when it would leave less than this free
-    full: bool = False  # that has happened lately
+    full: bool = False  # data was refused recently
     counted_s: float = (
-        0.0  # wall clock of the last full count of its registers; 0: its tallies are not known
+        0.0  # wall-clock time of the last recount; 0 if the usage counters are unknown
     )
-    rollback_checked: bool = (
-        True  # whether it answers questions about keys: the other nodes were heard
-    )
+    rollback_checked: bool = True  # whether it may serve keys
     formatted: bool = True
 
 
 class Promised(msgspec.Struct, array_like=True, frozen=True, tag=111):
-    """What a drive has promised beyond single keys: its floor, and (bucket, fenced generation) each."""
+    """A drive's promises across keys: its floor and each bucket's fenced generation."""
 
     floor: bytes
     generations: tuple[tuple[str, int], ...] = ()
 
 
 class TombstoneState(enum.IntEnum):
-    """What a drive has of a tombstone."""
+    """The state of a tombstone on one drive."""
 
-    LACKING = 0  # it has an older version, or may still take one in: not to be collected anywhere
-    ALONE = 1  # decided, and nothing beside it
-    GONE = 2  # nothing is held, and the floor refuses whatever is not newer: as if it had been collected
+    LACKING = 0  # has or could accept an older version; no drive may collect it
+    ALONE = 1  # committed, and the only entry
+    GONE = 2  # no entries, and the floor rejects older versions, as after collection
     NEWER = 3  # only newer versions are held: the key was written again
 
 
 class TombstoneStates(msgspec.Struct, array_like=True, frozen=True, tag=113):
-    """One TombstoneState a byte, in the order of the question."""
+    """One TombstoneState per byte, in request order."""
 
     kinds: bytes
 
 
 class TombstonePage(msgspec.Struct, array_like=True, frozen=True, tag=112):
-    """(key, epoch, since when) by key. `next_after`: where to go on, b"" at the end; `depth`: young ones included."""
+    """A page of (key, epoch, time). `next_after` is the cursor, b"" at the end; `depth` counts all tombstones."""
 
     entries: tuple[tuple[bytes, bytes, float], ...]
     next_after: bytes
@@ -587,9 +577,9 @@ class TombstonePage(msgspec.Struct, array_like=True, frozen=True, tag=112):
 
 
 class ScrubPage(msgspec.Struct, array_like=True, frozen=True, tag=114):
-    """`faults`: (key, epoch, reason) of rows (epoch ZERO) and inline shards; `files`: (key, epoch, data id, size).
+    """A scrub result. `faults` lists (key, epoch, reason); the epoch of a corrupt row is ZERO.
 
-    `next_after`: where to go on, b"" at the end.
+    `files` lists (key, epoch, data id, size) to verify. `next_after` is the cursor, b"" at the end.
     """
 
     faults: tuple[tuple[bytes, bytes, str], ...]
@@ -600,14 +590,14 @@ class ScrubPage(msgspec.Struct, array_like=True, frozen=True, tag=114):
 
 
 class ShardScanned(msgspec.Struct, array_like=True, frozen=True, tag=115):
-    """`next_block` 0: that was the last."""
+    """The progress of a ShardScan. `next_block` is 0 at the end of the file."""
 
     next_block: int
     size_bytes: int
 
 
 class UsageCounts(msgspec.Struct, array_like=True, frozen=True):
-    """What a drive knows of a bucket: decided objects and their bytes, and the same of older versions."""
+    """A bucket's usage on one drive: the number and size of committed current and noncurrent versions."""
 
     objects: int = 0
     size_bytes: int = 0
@@ -616,13 +606,13 @@ class UsageCounts(msgspec.Struct, array_like=True, frozen=True):
 
 
 class BucketUsages(msgspec.Struct, array_like=True, frozen=True, tag=117):
-    """Empty where this drive has not counted yet."""
+    """Usage per requested bucket. Empty if the drive's counters are unknown."""
 
     tallies: tuple[UsageCounts, ...]
 
 
 class Recounted(msgspec.Struct, array_like=True, frozen=True, tag=118):
-    """`corrected`: buckets that had been tallied wrongly, once it is `done`."""
+    """The progress of a recount. When `done`, `corrected` is the number of buckets whose counters were wrong."""
 
     done: bool
     keys: int
@@ -634,7 +624,7 @@ class Blob(msgspec.Struct, array_like=True, frozen=True, tag=110):
 
 
 class Remembered(msgspec.Struct, array_like=True, frozen=True, tag=119):
-    """`rollback_checked`: it answers questions about keys. `mine`: its own watermark."""
+    """Whether the drive has passed the rollback check, its own watermark, and optionally the others it stores."""
 
     rollback_checked: bool
     mine: Watermark
@@ -642,7 +632,7 @@ class Remembered(msgspec.Struct, array_like=True, frozen=True, tag=119):
 
 
 class BatchReply(msgspec.Struct, array_like=True, frozen=True, tag=120):
-    """The encoded replies, in the order of the verbs."""
+    """The encoded replies to Several, in order."""
 
     replies: tuple[bytes, ...]
 
@@ -653,15 +643,14 @@ Reply = (
     | ScrubPage | ShardScanned | Same | BucketUsages | Recounted | Remembered | BatchReply
 )  # fmt: skip
 
-# The library's own methods, with no frame of ours around them: they run for every key at every drive.
-# The decoders raise msgspec.MsgspecError for what is no such message.
+# Bound methods, not wrappers, because they run for every key on every drive. Decoders raise msgspec.MsgspecError.
 encode: Callable[[DriveOp | Reply], bytes] = msgspec.msgpack.Encoder().encode
 decode_op: Callable[[bytes | memoryview], DriveOp] = msgspec.msgpack.Decoder(DriveOp).decode
 decode_reply: Callable[[bytes | memoryview], Reply] = msgspec.msgpack.Decoder(Reply).decode
 
 
 def digest(page: Page) -> bytes:
-    """What Scan.known names a page by: its keys and groups, and the newest write of each."""
+    """Returns the digest for Scan.known, over each key or common prefix and its newest epoch."""
     names = [
         entry.key + entry.epoch if entry.kind else entry.key + b"\xff" + entry.epoch
         for entry in page.entries
@@ -670,10 +659,10 @@ def digest(page: Page) -> bytes:
 
 
 def raw_digest(page: RawPage) -> bytes:
-    """What Entries.known names a page by."""
+    """Returns the digest for Entries.known."""
     return digest_of([entry.key + entry.newest for entry in page.entries], more=page.more)
 
 
 def digest_of(names: Iterable[bytes], *, more: bool) -> bytes:
-    """The digest of a page without groups. `names`: each key with the epoch of its newest write behind it."""
+    """Returns the digest of a page whose `names` are each key followed by its newest epoch."""
     return xxh3_128_digest(b"".join(names), seed=more)

@@ -1,11 +1,10 @@
-"""Epochs: (number, attempt id) as 24 bytes whose byte order is their order.
+"""Epochs, which order the writes to a key: a number and an attempt id, encoded as 24 bytes that sort correctly.
 
-The number is eight bytes, big-endian; the attempt id is unique for every attempt ever made: four
-bytes of node, six of the process's incarnation, six of a counter. Bytes compare as the pair does, are
-hashable, and cost nothing to send.
+The number is 8 bytes, big-endian. The attempt id is globally unique: 4 bytes of node hash, 6 of process incarnation
+and 6 of counter. As bytes, epochs are hashable and need no encoding.
 
-The upper bits of a number are the revision of the cluster's placement under which a key began where it lies: a
-key that moves to another set is newer there than anything it was before (tests/model/move_model.py).
+The upper bits of the number are the placement revision under which the key arrived in its erasure set, so a
+relocated key is newer than all its earlier versions (tests/model/move_model.py).
 """
 
 from __future__ import annotations
@@ -19,42 +18,40 @@ _REVISION_SHIFT = 40
 
 
 def make(number: int, attempt: bytes) -> bytes:
-    """The epoch with this number for this attempt."""
     assert len(attempt) == ATTEMPT_BYTES and number >= 0
     return number.to_bytes(8, "big") + attempt
 
 
 def number(epoch: bytes) -> int:
-    """The number of an epoch; 0 for ZERO."""
+    """Returns the epoch's number, which is 0 for ZERO."""
     assert len(epoch) == EPOCH_BYTES
     return int.from_bytes(epoch[:8], "big")
 
 
 def revision(epoch: bytes) -> int:
-    """The placement's revision that an epoch belongs to."""
+    """Returns the epoch's placement revision."""
     return number(epoch) >> _REVISION_SHIFT
 
 
 def horizon(revision: int) -> bytes:
-    """Above everything that was written before a revision: a home that keys leave is fenced with it."""
+    """Returns an epoch above all writes before `revision`, used to fence the set that keys are leaving."""
     return make(revision << _REVISION_SHIFT, bytes(ATTEMPT_BYTES))
 
 
 def beginning(revision: int) -> bytes:
-    """The lowest base in a home that keys come to: above the horizon, and what is cleared away behind it."""
+    """Returns the lowest base in a set that receives keys: above the horizon and the cleanup that follows it."""
     return make((revision << _REVISION_SHIFT) + (1 << _REVISION_SHIFT - 1), bytes(ATTEMPT_BYTES))
 
 
 def text(epoch: bytes) -> str:
-    """Short form for logs: number and the attempt's counter end."""
+    """Formats an epoch for logs."""
     return f"{number(epoch)}.{epoch[8:].hex()}"
 
 
 class Attempts:
-    """Gives out attempt ids that are never given out again.
+    """Generates unique attempt ids.
 
-    `incarnation` must grow with each start of the process (48 bits: milliseconds of the wall clock,
-    raised above the last one used); uniqueness over restarts rests on it.
+    Uniqueness across restarts requires `incarnation` (48 bits of wall-clock milliseconds) to grow with each start.
     """
 
     def __init__(self, node: str, incarnation: int) -> None:
@@ -63,6 +60,6 @@ class Attempts:
         self._counter = 0
 
     def next(self) -> bytes:
-        """A fresh attempt id, ATTEMPT_BYTES long."""
+        """Returns a new attempt id."""
         self._counter += 1
         return self._prefix + self._counter.to_bytes(6, "big")

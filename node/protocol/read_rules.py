@@ -1,14 +1,13 @@
-"""What a set of drives' answers says about a key: the checked rules 0 to 3.
+"""Determines a key's current version from the responses of its drives, by the model-checked rules 0 to 3.
 
-Theory of operation. n drives hold the key's set, W is the write quorum, an answer set has at least R =
-n - n//2 answers. Candidates are judged newest first; u = n - answers.
+The set has n drives and write quorum W. At least R = n - n//2 have responded and u have not. Each candidate X is
+evaluated, newest first:
 
-    0. X at or below the floor of an answer that holds nothing so old: the holders are asked again, after
-       that answer; if a fresh answer still holds something there, the floor was another key's: judge on.
-       That clears this very answer: one that comes later and names a floor raises the question anew
-    1. an answer flags X decided, or W answers hold X                          -> X is the version
-    2. holders + acceptors (highest <= base of X) + u < W                          -> X is dead; next older
-    3. otherwise nobody knows yet: never serve the older version
+0. If X is at or below the floor of a response that holds nothing as old, the holders must be read again. If they
+   still hold X, that floor came from another key and is cleared for that response only.
+1. If a response flags X as committed, or W responses hold it, X is the version.
+2. If holders + acceptors (highest <= X's base) + u < W, X can never commit: try the next older candidate.
+3. Otherwise X is in doubt, and an older version must not be served.
 """
 
 from __future__ import annotations
@@ -21,23 +20,23 @@ from dataclasses import dataclass, field
 class Outcome(enum.Enum):
     VERSION = "version"  # `epoch` is the version (it may be a tombstone)
     ABSENT = "absent"
-    UNKNOWN = "unknown"  # settle `epoch`: forward, fence or refuse
-    STALE = "stale"  # rule 0: ask the holders of anything at or below `epoch` again
+    UNKNOWN = "unknown"  # `epoch` is in doubt: complete it, fence it or fail
+    STALE = "stale"  # rule 0: reread the holders of anything at or below `epoch`
 
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """One entry of one drive's answer."""
+    """One entry in a drive's response."""
 
     epoch: bytes
     base: bytes
     decided: bool
-    write_quorum: int  # of the record's own geometry, so that geometries may change under a key
+    write_quorum: int  # from the record, because a key's versions may differ in geometry
 
 
 @dataclass(frozen=True, slots=True)
 class DriveResponse:
-    """One drive's answer, `held` ascending by epoch. `floor` counts for what is older than all it holds."""
+    """One drive's register. `held` is sorted by epoch. `floor` applies to epochs older than all of them."""
 
     highest: bytes
     floor: bytes
@@ -49,10 +48,10 @@ class Verdict:
     outcome: Outcome
     epoch: bytes = b""
     holders: frozenset[int] = frozenset()  # slots that hold `epoch`
-    acceptors: int = 0  # answers that could still accept it
+    acceptors: int = 0  # responding drives that could still accept it
     unanswered: int = 0
     dead: tuple[bytes, ...] = field(default=())
-    decided: bool = False  # some answer flags it (else it is decided by count)
+    decided: bool = False  # flagged as committed by a drive, rather than by quorum count
 
 
 def evaluate_responses(
@@ -61,7 +60,7 @@ def evaluate_responses(
     n: int,
     cleared: Mapping[int, bytes] | None = None,
 ) -> Verdict:
-    """Judge answers by slot. `cleared`: by slot, up to which epoch its answer's floor is another key's (rule 0)."""
+    """Applies the rules to responses by slot. `cleared` gives the epoch up to which a slot's floor is ignored."""
     unanswered = n - len(answers)
     clear = cleared or {}
     entries = {h.epoch: h for a in answers.values() for h in a.held}
@@ -69,7 +68,7 @@ def evaluate_responses(
     for epoch in sorted(entries, reverse=True):
         write_quorum = entries[epoch].write_quorum
         base = entries[epoch].base
-        # A drive's floor is of all its keys: where something as old is held, it is not of this one.
+        # A floor covers all of a drive's keys. It does not apply if the drive holds an entry this old.
         floor = max(
             (
                 a.floor

@@ -1,8 +1,7 @@
-"""The record of a version: what a drive's catalog stores about an object, the same bytes on each drive.
+"""The metadata record of an object version, which is stored identically in each drive's catalog.
 
-Encoded as MessagePack arrays behind a format byte and before an XXH3-64 of everything in front of it,
-so a record that rotted is found when it is read. Fields are only ever appended, which needs no new format;
-a record of a newer one is refused (`RecordError`), an older one is brought up step by step (`STEPS`).
+The encoding is a format byte, MessagePack arrays, and an XXH3-64 checksum of both. Fields are only appended, which
+needs no new format. A newer format raises `RecordError`; an older one is upgraded by `STEPS`.
 """
 
 from __future__ import annotations
@@ -17,26 +16,26 @@ from node.protocol import epoch as ep
 
 FORMAT = 1
 SYSTEM_BUCKET = ".holdfast.sys"
-VERSION_PREFIX = "version/"  # version/<bucket>/<key>…: an older version, in the system bucket
+VERSION_PREFIX = "version/"  # prefix of noncurrent versions in the system bucket
 
 
 class RecordError(Exception):
-    """Bytes that are not a record of a known format, or a record that rotted."""
+    """A record that is corrupt or has an unknown format."""
 
 
 class Kind(enum.IntEnum):
     OBJECT = 1
     TOMBSTONE = 2
-    MARKER = 3  # a delete marker: the version of a versioned key that says it is deleted
+    MARKER = 3  # a delete marker in a versioned bucket
 
 
 class Part(msgspec.Struct, array_like=True, frozen=True):
-    """One run of data with its own shard files: the whole object, or a part of a multipart upload."""
+    """Data with its own shard files: a whole object, or one part of a multipart upload."""
 
     number: int
     size: int
     data_id: bytes  # 16 bytes, names the shard files and seeds their checksums (inline ones too)
-    stripe_bytes: int  # data bytes a stripe (erasure.stripe.StripeLayout)
+    stripe_bytes: int  # data bytes per stripe (erasure.stripe.StripeLayout)
     etag: str = ""  # hex MD5 of the part
     checksums: dict[str, str] = {}
 
@@ -44,8 +43,8 @@ class Part(msgspec.Struct, array_like=True, frozen=True):
 class Record(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     """One version of one key.
 
-    `k`, `n` and `rotation` give the code and which shard lies at which slot of the set.
-    `inline` objects have exactly one part, whose shard travels with the record.
+    `k` and `n` define the erasure code, and `rotation` maps shards to slots. An `inline` object has exactly one
+    part, whose shard is sent and stored with the record.
     """
 
     epoch: bytes
@@ -64,13 +63,13 @@ class Record(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     parts: tuple[Part, ...] = ()
     headers: dict[str, str] = {}  # content-type and the other stored response headers
     metadata: dict[str, str] = {}  # x-amz-meta-, names without the prefix
-    checksums: dict[str, str] = {}  # algorithm -> base64 (composite ones with -N)
+    checksums: dict[str, str] = {}  # base64 by algorithm; composite checksums end in -N
     owner: str = ""
     tags: dict[str, str] = {}
-    system: dict[str, str] = {}  # the product's own annotations (multipart state, …)
+    system: dict[str, str] = {}  # internal annotations, such as multipart state
 
 
-# From each format to the next, pure, for the MessagePack between format byte and checksum. Format 1 is the first.
+# Pure upgrades of the MessagePack body from each format to the next. The first format is 1.
 STEPS: dict[int, Callable[[bytes], bytes]] = {}
 
 _encoder = msgspec.msgpack.Encoder()
@@ -78,13 +77,13 @@ _decoder = msgspec.msgpack.Decoder(Record)
 
 
 def encode(record: Record) -> bytes:
-    """Format byte, MessagePack, XXH3-64 (big-endian)."""
+    """Returns the format byte, the MessagePack body and its big-endian XXH3-64."""
     body = bytes((FORMAT,)) + _encoder.encode(record)
     return body + xxhash.xxh3_64_digest(body)
 
 
 def decode(data: bytes) -> Record:
-    """The record in `data`; RecordError when it is rotten, cut off, of a newer format or none at all."""
+    """Decodes a record. Raises RecordError if it is corrupt, truncated or of a newer format."""
     if len(data) < 10 or xxhash.xxh3_64_digest(data[:-8]) != data[-8:]:
         raise RecordError("record fails its checksum")
     try:
@@ -92,17 +91,17 @@ def decode(data: bytes) -> Record:
             return _decoder.decode(_migrated(data[0], data[1:-8]))
         return _decoder.decode(memoryview(data)[1:-8])
     except msgspec.MsgspecError as error:
-        raise RecordError(f"what stands there is no record: {error}") from error
+        raise RecordError(f"invalid record: {error}") from error
 
 
 def decode_for_drive(data: bytes) -> Record | RecordHead:
-    """`decode`, for half the price where the record names no shard files."""
+    """Like `decode`, but returns only the head, at half the cost, if the record has no shard files."""
     body = data[:-8]
     if body.startswith(_HEAD) and xxhash.xxh3_64_digest(body) == data[-8:]:
         try:
             measure = _measures.decode(body[1:])
         except msgspec.MsgspecError as error:
-            raise RecordError(f"what stands there is no record: {error}") from error
+            raise RecordError(f"invalid record: {error}") from error
         if measure.inline or measure.kind != _OBJECT:
             return measure
     return decode(data)
@@ -110,35 +109,35 @@ def decode_for_drive(data: bytes) -> Record | RecordHead:
 
 def _migrated(version: int, body: bytes) -> bytes:
     if version > FORMAT:
-        raise RecordError(f"record format {version} is newer than this program's {FORMAT}")
+        raise RecordError(f"record format {version} is newer than the supported format {FORMAT}")
     for each in range(version, FORMAT):
         if each not in STEPS:
-            raise RecordError(f"there never was a record format {each}")
+            raise RecordError(f"unknown record format {each}")
         body = STEPS[each](body)
     return body
 
 
-replace = msgspec.structs.replace  # a record with some fields changed
+replace = msgspec.structs.replace  # copies a record with some fields changed
 
 
 def catalog_key(bucket: str, key: str) -> bytes:
-    """The catalog's name of a key: sorts as S3 lists. Bucket names have no NUL; keys may not start a new one."""
+    """Returns the catalog key, which sorts in S3 listing order. Bucket names never contain the NUL separator."""
     return bucket.encode() + b"\0" + key.encode()
 
 
 def split_catalog_key(name: bytes) -> tuple[str, str]:
-    """(bucket, key) of a catalog key."""
+    """Returns (bucket, key) for a catalog key."""
     bucket, _, key = name.partition(b"\0")
     return bucket.decode(), key.decode()
 
 
-# What a version adds to the counts of its bucket: objects, and their bytes.
+# A version's contribution to its bucket's usage: objects and bytes.
 Counted = tuple[int, int]
 NOTHING: Counted = (0, 0)
 
 
 class RecordHead(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The first fields of a record: all that is counted, and all that a drive needs of one without shard files."""
+    """The leading fields of a record. They suffice for usage counting and for records without shard files."""
 
     epoch: bytes
     base: bytes
@@ -156,45 +155,45 @@ class RecordHead(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 _measures = msgspec.msgpack.Decoder(RecordHead)
-_OBJECT, _TOMBSTONE = int(Kind.OBJECT), int(Kind.TOMBSTONE)  # members of enums are slow to look up
+_OBJECT, _TOMBSTONE = int(Kind.OBJECT), int(Kind.TOMBSTONE)  # enum lookups are slow
 
 
 def head_of(data: bytes) -> Record | RecordHead:
-    """Of an encoded record whose row was verified. RecordError."""
+    """Decodes the head of a record from a verified row. Raises RecordError."""
     return decode(data) if data[0] != FORMAT else _measures.decode(data[1:-8])
 
 
 def counted(record: Record | RecordHead) -> Counted:
-    """Tombstones and delete markers are no objects."""
+    """Returns the record's contribution to usage. Tombstones and delete markers count as nothing."""
     return (1, record.size) if record.kind == _OBJECT else NOTHING
 
 
-# Format, head of the array, epoch and base: then comes the kind.
+# The kind follows the format byte, the array header, the epoch and the base.
 _HEAD = bytes((FORMAT, 0xDC, 0, len(Record.__struct_fields__)))
 _KIND_AT = len(_HEAD) + 2 * (2 + ep.EPOCH_BYTES)
 
 
 def is_tombstone(data: bytes) -> bool:
-    """Of an encoded record whose row was verified. RecordError."""
+    """Returns whether a record from a verified row is a tombstone. Raises RecordError."""
     kind = data[_KIND_AT] if data.startswith(_HEAD) else decode(data).kind
     return kind == _TOMBSTONE
 
 
 def names_files(data: bytes) -> bool:
-    """Whether an encoded record whose row was verified refers to shard files. RecordError."""
+    """Returns whether a record from a verified row refers to shard files. Raises RecordError."""
     measure = head_of(data)
     return measure.kind == _OBJECT and not measure.inline
 
 
 def counted_of(data: bytes) -> Counted:
-    """`counted` of an encoded record whose row was verified. RecordError."""
+    """Like `counted`, for an encoded record from a verified row. Raises RecordError."""
     if data.startswith(_HEAD) and data[_KIND_AT] != _OBJECT:
         return NOTHING
     return counted(head_of(data))
 
 
 class Summary(RecordHead, array_like=True, frozen=True, gc=False):
-    """A record as far as listings show it; the rest is skipped."""
+    """The fields of a record that listings need. The others are not decoded."""
 
     parts: msgspec.Raw
     headers: msgspec.Raw
@@ -207,11 +206,11 @@ _summaries = msgspec.msgpack.Decoder(Summary)
 
 
 def summary_of(data: bytes) -> Record | Summary:
-    """Of an encoded record whose row was verified. RecordError."""
+    """Decodes the listing fields of a record from a verified row. Raises RecordError."""
     return decode(data) if data[0] != FORMAT else _summaries.decode(memoryview(data)[1:-8])
 
 
-CLASS_HEADER = "x-amz-storage-class"  # among the headers of an object whose class is not STANDARD
+CLASS_HEADER = "x-amz-storage-class"  # stored only if the class is not STANDARD
 
 
 def storage_class_of(record: Record | Summary) -> str:
@@ -225,7 +224,7 @@ def storage_class_of(record: Record | Summary) -> str:
 
 
 def counted_in(name: bytes) -> tuple[bytes, bool] | None:
-    """(bucket, whether it is an older version) of a catalog key; None for the system's own."""
+    """Returns (bucket, is noncurrent version) for a catalog key, or None for an internal key."""
     bucket, _, key = name.partition(b"\0")
     if bucket != _SYSTEM:
         return bucket, False
@@ -238,7 +237,7 @@ _SYSTEM, _VERSION = SYSTEM_BUCKET.encode(), VERSION_PREFIX.encode()
 
 
 def tombstone(epoch: bytes, base: bytes, mtime_ns: int, bucket_generation: int) -> Record:
-    """The record of a delete."""
+    """Creates the record of a delete."""
     assert len(epoch) == ep.EPOCH_BYTES
     return Record(
         epoch=epoch,

@@ -1,18 +1,16 @@
-"""A drive's register for one key: the checked state machine of the commit protocol.
+"""The register: the model-checked state machine that a drive keeps for each key in the commit protocol.
 
-Theory of operation. A drive keeps, per key, its `highest` (the highest epoch it accepted or promised; it
-never falls) and its accepted entries, from the newest known decided one upward, oldest first. A drive
-without an entry for a key has its `floor` as that. Each transition below is a pure function from state
-and message to the new state and the answer; the drive process applies one inside an atomic, synced
-catalog batch before it answers.
+A register has `highest`, the highest epoch accepted or promised, which never decreases, and the accepted entries
+from the newest committed one upward. For a key without entries, the drive's `floor` is a lower limit on `highest`.
+Each transition is a pure function. The drive applies it in an atomic, synced catalog batch before replying.
 
-    commit(X, base)  X present: yes. highest <= base: add X, highest := X, yes. Otherwise: no
-                     (yes also if X was here and has gone: node.storage_engine.catalog.superseded remembers)
+    commit(X, base)  accept if X is present, or if highest <= base (add X, highest := X); otherwise reject
+                     (also accept a superseded X: node.storage_engine.catalog.superseded)
     fence(E)         highest := max(highest, E)
-    decided(X)       X present: flag it, drop every older entry
-    discard(X)       drop X; highest stays
-    repair(X)        X at or below the floor, or a newer decided entry: refuse. Otherwise add X, decided
-    collect(T)       T decided and the only entry: drop T, the drive's floor := max(floor, T)
+    decided(X)       if X is present, flag it as committed and drop all older entries
+    discard(X)       drop X; highest is unchanged
+    repair(X)        reject if X <= floor or a newer entry is committed; otherwise add X as committed
+    collect(T)       if T is committed and the only entry, drop it; floor := max(floor, T)
 """
 
 from __future__ import annotations
@@ -26,7 +24,7 @@ from node.protocol import epoch as ep
 
 
 class Entry(msgspec.Struct, frozen=True, gc=False):
-    """One accepted version. `payload` is the drive's own: how it keeps the version."""
+    """One accepted version. `payload` is the drive's stored form of it."""
 
     epoch: bytes
     decided: bool
@@ -34,7 +32,7 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
 
 
 class Register(msgspec.Struct, frozen=True, gc=False):
-    """State of one key on one drive. `entries` ascend by epoch."""
+    """The state of one key on one drive. `entries` is sorted by epoch."""
 
     highest: bytes = ep.ZERO
     entries: tuple[Entry, ...] = ()
@@ -56,26 +54,26 @@ class Repaired(enum.IntEnum):
 
 
 def highest_answered(register: Register, floor: bytes) -> bytes:
-    """The highest epoch that a drive answers: never below its floor while it holds nothing."""
+    """Returns the highest epoch to report, which is at least the floor if the register has no entries."""
     return register.highest if register.entries else max(register.highest, floor)
 
 
 def commit(register: Register, floor: bytes, base: bytes, entry: Entry) -> tuple[Register, bool]:
-    """Accept `entry` if nothing newer than its base was accepted or promised here."""
+    """Accepts `entry` if nothing newer than its base was accepted or promised."""
     assert entry.epoch > base and not entry.decided
-    if highest_answered(register, floor) > base:  # as it is where the entry is here already
+    if highest_answered(register, floor) > base:  # also true if the entry is already present
         return register, register.find(entry.epoch) is not None
-    # Above the base, so above the highest epoch and every entry: the order stays.
+    # The epoch is above the base and therefore above every entry, so the order is kept.
     return Register(entry.epoch, (*register.entries, entry)), True
 
 
 def fence(register: Register, epoch: bytes) -> Register:
-    """Promise not to accept a commit whose base is below `epoch`."""
+    """Promises not to accept a commit whose base is below `epoch`."""
     return register if register.highest >= epoch else Register(epoch, register.entries)
 
 
 def decided(register: Register, epoch: bytes) -> tuple[Register, tuple[Entry, ...]]:
-    """Flag an epoch decided; -> the new state and the older entries that go."""
+    """Flags an epoch as committed. Returns the new state and the dropped older entries."""
     entries = register.entries
     for place, entry in enumerate(entries):
         if entry.epoch == epoch:
@@ -85,7 +83,7 @@ def decided(register: Register, epoch: bytes) -> tuple[Register, tuple[Entry, ..
 
 
 def discard(register: Register, epoch: bytes) -> tuple[Register, tuple[Entry, ...]]:
-    """Drop an epoch that was proved dead; the highest epoch stays."""
+    """Drops an epoch that can never commit. The highest epoch is unchanged."""
     gone = tuple(e for e in register.entries if e.epoch == epoch)
     return Register(register.highest, tuple(e for e in register.entries if e.epoch != epoch)), gone
 
@@ -93,14 +91,14 @@ def discard(register: Register, epoch: bytes) -> tuple[Register, tuple[Entry, ..
 def repair(
     register: Register, floor: bytes, entry: Entry
 ) -> tuple[Register, tuple[Entry, ...], Repaired]:
-    """Take in a decided version that this drive missed; -> state, entries that go, verdict."""
+    """Adds a committed version that this drive missed. Returns the state, the dropped entries and the result."""
     assert entry.decided
     if entry.epoch <= floor and register.find(entry.epoch) is None:
         return register, (), Repaired.BELOW_FLOOR
     if any(e.decided and e.epoch > entry.epoch for e in register.entries):
         return register, (), Repaired.SUPERSEDED
     if register.find(entry.epoch) is not None:
-        # The drive knows the version: only the flag (and perhaps its lost data) is new.
+        # The drive has this version. Only the commit flag, and possibly lost data, is new.
         others = tuple(e for e in register.entries if e.epoch != entry.epoch)
         state = Register(register.highest, tuple(sorted((*others, entry), key=lambda e: e.epoch)))
         state, gone = decided(state, entry.epoch)
@@ -111,10 +109,10 @@ def repair(
 
 
 def collect(register: Register, floor: bytes, epoch: bytes) -> tuple[Register | None, bytes]:
-    """Let a decided tombstone that stands alone go; -> (None when the key is gone, new floor)."""
+    """Removes a committed tombstone that is the only entry. Returns the register (None if removed) and the floor."""
     if len(register.entries) == 1:
         only = register.entries[0]
         if only.epoch == epoch and only.decided:
-            # A promise above the tombstone must outlive it: the floor takes its highest epoch.
+            # A promise above the tombstone must outlive it, so the floor takes the highest epoch.
             return None, max(floor, register.highest)
     return register, floor

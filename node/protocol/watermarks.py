@@ -1,8 +1,7 @@
-"""What is remembered of how far drives had come: for each drive the highest number of its last openings.
+"""A table of watermarks: the last write that each drive acknowledged, for its most recent incarnations.
 
-A drive numbers its writes, and a watermark is the number of the last one that it acknowledged. One that has
-forgotten goes on from a lower number, perhaps beyond the old one, so each opening of a drive is remembered by
-itself. Pure.
+A rolled-back drive resumes from a lower sequence number and may pass the old one, so each incarnation is tracked
+separately.
 """
 
 from __future__ import annotations
@@ -11,18 +10,18 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from node.protocol.drive_ops import Watermark
 
-INCARNATIONS_REMEMBERED = 4  # of each drive of others
+INCARNATIONS_REMEMBERED = 4  # per drive
 
 
 class Watermarks:
-    """Watermarks of some drives."""
+    """The highest known watermarks of a group of drives."""
 
     def __init__(self, marks: Iterable[Watermark] = ()) -> None:
         self._numbers: dict[bytes, dict[int, int]] = {}
         self.learn_all(marks)
 
     def learn(self, mark: Watermark) -> bool:
-        """-> whether it was news."""
+        """Records a watermark and returns whether it was new."""
         if not self.is_new(mark):
             return False
         numbers = self._numbers.setdefault(mark.drive, {})
@@ -32,7 +31,7 @@ class Watermarks:
         return True
 
     def learn_all(self, marks: Iterable[Watermark]) -> int:
-        """-> how many were news."""
+        """Records watermarks and returns how many were new."""
         return sum(map(self.learn, marks))
 
     def forget(self, drives: Iterable[bytes]) -> None:
@@ -49,7 +48,7 @@ class Watermarks:
         return self._numbers
 
     def beyond(self, other: Watermarks) -> tuple[Watermark, ...]:
-        """Those that would be news to `other`."""
+        """Returns the watermarks that would be new to `other`."""
         differing = [
             Watermark(drive, *item)
             for drive, numbers in self._numbers.items()

@@ -1,18 +1,14 @@
-"""Who is on the other end: mutual challenge and response, then a sealed, counted session.
+"""Mutual authentication of peers by challenge and response, and MACs for the messages of a session.
 
-Theory of operation. Both ends know the cluster's secret; keys are derived from it, the secret itself
-is never used directly. The caller says who it is, whom it means, which lane and a nonce (Hello). The
-callee answers with its own name, incarnation, nonce and a session name, and proves for each secret it
-knows (the current and, during a rotation, the previous one) that it knows it (Challenge). The caller
-picks the proof it can check, answers with its own (Proof) and both derive the session's key from the
-transcript of all of this. Nothing of an earlier conversation can be replayed: both nonces are in the
-transcript, and every batch carries a counter under the session's MAC, one sequence per direction.
+Both ends derive keys from the cluster secret. The caller sends its name, target, lane and a nonce (Hello). The
+callee returns its name, incarnation, nonce, a session id, and a proof for each secret that it has (Challenge). The
+caller verifies one, sends its own (Proof), and both derive the session key from the transcript. Replay is
+impossible because the transcript has both nonces and every batch has an authenticated counter per direction.
 
-The MAC covers the counter, the length and the first SEALED_BYTES of a batch: all of it for the small
-messages that decide things, the head of large ones, whose shard bytes have checksums of their own.
-Against somebody who can change packets on the way, use TLS; this authenticates peers.
+The MAC covers the counter, the length and the first SEALED_BYTES of a batch: all of a control message, and the
+start of a large one, whose shards have their own checksums. Use TLS against an attacker who can modify packets.
 
-Pure: nonces and names come in as values.
+This module does no I/O: nonces and names are arguments.
 """
 
 from __future__ import annotations
@@ -39,14 +35,13 @@ TO_CALLER = b"to caller"
 
 
 class ClusterKeys:
-    """Keys derived from the cluster's secrets: the current one and, during a rotation, the previous one.
+    """Keys derived from the cluster's current secret and, during a rotation, its previous one.
 
-    What is proved is proved with both, and either is believed: so a node that has the new secret already and
-    one that has only the former understand each other, and one pass of restarts changes the secret.
+    Proofs are made with both and either is accepted, so one rolling restart can change the secret.
     """
 
     def __init__(self, secret: bytes, previous: bytes | None = None) -> None:
-        assert secret, "a cluster has a secret"
+        assert secret, "the cluster secret must not be empty"
         secrets = (secret,) if previous is None or previous == secret else (secret, previous)
         self._links = tuple(_derive(each, b"holdfast link v1") for each in secrets)
         self._beats = tuple(_derive(each, b"holdfast beat v1") for each in secrets)
@@ -56,7 +51,7 @@ class ClusterKeys:
         return self._links
 
     def seal_beat(self, body: bytes) -> list[bytes]:
-        """The MACs of a heartbeat, one per known secret: whoever shares any of them believes it."""
+        """Returns a heartbeat's MACs, one per secret."""
         return [hmac.digest(key, body, "sha256") for key in self._beats]
 
     def beat_is_ours(self, body: bytes, macs: Sequence[bytes]) -> bool:
@@ -91,7 +86,7 @@ def _transcript(hello: pb.Hello, challenge: pb.Challenge) -> bytes:
 
 
 def prove_callee(keys: ClusterKeys, hello: pb.Hello, challenge: pb.Challenge) -> list[bytes]:
-    """One proof per known secret, for Challenge.proofs."""
+    """Returns one proof per secret, for Challenge.proofs."""
     transcript = _transcript(hello, challenge)
     return [hmac.digest(key, b"callee" + transcript, "sha256") for key in keys.links]
 
@@ -99,7 +94,7 @@ def prove_callee(keys: ClusterKeys, hello: pb.Hello, challenge: pb.Challenge) ->
 def answer_challenge(
     keys: ClusterKeys, hello: pb.Hello, challenge: pb.Challenge
 ) -> tuple[bytes, bytes]:
-    """Caller: (proof, session key) after checking the callee's; PeerRefused when it shares no secret."""
+    """Verifies the callee and returns (proof, session key). Raises PeerRefused if no secret is shared."""
     transcript = _transcript(hello, challenge)
     for key in keys.links:
         expected = hmac.digest(key, b"callee" + transcript, "sha256")
@@ -113,7 +108,7 @@ def answer_challenge(
 def check_caller(
     keys: ClusterKeys, hello: pb.Hello, challenge: pb.Challenge, proof: bytes
 ) -> bytes:
-    """Callee: the session key after checking the caller's proof; PeerRefused when it is wrong."""
+    """Verifies the caller's proof and returns the session key. Raises PeerRefused if it is wrong."""
     transcript = _transcript(hello, challenge)
     for key in keys.links:
         if hmac.compare_digest(hmac.digest(key, b"caller" + transcript, "sha256"), proof):
@@ -129,7 +124,7 @@ def wrong_secret(peer: str) -> PeerRefused:
 
 
 class Seal:
-    """One direction of a session: seals what is sent, or opens what is received, in order."""
+    """Adds or verifies the MAC and sequence number of messages in one direction of a session."""
 
     __slots__ = ("_counter", "_keyed")
 
@@ -143,15 +138,15 @@ class Seal:
         return head + self._mac(head, len(body), body[:SEALED_BYTES]) + body
 
     def open(self, message: bytes) -> memoryview:
-        """The body; PeerRefused when it is not the next message of this session."""
+        """Returns the body. Raises PeerRefused if this is not the session's next authentic message."""
         head = message[:COUNTER_BYTES]
         body = memoryview(message)[HEAD_BYTES:]
         expected = self._mac(head, len(body), body[:SEALED_BYTES])
         if not hmac.compare_digest(expected, message[COUNTER_BYTES:HEAD_BYTES]):
-            raise PeerRefused(BAD_MESSAGE, "a message of the session fails its MAC")
+            raise PeerRefused(BAD_MESSAGE, "session message has an invalid MAC")
         self._counter += 1
         if int.from_bytes(head, "big") != self._counter:
-            raise PeerRefused(BAD_MESSAGE, "a message of the session is out of order")
+            raise PeerRefused(BAD_MESSAGE, "session message is out of order")
         return body
 
     def _mac(self, head: bytes, length: int, covered: bytes | memoryview) -> bytes:
@@ -161,7 +156,7 @@ class Seal:
 
 
 class OpeningSeal:
-    """Byte streams of a session open in any order: each opening has a fresh number, used once."""
+    """Authenticates the Opening messages of byte streams. They may arrive in any order, each counter only once."""
 
     __slots__ = ("_counter", "_floor", "_key", "_seen")
 
@@ -177,11 +172,11 @@ class OpeningSeal:
         opening.mac = self._mac(opening)
 
     def check(self, opening: pb.Opening) -> None:
-        """PeerRefused when it is forged or was seen before."""
+        """Raises PeerRefused if the message is forged or replayed."""
         if not hmac.compare_digest(self._mac(opening), opening.mac):
-            raise PeerRefused(BAD_MESSAGE, "the opening of a stream fails its MAC")
+            raise PeerRefused(BAD_MESSAGE, "stream header has an invalid MAC")
         if opening.counter <= self._floor or opening.counter in self._seen:
-            raise PeerRefused(BAD_MESSAGE, "the opening of a stream was seen before")
+            raise PeerRefused(BAD_MESSAGE, "stream header was replayed")
         self._seen.add(opening.counter)
         if len(self._seen) > OPENINGS_KEPT:
             ordered: Sequence[int] = sorted(self._seen)
@@ -203,7 +198,7 @@ class OpeningSeal:
 
 
 class IncarnationTable:
-    """The highest incarnation heard of each node; what comes from an older one is refused."""
+    """The highest known incarnation of each node, used to reject messages from older ones."""
 
     __slots__ = ("_highest",)
 
@@ -211,11 +206,11 @@ class IncarnationTable:
         self._highest: dict[str, int] = {}
 
     def current(self, node: str) -> int:
-        """0: none heard of yet."""
+        """Returns the node's highest known incarnation, or 0."""
         return self._highest.get(node, 0)
 
     def heard(self, node: str, incarnation: int) -> bool:
-        """Note an authenticated incarnation; False when it is stale."""
+        """Records an authenticated incarnation. Returns False if it is stale."""
         highest = self._highest.get(node, 0)
         if incarnation < highest:
             return False

@@ -1,7 +1,7 @@
-"""The outbound chokepoint: every question to a peer goes through here, and through the guard.
+"""The RPC client, which sends every call to a peer through the guard.
 
-The only user of the Wire port. A link per peer and lane stands from the start; calls ride on it in
-batches (node.rpc.link), bytes ride beside it in streams of their own (node.rpc.transfer).
+It keeps one persistent link per peer and lane. Calls are batched on the link (node.rpc.link), and shard data uses
+separate streams (node.rpc.transfer).
 """
 
 from __future__ import annotations
@@ -24,18 +24,19 @@ from node.runtime.ports import Clock, Rng, Wire
 
 PATH = "peer"
 
-_NAMES = {method: method.name for method in Method}
+# Metric labels. DRIVE_OPS keeps its released label.
+_NAMES = {method: method.name for method in Method} | {Method.DRIVE_OPS: "VERBS"}
 _POLICIES = {method: PEER_METHODS[method.name] for method in Method}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkFailure:
-    """Why a link to a peer does not stand: the last reason, and how often links to it failed."""
+    """The latest reason why a peer cannot be connected, and the number of failed attempts."""
 
     reason: str  # a REASON of node.rpc.errors, or "unreachable"
     message: str
     count: int
-    # The incarnation of this node that the peer has heard of, if this process never had a link to it.
+    # This node's incarnation as known to the peer, if this process has never connected to it.
     current: int = 0
 
 
@@ -48,7 +49,7 @@ def _ignore_activity(_peer: str) -> None:
 
 
 class Peers:
-    """Calls to the other nodes. `peers` are their names; a node that is not listed (any more) is down."""
+    """Sends calls to the nodes named in `peers`. Any other node is treated as offline."""
 
     def __init__(
         self,
@@ -94,7 +95,7 @@ class Peers:
                 self._routes[(peer, method)] = (self.links[(peer, lane)], target)
         self.streams = Streams(guard=guard, clock=clock, request_id=request_id)
 
-    # ---- life ---------------------------------------------------------------------------------------
+    # ---- lifecycle ----
     def start(self) -> None:
         for link in self.links.values():
             link.start()
@@ -103,24 +104,24 @@ class Peers:
         await asyncio.gather(*(link.stop() for link in self.links.values()))
 
     def on_life(self, callback: Callable[[str], None]) -> None:
-        """`callback(peer)` is called for every batch that comes from a peer: it is evidence of life."""
+        """Registers a callback for every batch received from a peer, which shows that it is online."""
         for link in self.links.values():
             link.on_life = callback
 
     def on_trouble(self, notice: Callable[[str, LinkFailure], None]) -> None:
-        """`notice(peer, trouble)` is called when the reason why a peer is not linked changes: log it."""
+        """Registers a callback for when the reason for a peer's connection failure changes."""
         self._on_trouble = notice
 
     def lost(self, peer: str) -> None:
-        """Membership declared the peer dead: whoever waits for it fails now."""
+        """Fails all calls to a peer that membership has declared offline."""
         self._guard.fail_waiting(peer)
         for lane in LINK_LANES:
-            # Bulk streams have a bound of their own, progress; they are not cut by a verdict.
+            # Bulk streams stay open; they have their own progress timeout.
             if lane is not Lane.BULK:
                 self.links[(peer, lane)].cut()
 
     def returned(self, peer: str) -> None:
-        """The peer's heartbeats are back: use it again at once."""
+        """Resumes using a peer immediately, because its heartbeats have returned."""
         self._guard.allow(peer)
         for lane in LINK_LANES:
             link = self.links[(peer, lane)]
@@ -129,12 +130,12 @@ class Peers:
                 self._guard.probe_succeeded(self._guard.target("peer", peer, lane))
 
     def kick(self, peer: str) -> None:
-        """A heartbeat came: links that pause dial at once, and breakers that no call probes are probed."""
+        """Handles a heartbeat: reconnects links that are backing off and probes idle breakers."""
         now = self._clock.monotonic()
         for lane in LINK_LANES:
             link = self.links[(peer, lane)]
             link.kick()
-            # A link that opens closes its breaker; a probe that waited for it would keep real calls out.
+            # Connecting closes the breaker anyway, and a probe waiting for that would block real calls.
             breaker = self._guard.target("peer", peer, lane).breaker
             if link.state is LinkState.READY and breaker.is_idle(now):
                 self._shake_hands(link, now)
@@ -143,17 +144,17 @@ class Peers:
         return self.links[(peer, lane)].state is LinkState.READY
 
     def troubles(self) -> dict[str, LinkFailure]:
-        """Peers that a link could not be opened to, and why; for the console and the readiness page."""
+        """Returns the connection failure of each unreachable peer, for the console and the readiness page."""
         return dict(self._troubles)
 
     # ---- calls --------------------------------------------------------------------------------------
     def call(
         self, peer: str, method: Method, payload: bytes, *, deadline: float
     ) -> asyncio.Future[bytes]:
-        """Ask a peer; the future never fails to end by the deadline or the method's bound.
+        """Calls a peer. The future always completes by the deadline or the method's timeout.
 
-        Fails with what the peer's handler raised (`answered` set on it), TargetFailed (the effect is
-        unknown), TargetDown or Shed (nothing was sent), DeadlineExceeded (the effect is unknown).
+        It fails with the handler's error (`answered` is set), with TargetDown or Shed if nothing was sent, or with
+        TargetFailed or DeadlineExceeded if the effect is unknown.
         """
         route = self._routes.get((peer, method))
         if route is None:
@@ -173,7 +174,7 @@ class Peers:
         )
 
     def tell(self, peer: str, method: Method, payload: bytes) -> None:
-        """Sends a one-way message, also past an open breaker: no caller waits for it. It may arrive twice."""
+        """Sends a one-way message, even if the breaker is open, since no caller waits. It may arrive twice."""
         route = self._routes.get((peer, method))
         if route is None:
             return
@@ -182,19 +183,19 @@ class Peers:
         link.tell(method, payload, expires_at, self._request_id())
 
     async def open_upload(self, peer: str, header: bytes, *, deadline: float) -> Upload:
-        """A stream of bytes to a peer, which ends with its reply."""
+        """Opens a byte stream to a peer, which ends with the peer's reply."""
         link = self.links[(peer, Lane.BULK)]
         target = self._guard.target("peer", peer, Lane.BULK)
         return await self.streams.upload(link, target, header, deadline)
 
     def open_download(self, peer: str, header: bytes, *, deadline: float) -> Download:
-        """A stream of bytes from a peer; it is opened when the first one is asked for."""
+        """Returns a byte stream from a peer, which opens on the first read."""
         link = self.links[(peer, Lane.BULK)]
         target = self._guard.target("peer", peer, Lane.BULK)
         return self.streams.download(link, target, header, deadline)
 
     def _shake_hands(self, link: Link, now: float) -> None:
-        """Ask for nothing but an answer; the guard makes of it what it makes of any call's."""
+        """Sends an empty call as a circuit breaker probe."""
         policy = _POLICIES[Method.HELLO]
         deadline = now + policy.attempt_s
         self._guard.start(
@@ -206,7 +207,7 @@ class Peers:
             deadline=deadline,
         )
 
-    # ---- what links report -----------------------------------------------------------------------------
+    # ---- link callbacks ----
 
     def _ready(self, link: Link) -> None:
         self._troubles.pop(link.peer, None)

@@ -1,4 +1,4 @@
-"""Errors of the peers' layer, and how errors travel over the wire: by class name and message."""
+"""RPC errors, and the encoding of exceptions on the wire as a class name and a message."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from node.errors import HoldfastError, TargetFailed, Unavailable
 
 
 class PeerRefused(TargetFailed):
-    """A peer and this node do not get a link: `reason` is one of the REASONS, the message says what to do."""
+    """A peer connection was rejected. `reason` is one of REASONS, and the message gives the remedy."""
 
     def __init__(self, reason: str, message: str, *, current: int = 0) -> None:
-        """`current`: for STALE_INCARNATION, the incarnation that the one who refuses has heard of."""
+        """For STALE_INCARNATION, `current` is the incarnation known to the rejecting node."""
         super().__init__(message)
         self.reason = reason
         self.current = current
@@ -41,7 +41,7 @@ _MADE_OTHERWISE = (errors.DriveFailed, errors.CodedError, errors.Deleted, errors
 
 
 def _travelling() -> dict[str, type[HoldfastError]]:
-    """Error classes that keep their class over the wire: those made from a message alone."""
+    """Returns the error classes that can be rebuilt from a message alone, by name."""
     found: dict[str, type[HoldfastError]] = {}
     for name, value in vars(errors).items():
         if isinstance(value, type) and issubclass(value, HoldfastError):
@@ -55,7 +55,7 @@ _CLASSES = _travelling()
 
 
 def encode_error(error: BaseException) -> tuple[str, str]:
-    """(error name, detail) of what a handler raised. Anything unexpected is named, never described."""
+    """Returns (name, detail) for a handler's exception. An unexpected exception reveals only its type."""
     if isinstance(error, errors.DriveFailed):
         return "DriveFailed", _text(f"{error.fault}\x1f{error.detail}")
     if isinstance(error, errors.CodedError):
@@ -70,7 +70,7 @@ def encode_error(error: BaseException) -> tuple[str, str]:
 
 
 def _text(message: str) -> str:
-    """Valid UTF-8, whatever path or key the message quotes."""
+    """Returns the message as valid UTF-8, whatever path or key it quotes."""
     return message.encode("utf-8", "backslashreplace").decode()
 
 
@@ -80,7 +80,7 @@ def _as_answer(error: HoldfastError) -> HoldfastError:
 
 
 def decode_error(peer: str, name: str, detail: str) -> HoldfastError:
-    """The error a peer answered with; `answered` is set on it: the peer itself is well."""
+    """Rebuilds an error that a peer returned, with `answered` set to show that the peer is healthy."""
     error: HoldfastError
     head, _, tail = detail.partition("\x1f")
     if name == "DriveFailed":
@@ -94,7 +94,7 @@ def decode_error(peer: str, name: str, detail: str) -> HoldfastError:
     else:
         cls = _CLASSES.get(name, TargetFailed)
         if issubclass(cls, errors.ClientError):
-            error = cls(detail)  # clients read it: no peer's name in it
+            error = cls(detail)  # shown to clients, so it omits the peer's name
         else:
             kept = cls if issubclass(cls, Unavailable) else TargetFailed
             error = kept(f"{peer}: {detail}" if detail else peer)

@@ -1,13 +1,12 @@
-"""One standing link to one peer on one lane: calls out, replies in, coalesced by themselves.
+"""A persistent connection to one peer on one lane, which batches calls and reconnects automatically.
 
-Theory of operation. A link keeps one session at a time: dial a fresh connection, shake hands, then a
-reader and a writer task on one bidirectional stream. The writer sends whatever has gathered while its
-last batch was in flight, so batches grow with load and a lone call waits for nothing. There is no task
-and no timer per call: a call is an entry in `_waiting`, its bound is the guard's.
+After the handshake, a reader task and a writer task share one bidirectional stream. The writer sends everything
+queued while its last batch was in flight, so batches grow with load and a single call is not delayed. A call has no
+task or timer of its own: it is an entry in `_waiting`, and the guard applies its timeout.
 
-When the stream breaks, everything that waits fails at once with TargetFailed, and the link dials again:
-at once after a session that worked, then with pauses of 100 ms growing to 1 s; a heartbeat from the
-peer (`kick`) ends the pause. While a link dials, calls queue; while it pauses, they fail at once.
+When the stream breaks, waiting calls fail with TargetFailed. The link reconnects immediately after a working
+session, and otherwise backs off from 100 ms to 1 s; a heartbeat (`kick`) ends the backoff. Calls queue while the
+link is connecting and fail immediately during a backoff.
 
 One-way messages release locks, and a lost release blocks its key for a lease. The link therefore keeps each one
 until the peer has replied to a later call, and sends what is left again in its next session.
@@ -33,7 +32,7 @@ from node.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.ports import Clock, Rng, Wire, WireConnection, WireStream
 from node.runtime.scheduling import call_after_pending_io, wake
 
-NOTIFY_DELAY_S = 0.005  # how long a message that wants no reply waits for one to travel with
+NOTIFY_DELAY_S = 0.005  # how long a one-way message waits to share a batch with a call
 
 CONNECT_S: dict[Lane, float] = {
     Lane.HEARTBEAT: 1.0,
@@ -56,7 +55,7 @@ class LinkState(enum.StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Identity:
-    """This process, as it introduces itself to peers."""
+    """The name, incarnation and keys with which this process authenticates to peers."""
 
     node: str
     incarnation: int
@@ -65,7 +64,7 @@ class Identity:
 
 @dataclass(slots=True, kw_only=True)
 class Session:
-    """What an opened link offers to byte streams."""
+    """The state of an authenticated link that byte streams need."""
 
     name: bytes
     connection: WireConnection
@@ -82,7 +81,7 @@ class _Outgoing(msgspec.Struct):
 
 class _OneWay(msgspec.Struct):
     message: _Outgoing
-    told_at: float
+    queued_at: float
     confirmed_by: int  # a reply to the call with this id, or to a later one
 
 
@@ -116,19 +115,17 @@ class Link:
         self._queue: collections.deque[_Outgoing] = collections.deque()
         self._waiting: dict[int, asyncio.Future[bytes]] = {}
         self._next_id = 1
-        # At most half a queue, so that sending them again leaves room for calls.
+        # At most half a queue, so that resending leaves space for calls.
         self._unconfirmed: collections.deque[_OneWay] = collections.deque(
             maxlen=limits.PEER_QUEUE_FRAMES // 2
         )
-        self._gate: asyncio.Future[None] | None = None  # the writer sleeps on it
-        self._notify_timer: asyncio.TimerHandle | None = (
-            None  # a message without reply waits for company
-        )
+        self._gate: asyncio.Future[None] | None = None  # wakes the writer
+        self._notify_timer: asyncio.TimerHandle | None = None  # flushes one-way messages
         self._pause: asyncio.Future[None] | None = None
         self._readiness: list[asyncio.Future[Session]] = []
         self._stream: WireStream | None = None
-        self._hurry = False  # dial again without a pause
-        self._worked = False  # this session got through its handshake
+        self._hurry = False  # reconnect without a backoff
+        self._worked = False  # this session completed its handshake
         self._task: asyncio.Task[None] | None = None
         self._last_error: HoldfastError = TargetFailed(f"{peer}: not connected yet")
 
@@ -136,7 +133,7 @@ class Link:
     def submit(
         self, method: Method, payload: bytes, expires_at: float, request_id: str
     ) -> asyncio.Future[bytes]:
-        """Queue a call; the future ends with the reply, or when the link breaks."""
+        """Queues a call. The future completes with the reply, or fails when the link breaks."""
         future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         if self.state is LinkState.PAUSING or self.state is LinkState.STOPPED:
             future.set_exception(TargetFailed(str(self._last_error)))
@@ -144,7 +141,7 @@ class Link:
         if len(self._queue) + len(self._waiting) >= limits.PEER_QUEUE_FRAMES:
             self._sweep()
             if len(self._queue) + len(self._waiting) >= limits.PEER_QUEUE_FRAMES:
-                future.set_exception(Shed(f"{self.peer} ({self.lane}): too many calls wait"))
+                future.set_exception(Shed(f"{self.peer} ({self.lane}): too many queued calls"))
                 return future
         self._queue.append(_Outgoing(method, payload, expires_at, request_id, future))
         if self._gate is not None or self._notify_timer is not None:
@@ -152,9 +149,9 @@ class Link:
         return future
 
     def tell(self, method: Method, payload: bytes, expires_at: float, request_id: str) -> None:
-        """Queues a message that wants no reply. It may arrive twice, or not at all if the peer stays away.
+        """Queues a one-way message. It may arrive twice, or never if the peer stays offline.
 
-        It rides on the next call's batch, or goes by itself when none comes in NOTIFY_DELAY_S.
+        It is sent with the next call, or alone after NOTIFY_DELAY_S.
         """
         message = _Outgoing(method, payload, expires_at, request_id, None)
         # Calls get their ids as they leave the queue, so no earlier call has this one.
@@ -167,13 +164,13 @@ class Link:
                 self._notify_timer = loop.call_later(NOTIFY_DELAY_S, self._open_gate)
 
     def _resend_unconfirmed(self) -> None:
-        """Queues the one-way messages that the last session may have lost, ahead of the calls that wait."""
+        """Requeues the one-way messages that the last session may have lost, ahead of queued calls."""
         now = self._clock.monotonic()
-        while self._unconfirmed and now - self._unconfirmed[0].told_at > limits.LOCK_LEASE_S:
+        while self._unconfirmed and now - self._unconfirmed[0].queued_at > limits.LOCK_LEASE_S:
             self._unconfirmed.popleft()
         for kept in reversed(self._unconfirmed):
             kept.confirmed_by = self._next_id
-            late_s = now - kept.told_at
+            late_s = now - kept.queued_at
             self._queue.appendleft(
                 msgspec.structs.replace(kept.message, expires_at=kept.message.expires_at + late_s)
             )
@@ -187,13 +184,13 @@ class Link:
             self._gate = None
 
     def _sweep(self) -> None:
-        """Forget calls that ended otherwise (their bound, their caller): a peer may never answer them."""
+        """Removes calls that timed out or were cancelled, since the peer may never reply to them."""
         self._waiting = {key: f for key, f in self._waiting.items() if not f.done()}
         self._queue = collections.deque(
             each for each in self._queue if each.future is None or not each.future.done()
         )
 
-    # ---- life ---------------------------------------------------------------------------------------
+    # ---- lifecycle ----
     def start(self) -> None:
         self._task = asyncio.get_running_loop().create_task(
             self._run(), name=f"link {self.peer} {self.lane}"
@@ -204,19 +201,19 @@ class Link:
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
-        self._fail_all(TargetFailed("this node stops"))
+        self._fail_all(TargetFailed("this node is stopping"))
 
     def kick(self) -> None:
-        """The peer gave a sign of life: do not sit out a pause."""
+        """Ends the backoff, because the peer has responded."""
         if self._pause is not None and not self._pause.done():
             self._pause.set_result(None)
             if self.state is LinkState.PAUSING:
-                self.state = LinkState.DIALLING  # calls wait for the dial from now on
+                self.state = LinkState.DIALLING  # calls now queue instead of failing
 
     def redial(self) -> None:
-        """The peer is back after it was dead: an attempt begun before that may wait for packets long lost.
+        """Restarts a connection attempt that began while the peer was offline and may be waiting for lost packets.
 
-        Calls that wait for it stay queued: whoever saw the peer return may count on it at once.
+        Queued calls are kept, so the peer is usable as soon as it is reported online.
         """
         if self.state is LinkState.DIALLING and self._stream is not None:
             self._hurry = True
@@ -224,16 +221,16 @@ class Link:
         self.kick()
 
     def cut(self) -> None:
-        """The peer is declared dead: drop the connection, so that its return meets a fresh one."""
+        """Drops the connection to a peer that was declared offline, so that the next one is new."""
         if self._stream is not None:
-            self._last_error = TargetFailed(f"{self.peer} was declared dead")
+            self._last_error = TargetFailed(f"{self.peer} was declared offline")
             self.session = None
             if self.state is LinkState.READY:
                 self.state = LinkState.PAUSING
             self._stream.abort()
 
     def ready(self) -> asyncio.Future[Session]:
-        """The session, now or when the link is up; fails when the attempt to dial does."""
+        """Returns a future for the session, which fails if the current connection attempt does."""
         future: asyncio.Future[Session] = asyncio.get_running_loop().create_future()
         if self.session is not None:
             future.set_result(self.session)
@@ -254,15 +251,15 @@ class Link:
             except HoldfastError as error:
                 self._last_error = error
             except DecodeError:
-                self._last_error = PeerRefused(BAD_MESSAGE, f"{self.peer}: not a message of ours")
-            except Exception as error:  # the chokepoint: nothing may end a link for good
+                self._last_error = PeerRefused(BAD_MESSAGE, f"{self.peer}: malformed peer message")
+            except Exception as error:  # no error may stop the link permanently
                 self._last_error = TargetFailed(f"{self.peer}: {type(error).__name__}: {error}")
             finally:
                 self.session = None
                 self._stream = None
                 stopped = self.state is LinkState.STOPPED
                 self.state = LinkState.STOPPED if stopped else LinkState.PAUSING
-                # Before a hurried dial nothing was sent yet: what waits goes with the next one.
+                # An attempt aborted by `redial` sent nothing, so its calls stay queued.
                 if self._worked or not self._hurry:
                     self._fail_all(self._last_error)
             self._on_lost(self, self._last_error)
@@ -309,7 +306,7 @@ class Link:
                     name, key = await self._shake_hands(stream)
             except TimeoutError:
                 raise TargetFailed(
-                    f"{self.peer}: no answer to the handshake in {CONNECT_S[self.lane]:.3g} s"
+                    f"{self.peer}: handshake timed out after {CONNECT_S[self.lane]:.3g} s"
                 ) from None
             self.session = Session(name=name, connection=connection, openings=auth.OpeningSeal(key))
             self.state = LinkState.READY
@@ -321,7 +318,7 @@ class Link:
             self._readiness = []
             self._on_ready(self)
             await self._converse(stream, key)
-            raise TargetFailed(f"{self.peer} ended the link")
+            raise TargetFailed(f"{self.peer} closed the connection")
         finally:
             connection.close()
 
@@ -342,16 +339,17 @@ class Link:
         try:
             proof, key = auth.answer_challenge(self._me.keys, hello, challenge)
         except PeerRefused:
-            # Say so before leaving: the other side counts it and tells its operator too.
+            # Send an empty proof first, so that the peer also counts and reports the mismatch.
             await stream.send(pb.Proof().SerializeToString())
             await stream.receive()
             raise
         if challenge.node != self.peer:
             raise PeerRefused(
-                WRONG_TARGET, f"{self.peer} says it is {challenge.node}: check HOLDFAST_VOLUMES"
+                WRONG_TARGET,
+                f"{self.peer} identifies itself as {challenge.node}: check HOLDFAST_VOLUMES",
             )
         if not self._roster.heard(self.peer, challenge.incarnation):
-            raise PeerRefused(STALE_INCARNATION, f"{self.peer} answered with a stale incarnation")
+            raise PeerRefused(STALE_INCARNATION, f"{self.peer} responded with a stale incarnation")
         await stream.send(pb.Proof(proof=proof).SerializeToString())
         verdict = pb.Verdict()
         verdict.ParseFromString(await self._expect(stream))
@@ -362,7 +360,7 @@ class Link:
     async def _expect(self, stream: WireStream) -> bytes:
         message = await stream.receive()
         if message is None:
-            raise TargetFailed(f"{self.peer} ended the handshake")
+            raise TargetFailed(f"{self.peer} closed the connection during the handshake")
         return message
 
     async def _converse(self, stream: WireStream, key: bytes) -> None:
@@ -379,7 +377,7 @@ class Link:
             await asyncio.gather(writer, return_exceptions=True)
 
     def _take(self, body: memoryview) -> None:
-        """The answers of one message. What that was parsed into is freed with it, so it is never parsed into again."""
+        """Delivers a batch of replies. Batch objects are not reused, because they free memory only when dropped."""
         batch = pb.Batch.FromString(body)  # type: ignore[arg-type]  # it takes any buffer
         self.on_life(self.peer)
         unconfirmed = self._unconfirmed
@@ -388,7 +386,7 @@ class Link:
                 unconfirmed.popleft()
             future = self._waiting.pop(reply.id, None)
             if future is None or future.done():
-                continue  # its bound was reached, or its caller is gone
+                continue  # timed out or cancelled
             if reply.error:
                 future.set_exception(decode_error(self.peer, reply.error, reply.detail))
             else:
@@ -404,14 +402,14 @@ class Link:
                 body = self._gather()
                 if body:
                     await stream.send(seal.seal(body))
-        except Exception as error:  # whatever it is, a link without a writer must not stand
+        except Exception as error:  # a session must not outlive its writer
             if isinstance(error, TargetFailed):
                 self._last_error = error
             stream.abort()  # wakes the reader, which ends the session
             raise
 
     def _gather(self) -> bytes:
-        """Whatever waits, up to a frame's size; calls nobody waits for any more are left out."""
+        """Encodes queued calls, up to one frame, and skips those that have already completed."""
         now = self._clock.monotonic()
         batch = pb.Batch()
         calls = batch.calls

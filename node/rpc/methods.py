@@ -1,4 +1,4 @@
-"""What one node may ask of another, and the lane each question travels on."""
+"""The RPC methods between nodes, and the lane that each one uses."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import enum
 
 
 class Lane(enum.StrEnum):
-    """Classes of traffic; each has a connection of its own to each peer, so none starves another."""
+    """A traffic class. Each has its own connection to each peer, so that none can starve another."""
 
     HEARTBEAT = "heartbeat"
     FAST = "fast"
@@ -16,7 +16,7 @@ class Lane(enum.StrEnum):
 
 
 class Method(enum.IntEnum):
-    """Numbers are on the wire: never reused, never renumbered."""
+    """An RPC method. The numbers are sent on the wire and must never be changed or reused."""
 
     HELLO = 1  # on any lane: see Peers.kick
     HEARTBEAT = 2
@@ -48,5 +48,5 @@ LANES: dict[Method, Lane] = {
 }
 assert LANES.keys() == set(Method)
 
-# Lanes with a standing link; heartbeats are sent by the pulse instead.
+# Lanes with a persistent link. Heartbeats use the HeartbeatSender instead.
 LINK_LANES: tuple[Lane, ...] = (Lane.FAST, Lane.LOCK, Lane.BULK, Lane.CONTROL)

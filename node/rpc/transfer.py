@@ -1,12 +1,11 @@
-"""Shard bytes to and from a peer: one stream per transfer, bare messages, bounded by progress.
+"""Uploads and downloads of shard data between nodes, with one stream per transfer.
 
-An upload is opening, data messages, an empty message as end mark, ending (the reply): a half close
-alone would not do, since to the receiver a cancelled stream looks just like one. A download is opening, ending
-(accepted, or why not), data messages, end of stream. Nothing wraps the data: a message is the bytes.
+An upload is an Opening, raw data messages, an empty end marker, and the peer's Ending. The marker is needed because
+the receiver cannot distinguish a half-close from a cancellation. A download is an Opening, the peer's Ending
+(accepted or rejected), raw data messages and the end of the stream.
 
-A transfer is never bounded by its length but by standing still: `attempt_s` of its policy row without
-progress fails it with TargetFailed. A dead verdict on the peer fails it only if it has stood still
-already (a late heartbeat must not cut a busy stream).
+A transfer fails with TargetFailed after `attempt_s` without progress. When the peer is declared offline, only
+stalled transfers fail, so that a late heartbeat cannot cut a busy stream.
 """
 
 from __future__ import annotations
@@ -29,13 +28,13 @@ T = TypeVar("T")
 
 PATH = "peer"
 END_MARK = b""
-STANDSTILL_S = 1.0  # a dead verdict ends a transfer that has made no progress for so long
-UPLOAD_FINISH_S = 10.0  # the receiver syncs what it has before it replies
-ENDING_WAIT_S = 0.5  # a receiver that closed early has said why
+STANDSTILL_S = 1.0  # a transfer idle for this long fails when its peer is declared offline
+UPLOAD_FINISH_S = 10.0  # the receiver syncs before it replies
+ENDING_WAIT_S = 0.5  # wait for the error from a receiver that closed early
 
 
 class Streams:
-    """Opens transfers; counts them against the policy rows of uploads and downloads."""
+    """Opens transfers and counts them against the upload and download limits."""
 
     def __init__(self, *, guard: Guard, clock: Clock, request_id: Callable[[], str]) -> None:
         self.guard = guard
@@ -53,7 +52,7 @@ class Streams:
 
 
 class _Transfer:
-    """What both directions share: admission, the progress bound, one verdict at the end."""
+    """The base of Upload and Download: admission, the progress timeout and outcome reporting."""
 
     name = ""
 
@@ -78,7 +77,7 @@ class _Transfer:
         streams = self._streams
         running = streams.running[self.name]
         if running >= self._policy.max_running:
-            raise Shed(f"{self.peer}: {running} {self.name}s under way")
+            raise Shed(f"{self.peer}: {running} {self.name}s in progress")
         self._ticket = streams.guard.admit(self._target)
         self._over = False
         streams.running[self.name] += 1
@@ -101,7 +100,7 @@ class _Transfer:
         return stream
 
     async def _bounded(self, step: Awaitable[T], bound_s: float) -> T:
-        """One step of the transfer: at most `bound_s`, and never beyond the deadline."""
+        """Awaits one step of the transfer for at most `bound_s`, and never past the deadline."""
         clock = self._streams.clock
         left_s = self._deadline - clock.monotonic()
         timeout = asyncio.timeout(max(0.0, min(bound_s, left_s)))
@@ -122,7 +121,7 @@ class _Transfer:
         return result
 
     def _well(self) -> None:
-        """The peer works; a half-open breaker's probe must not last as long as a transfer."""
+        """Reports success early, so that a breaker's probe does not last for the whole transfer."""
         if self._ticket:
             self._streams.guard.succeeded(self._target, self._ticket, 0.0)
             self._ticket = 0
@@ -134,7 +133,7 @@ class _Transfer:
                 self._stream.abort()
 
     def _end(self, error: BaseException | None) -> None:
-        """Count the transfer once, tell the breaker, break the stream unless it ended well."""
+        """Records the outcome once, updates the breaker, and aborts the stream on failure."""
         if self._over:
             return
         self._over = True
@@ -144,7 +143,7 @@ class _Transfer:
         seconds = streams.clock.monotonic() - self._began
         if error is None:
             outcome = "ok"
-            # Its length says nothing about the peer's health: not a sample of latency.
+            # A transfer's duration depends on its size, so it is not a latency sample.
             streams.guard.succeeded(self._target, self._ticket, 0.0)
         elif isinstance(error, HoldfastError):
             outcome = streams.guard.classify(
@@ -159,13 +158,13 @@ class _Transfer:
 
 
 def _retrieve_exception(answer: asyncio.Task[bytes | None]) -> None:
-    """A reply that nobody waits for any more is not worth a complaint."""
+    """Prevents asyncio from logging the error of a reply that is no longer awaited."""
     if not answer.cancelled():
         answer.exception()
 
 
 class Upload(_Transfer):
-    """Bytes to a peer: any number of `send`, then `finish`; or `abort`. One user at a time."""
+    """A stream to a peer, for one user at a time. Call `send` repeatedly, then `finish` or `abort`."""
 
     name = "upload"
 
@@ -173,20 +172,20 @@ class Upload(_Transfer):
 
     async def open(self, header: bytes) -> None:
         stream = await self._open(header)
-        # The reply is awaited from the start: a receiver that gives up early says why, and after a
-        # failed send it would be too late to ask.
+        # Await the reply from the start: a receiver that fails early sends its error, which cannot be read after a
+        # failed send.
         self._answer = asyncio.get_running_loop().create_task(stream.receive())
         self._answer.add_done_callback(_retrieve_exception)
 
     async def send(self, data: bytes | memoryview) -> None:
-        """Returns when flow control takes more, and `data` may change. It is at most limits.PEER_FRAME_BYTES long."""
+        """Sends up to limits.PEER_FRAME_BYTES. On return, flow control allows more and `data` may be reused."""
         assert len(data) <= limits.PEER_MAX_MESSAGE_BYTES
         if not data:
             return  # an empty message is the end mark
         stream, answer = self._usable()
         try:
             if answer.done():
-                raise TargetFailed(f"{self.peer}: the receiver gave up")
+                raise TargetFailed(f"{self.peer}: the receiver aborted the upload")
             await self._bounded(stream.send(data), self._policy.attempt_s)
             self._well()
         except TargetFailed as error:
@@ -200,7 +199,7 @@ class Upload(_Transfer):
             raise
 
     async def finish(self) -> bytes:
-        """End the data and wait for the peer's reply."""
+        """Ends the data and returns the peer's reply."""
         stream, answer = self._usable()
         try:
             await self._bounded(stream.send(END_MARK), self._policy.attempt_s)
@@ -214,7 +213,7 @@ class Upload(_Transfer):
         return reply
 
     def abort(self) -> None:
-        """Give the transfer up; the receiver drops what it has."""
+        """Aborts the transfer. The receiver discards what it has received."""
         self._end(asyncio.CancelledError())
 
     def _end(self, error: BaseException | None) -> None:
@@ -226,7 +225,7 @@ class Upload(_Transfer):
         if self._failed is not None:
             raise self._failed
         if self._stream is None or self._answer is None or self._over:
-            raise TargetFailed(f"{self.peer}: the upload is over")
+            raise TargetFailed(f"{self.peer}: the upload has already ended")
         return self._stream, self._answer
 
     def _ending(self, message: bytes | None) -> bytes:
@@ -241,7 +240,7 @@ class Upload(_Transfer):
     async def _reported_error(
         self, answer: asyncio.Task[bytes | None], error: HoldfastError
     ) -> HoldfastError:
-        """A receiver that gave up has sent its reason before it closed."""
+        """Returns the error that the receiver sent before closing, or `error` if there is none."""
         try:
             async with asyncio.timeout(ENDING_WAIT_S):
                 self._ending(await answer)
@@ -253,7 +252,7 @@ class Upload(_Transfer):
 
 
 class Download(_Transfer):
-    """Bytes from a peer: iterate over the messages; `close` when done early. One user at a time."""
+    """A stream from a peer, for one user at a time. Iterate over it, and call `close` to stop early."""
 
     name = "download"
 
@@ -295,7 +294,7 @@ class Download(_Transfer):
         stream = await self._open(self._header)
         message = await self._bounded(stream.receive(), self._policy.attempt_s)
         if message is None:
-            raise TargetFailed(f"{self.peer}: the download ended before it began")
+            raise TargetFailed(f"{self.peer}: the download ended without a reply")
         ending = pb.Ending()
         ending.ParseFromString(message)
         if ending.error:
@@ -304,7 +303,7 @@ class Download(_Transfer):
         return stream
 
     def close(self) -> None:
-        """Stop here; the sender stops too."""
+        """Stops the download on both sides."""
         if not self._closed:
             self._closed = True
             if self._stream is not None:

@@ -1,20 +1,15 @@
-"""The node's stripe-buffer memory: one shared file in memory, cut into page-aligned slabs.
+"""Allocates the node's stripe buffers as page-aligned slabs of one shared-memory file.
 
-Theory of operation. Every stripe buffer of the node lies in one memfd that the drive processes map
-too, so bulk bytes reach a drive without being copied through a socket. First fit from the lowest
-offset keeps the touched pages few; neighbours that are free melt together. Who finds no room waits in a
-queue, first come first served, until its deadline; the queue is bounded.
+The drive processes map the same memfd, so bulk data is never copied through a socket. First-fit allocation from the
+lowest offset touches few pages, and adjacent free ranges are merged. When memory runs out, callers wait in a
+bounded FIFO queue until their deadline.
 
-A slab is free once it was released and nobody has it pinned. A drive verb that names a slab pins it
-until the drive has answered or its process is gone: a hung drive may still read or write the memory
-long after the caller has given up, and then it must not be somebody else's.
+A slab is free once it is released and unpinned. A drive operation pins its slabs until the drive replies or its
+process exits, because a hung drive may access the memory long after the caller has timed out.
 
-Clients' transfers wait for peers, and a peer's answer needs a slab of the peer's arena. So clients get
-CLIENT_SHARE of the arena at the most and wait in a queue of their own: what a peer asks for never waits
-behind a client that itself waits for a peer, and nodes cannot lock each other up.
-
-What only saves work, as reading several stripes at once, takes spare memory: SPARE_SHARE of the arena at the most, and
-only while much of it is free. Nobody waits for that.
+Client transfers wait for peers, and a peer needs a slab to respond. To prevent distributed deadlock, clients get at
+most CLIENT_SHARE of the arena and have their own queue. Optimizations such as reading several stripes together get
+at most SPARE_SHARE, only while plenty is free, and never wait.
 """
 
 from __future__ import annotations
@@ -36,7 +31,7 @@ SPARE_SHARE = 0.25
 
 
 class Share(enum.IntEnum):
-    """For whom a slab is."""
+    """The quota that a slab counts against."""
 
     CLIENT = 0
     PEER = 1
@@ -44,14 +39,14 @@ class Share(enum.IntEnum):
 
 
 def new_memory(size_bytes: int) -> int:
-    """The descriptor of memory for an arena."""
+    """Creates the shared memory for an arena and returns its descriptor."""
     descriptor = os.memfd_create("holdfast-arena", os.MFD_CLOEXEC)
     os.ftruncate(descriptor, size_bytes)
     return descriptor
 
 
 class Slab:
-    """A run of the arena. `view` has the length asked for; `offset` is a multiple of the page size."""
+    """An allocated range of the arena. `view` has the requested length, and `offset` is page-aligned."""
 
     __slots__ = ("_arena", "_pins", "_released", "_share", "_span_bytes", "offset", "view")
 
@@ -68,7 +63,7 @@ class Slab:
         self.view = arena.memory[at : at + nbytes]
 
     def pin(self) -> None:
-        assert not self._released, "a released slab is nobody's to send"
+        assert not self._released, "cannot pin a released slab"
         self._pins += 1
 
     def unpin(self) -> None:
@@ -78,10 +73,7 @@ class Slab:
             self._arena._free(self.offset, self._span_bytes, self._share)
 
     def trim(self, start: int, end: int) -> int:
-        """Gives back what lies outside of bytes [start, end) of the view; -> what is left.
-
-        Nothing is given back while a drive may still use it.
-        """
+        """Frees the pages outside bytes [start, end) of the view, unless pinned. Returns the size still allocated."""
         if self._released or self._pins:
             return self._span_bytes
         before = start // PAGE_BYTES * PAGE_BYTES
@@ -95,7 +87,7 @@ class Slab:
         return kept
 
     def release(self) -> None:
-        """The owner is done with it. Again is harmless."""
+        """Frees the slab once it is unpinned. Safe to call twice."""
         if not self._released:
             self._released = True
             if not self._pins:
@@ -103,12 +95,12 @@ class Slab:
 
 
 class Arena:
-    """Shared memory of `size_bytes`, a multiple of the page size. For one event loop."""
+    """An allocator over `size_bytes` of shared memory (a multiple of the page size), for one event loop."""
 
     def __init__(
         self, size_bytes: int = ARENA_BYTES, *, owner: int = 0, descriptor: int | None = None
     ) -> None:
-        """`owner`: the number of the process among those of the node; `descriptor`: of memory that it was given."""
+        """`owner` is the process's number within the node. `descriptor` is existing memory to use."""
         assert size_bytes > 0 and size_bytes % PAGE_BYTES == 0
         self.size_bytes = size_bytes
         self.base = owner << ARENA_SHIFT
@@ -116,7 +108,7 @@ class Arena:
         self._map = mmap.mmap(self.descriptor, size_bytes)
         self.memory = memoryview(self._map)
         self.free_bytes = size_bytes
-        self._offsets = [self.base]  # of the free runs, ascending
+        self._offsets = [self.base]  # of the free ranges, sorted
         self._sizes = {self.base: size_bytes}
         self._used = [0, 0, 0]  # by share
         self._limits = [int(size_bytes * CLIENT_SHARE), size_bytes, int(size_bytes * SPARE_SHARE)]
@@ -124,32 +116,32 @@ class Arena:
 
     @property
     def waiting(self) -> int:
-        """How many wait for room."""
+        """Returns the number of waiting allocations."""
         return sum(map(len, self._queues))
 
     def try_alloc(self, nbytes: int, share: Share = Share.PEER) -> Slab | None:
-        """A slab now, or None when there is no room or others of the share wait already."""
+        """Returns a slab, or None if there is no space or others in this share are waiting."""
         if self._queues[share]:
             return None
         return self._take(nbytes, share)
 
     def spare(self, nbytes: int) -> Slab | None:
-        """A slab that one can do without; None when others wait, or may soon."""
+        """Returns an optional slab, or None if memory is scarce."""
         if self.waiting or self.free_bytes - nbytes < self.size_bytes * (1 - CLIENT_SHARE):
             return None
         return self._take(nbytes, Share.SPARE)
 
     async def alloc(self, nbytes: int, *, deadline: float, share: Share = Share.PEER) -> Slab:
-        """A slab of `nbytes`. Shed when it can never fit or the queue is full; DeadlineExceeded."""
+        """Waits for a slab. Raises Shed if it can never fit or the queue is full, and DeadlineExceeded on timeout."""
         span = _span(nbytes)
         if span > self._limits[share]:
-            raise Shed(f"{nbytes} bytes of stripe buffer are more than there are")
+            raise Shed(f"a stripe buffer of {nbytes} bytes exceeds the available memory")
         slab = self.try_alloc(nbytes, share)
         if slab is not None:
             return slab
         queue = self._queues[share]
         if len(queue) >= ARENA_WAITERS:
-            raise Shed("too many wait for stripe buffers")
+            raise Shed("too many requests are waiting for stripe buffers")
         loop = asyncio.get_running_loop()
         future: asyncio.Future[Slab] = loop.create_future()
         place = (nbytes, future)
@@ -159,19 +151,19 @@ class Arena:
             return await future
         except BaseException:
             if future.done() and not future.cancelled() and future.exception() is None:
-                future.result().release()  # it came in the very moment the caller was cancelled
+                future.result().release()  # granted at the moment of cancellation
             elif place in queue:
                 queue.remove(place)
-                self._serve()  # whoever stood behind a large one may fit
+                self._serve()  # a smaller request behind it may now fit
             raise
         finally:
             timer.cancel()
 
     def close(self) -> None:
-        """Gives the descriptor up; the memory stays mapped for as long as a slab is held."""
+        """Closes the descriptor. The memory stays mapped while any slab is held."""
         os.close(self.descriptor)
 
-    # ---- runs ------------------------------------------------------------------------------------
+    # ---- free ranges ----
     def _take(self, nbytes: int, share: Share) -> Slab | None:
         span = _span(nbytes)
         if self._used[share] + span > self._limits[share]:
@@ -230,4 +222,4 @@ def _span(nbytes: int) -> int:
 
 def _expire(future: asyncio.Future[Slab]) -> None:
     if not future.done():
-        future.set_exception(DeadlineExceeded("no stripe buffer became free in time"))
+        future.set_exception(DeadlineExceeded("timed out waiting for a stripe buffer"))

@@ -1,4 +1,4 @@
-"""Memory for bytes that are about to arrive."""
+"""Allocates receive buffers without zeroing them."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _allocate = _ffi.new_allocator(should_clear_after_alloc=False)
 
 
 def uncleared(size_bytes: int) -> bytearray | memoryview:
-    """To be overwritten as a whole before anybody sees it. Clearing a mebibyte costs as much as copying one."""
+    """Returns a buffer that must be fully overwritten before use. Zeroing would cost as much as a copy."""
     if size_bytes <= SMALL_BODY_BYTES:
         return bytearray(size_bytes)
     return memoryview(_ffi.buffer(_allocate(_BYTES, size_bytes)))

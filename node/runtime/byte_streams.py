@@ -1,15 +1,14 @@
-"""Uploads and downloads between nodes over plain TCP: the bytes of shards, past gRPC.
+"""Transfers shard data between nodes over plain TCP, which needs a third to a quarter of gRPC's CPU time.
 
-gRPC takes three to four times the CPU for the same bytes. So a node listens on one more port, which the system
-chooses, and names it to peers that ask for it over gRPC. Where a peer does not know the question, or its port cannot
-be reached, as behind a firewall, bytes go by gRPC, and no transfer waits for that to be found out.
+A node listens on an extra port chosen by the system, and peers ask for it over gRPC. If a peer is too old or the
+port is unreachable, for example behind a firewall, data goes over gRPC. No transfer waits for this discovery.
 
     frame := kind (u8) length (u32, big endian) that many bytes
 
-A connection begins with the listener's greeting, by which a caller knows whom it has reached. It carries any number
-of streams, one after the other: the caller opens one with a frame that names its kind, and when both sides have ended
-it, the next may follow. A side that fails closes the connection, the listener after it has said why. Who may open a
-stream is for node.peer_api.inbound to judge, as with gRPC; with certificates for peers it is TLS, as there.
+A connection starts with the listener's random greeting, which identifies it. It then carries streams one at a time:
+the caller sends an OPEN frame, and the connection is reusable once both sides have sent END. A side that fails
+closes the connection; the listener sends its error first. Authentication (node.peer_api.inbound) and TLS are as for
+gRPC.
 """
 
 from __future__ import annotations
@@ -31,13 +30,13 @@ from node.runtime.buffers import uncleared
 from node.runtime.tls import CertificateBundle, Certificates, as_file
 
 CONNECT_S = 2.0
-OPENING_S = 3.0  # what a new connection gets to say what it wants
-IDLE_S = 60.0  # a listener closes what was not used for so long,
-SPARE_S = 30.0  # and a caller uses nothing that may be closed just then
-SPARE = 8  # idle connections to a peer
-ACCEPTED = 4096  # connections of all peers together; one more is closed, and its bytes go by gRPC
-STOP_S = 1.0  # for handlers that are called off when the node stops
-ENDING_S = 5.0  # what a caller gets to end a stream that its listener has ended
+OPENING_S = 3.0  # for a new connection to open its first stream
+IDLE_S = 60.0  # the listener closes connections idle for this long
+SPARE_S = 30.0  # callers reuse only younger connections, to avoid racing with that
+SPARE = 8  # idle connections kept per peer
+ACCEPTED = 4096  # limit for all peers; further connections are closed and use gRPC
+STOP_S = 1.0  # wait for cancelled handlers at shutdown
+ENDING_S = 5.0  # for the caller to end a stream after the listener has
 
 _HEAD = struct.Struct(">BI")
 _PORT_BYTES = 2
@@ -47,25 +46,25 @@ _GREETING_BYTES = 16
 class Frame(enum.IntEnum):
     DATA = 0
     END = 1
-    FAILED = 2  # says why
-    OPEN = 3  # says the kind of the stream
+    FAILED = 2  # carries the error
+    OPEN = 3  # carries the stream kind
 
 
 _KINDS = frozenset(map(int, Frame))
 
 
 class Pipe(asyncio.BufferedProtocol):
-    """Frames over one connection. One reader and one writer at a time."""
+    """Sends and receives frames on one TCP connection. Supports one reader and one writer at a time."""
 
     def __init__(self, made: Callable[[Pipe], None] | None = None) -> None:
         self.lost = False
-        self.on_lost: Callable[[], None] | None = None  # where nobody waits who could be told
+        self.on_lost: Callable[[], None] | None = None  # called if no reader or writer is waiting
         self.spare_since = 0.0
         self._made = made
         self._transport: asyncio.Transport | None = None
         self._head = memoryview(bytearray(_HEAD.size))
         self._kind = Frame.DATA
-        self._body: bytearray | memoryview | None = None  # None: a head is being received
+        self._body: bytearray | memoryview | None = None  # None while receiving a header
         self._room = self._head
         self._got = 0
         self._frames: deque[tuple[Frame, bytes]] = deque()
@@ -76,12 +75,12 @@ class Pipe(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport  # type: ignore[assignment]
         assert self._transport is not None
-        # Full as soon as anything is left to send. TLS is full at its limit already, not beyond it.
+        # Pause as soon as any data is buffered. TLS pauses at its limit rather than above it.
         limit = 0 if transport.get_extra_info("sslcontext") is None else 1
         self._transport.set_write_buffer_limits(high=limit, low=0)
         connection = transport.get_extra_info("socket")
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        # Else what the system holds for a slow reader grows with the speed of the line.
+        # Otherwise the kernel's buffer for a slow reader grows with the link speed.
         ahead = limits.PEER_STREAM_AHEAD_BYTES
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_WINDOW_CLAMP, ahead)
         if self._made is not None:
@@ -102,20 +101,20 @@ class Pipe(asyncio.BufferedProtocol):
 
     # ---- out -----------------------------------------------------------------------------------------
     async def send(self, kind: Frame, data: bytes | memoryview = b"") -> None:
-        """Returns when the system has taken all of it."""
+        """Sends a frame and returns when the kernel has accepted all of it."""
         self.put(kind, data)
         if self._full:
             self._writer = asyncio.get_running_loop().create_future()
             try:
                 await self._writer
             except BaseException:
-                self.abort()  # a part of the frame is on its way
+                self.abort()  # the frame may be partly sent
                 raise
             finally:
                 self._writer = None
 
     def put(self, kind: Frame, data: bytes | memoryview = b"") -> None:
-        """The same for a few bytes, without waiting."""
+        """Sends a small frame without waiting."""
         if self.lost or self._transport is None:
             raise TargetFailed("the connection was lost")
         self._transport.writelines((_HEAD.pack(kind, len(data)), data))
@@ -138,7 +137,7 @@ class Pipe(asyncio.BufferedProtocol):
             finally:
                 self._reader = None
         frame = self._frames.popleft()
-        # Also where nobody asks for more: only a connection that is read is seen to be closed.
+        # Resume even without a reader, because a close is detected only by reading.
         if self._paused and not self._frames and not self.lost and self._transport is not None:
             self._paused = False
             self._transport.resume_reading()
@@ -161,12 +160,12 @@ class Pipe(asyncio.BufferedProtocol):
             if length:
                 self._room = memoryview(self._body)
                 return
-        self._frames.append((self._kind, cast(bytes, self._body)))  # nobody changes it any more
+        self._frames.append((self._kind, cast(bytes, self._body)))  # never modified again
         self._body, self._room = None, self._head
         if self._reader is not None and not self._reader.done():
             self._reader.set_result(None)
         elif not self._paused and self._transport is not None:
-            self._paused = True  # so much ahead, and no more
+            self._paused = True  # read at most one frame ahead
             self._transport.pause_reading()
 
 
@@ -184,7 +183,7 @@ def _message(kind: Frame, data: bytes) -> bytes | None:
 
 
 def _context(material: CertificateBundle, protocol: ssl._SSLMethod) -> ssl.SSLContext:
-    """Both sides show a certificate and ask for one of the same CA."""
+    """Returns a context for mutual TLS with the cluster's CA."""
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_mode = ssl.CERT_REQUIRED
@@ -197,7 +196,7 @@ def _context(material: CertificateBundle, protocol: ssl._SSLMethod) -> ssl.SSLCo
 
 # ---- the listening side -----------------------------------------------------------------------------
 class AcceptedStream:
-    """node.runtime.ports.WireStream that a peer opened. An abort ends its handler, too."""
+    """A WireStream that a peer opened. Aborting it also cancels its handler."""
 
     def __init__(self, pipe: Pipe) -> None:
         self.aborted = False
@@ -216,7 +215,7 @@ class AcceptedStream:
         return message
 
     async def end(self) -> None:
-        """The stream ends when its handler returns."""
+        """Does nothing: the stream ends when its handler returns."""
 
     def abort(self) -> None:
         if not self.aborted:
@@ -227,7 +226,7 @@ class AcceptedStream:
 
 
 class Listener:
-    """`accept(kind, stream)` runs for each stream, as for those of gRPC."""
+    """Accepts TCP byte streams and runs `accept(kind, stream)` for each."""
 
     def __init__(
         self,
@@ -241,10 +240,10 @@ class Listener:
         self._greeting = secrets.token_bytes(_GREETING_BYTES)
         self._server: asyncio.Server | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self.place = b""  # what peers are told: port and greeting
+        self.place = b""  # the port and greeting, as sent to peers
 
     async def start(self, host: str) -> None:
-        """Where no port can be had, peers use gRPC."""
+        """Starts listening. If no port is available, peers use gRPC."""
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         try:
             self._socket = socket.create_server(
@@ -258,7 +257,7 @@ class Listener:
         self.place = self._socket.getsockname()[1].to_bytes(_PORT_BYTES, "big") + self._greeting
 
     async def renew(self) -> None:
-        """Shows the certificates as they are. The port stays, since peers know it, and so do its connections."""
+        """Switches to renewed certificates, keeping the port and its connections."""
         changed = self._certificates is not None and self._certificates.material is not self._shown
         if changed and self._socket is not None:
             await self._listen(self._socket)
@@ -304,7 +303,7 @@ class Listener:
                 await self._one(pipe, bytes(kind).decode("ascii", "replace"))
                 timeout_s = IDLE_S
         except (HoldfastError, TimeoutError):
-            return  # whoever used it has noticed
+            return  # the stream's user has already seen the error
         finally:
             pipe.abort()
 
@@ -325,12 +324,12 @@ class Listener:
         pipe.put(Frame.END)
         async with asyncio.timeout(ENDING_S):
             while await stream.receive() is not None:
-                pass  # it was on its way to a handler that had enough
+                pass  # discard data that the handler did not read
 
 
 # ---- the dialling side ------------------------------------------------------------------------------
 class ByteLane:
-    """The connections to one peer's listener."""
+    """A pool of TCP connections to one peer's Listener."""
 
     def __init__(self, host: str, certificates: Certificates | None = None) -> None:
         self._host = host
@@ -345,10 +344,10 @@ class ByteLane:
         return self._port != 0
 
     async def find(self, place: bytes) -> None:
-        """From now on there is a way to the listener at this place; TargetFailed: there is none."""
+        """Tests the listener at `place` and starts using it. Raises TargetFailed if it is unreachable."""
         port, self._greeting = int.from_bytes(place[:_PORT_BYTES], "big"), place[_PORT_BYTES:]
         if port:
-            # No spare: the listener closes a connection on which no stream begins within OPENING_S.
+            # Not pooled: the listener closes a connection on which no stream begins within OPENING_S.
             (await self._connect(port)).abort()
             self._port = port
 
@@ -361,7 +360,7 @@ class ByteLane:
             pipe.abort()
 
     async def take(self) -> Pipe:
-        """A connection without a stream."""
+        """Returns an idle or new connection."""
         since = asyncio.get_running_loop().time() - SPARE_S
         while self._spare:
             pipe = self._spare.pop()
@@ -371,7 +370,7 @@ class ByteLane:
         try:
             return await self._connect(self._port)
         except TargetFailed:
-            self._port = 0  # bytes go by gRPC until it is found again
+            self._port = 0  # use gRPC until the listener is found again
             raise
 
     def give_back(self, pipe: Pipe) -> None:
@@ -393,10 +392,10 @@ class ByteLane:
                 )
                 _, greeting = await pipe.receive()
             if greeting != self._greeting:
-                raise TargetFailed(f"{self._host}:{port} is not the peer")
+                raise TargetFailed(f"{self._host}:{port} is not the expected peer")
         except (OSError, TimeoutError) as error:
             pipe.abort()
-            raise TargetFailed(f"{self._host}:{port}: {error or 'no answer in time'}") from error
+            raise TargetFailed(f"{self._host}:{port}: {error or 'timed out'}") from error
         except BaseException:
             pipe.abort()
             raise
@@ -405,13 +404,13 @@ class ByteLane:
 
 
 class OpenedStream:
-    """node.runtime.ports.WireStream to a peer. Its connection is used again when both sides have ended it."""
+    """A WireStream to a peer. Its connection returns to the pool once both sides have ended it."""
 
     def __init__(self, lane: ByteLane, kind: str) -> None:
         self._lane = lane
         self._kind = kind
         self._pipe: Pipe | None = None
-        self._over = False  # broken, or its connection given back
+        self._over = False  # aborted, or the connection was returned
         self._ended = False
         self._ahead: list[bytes | None] = []
 
@@ -429,7 +428,7 @@ class OpenedStream:
             return self._ahead.pop()
         message = _message(*await self._usable().receive())
         if message is not None and self._ended:
-            # The last one, as a rule: the connection is free as soon as that is known.
+            # Usually the last message. Read ahead so that the connection is freed early.
             self._ahead.append(_message(*await self._usable().receive()))
         if message is None or self._ahead == [None]:
             self._give_back()

@@ -1,7 +1,7 @@
-"""A small HTTP/1.1 client for GET and HEAD, over connections that are kept.
+"""A minimal HTTP/1.1 client for GET and HEAD, with keep-alive connections.
 
-A migration sends one request for each object, and httpx spends several times as much CPU on that request as the cluster
-spends on storing a small object. Everything else, including any request through a proxy, stays with httpx.
+A migration sends one request for each object, and httpx spends several times as much CPU on that request as the
+cluster spends on storing a small object. Everything else, including any request through a proxy, stays with httpx.
 """
 
 from __future__ import annotations
@@ -42,9 +42,9 @@ class _Exchange:
         try:
             self._parser.feed_data(data)
         except (httptools.HttpParserError, httptools.HttpParserUpgrade):
-            self._fail(Unavailable("answered with something that is not HTTP"))
+            self._fail(Unavailable("returned a response that is not HTTP"))
         if not self._status and self.received > _HEAD_BYTES:
-            self._fail(Unavailable(f"answered with more than {_HEAD_BYTES} bytes of headers"))
+            self._fail(Unavailable(f"returned more than {_HEAD_BYTES} bytes of headers"))
 
     def closed(self, error: Exception | None) -> None:
         is_framed = "content-length" in self._headers or "transfer-encoding" in self._headers
@@ -69,7 +69,7 @@ class _Exchange:
         if self.done.done():
             self.keeps_connection = False
         elif self._body_bytes > self._max_bytes:
-            self._fail(Unavailable(f"answered with more than {self._max_bytes} bytes"))
+            self._fail(Unavailable(f"returned more than {self._max_bytes} bytes"))
         else:
             self._chunks.append(chunk)
 
@@ -162,7 +162,7 @@ class DownloadClient:
 
     def __init__(self, trust: Callable[[], ssl.SSLContext]) -> None:
         self._trust = trust
-        self._servers: dict[str, _Server] = {}  # those that the node's settings name
+        self._servers: dict[str, _Server] = {}  # only servers named in the node's settings
 
     async def send(
         self, method: str, url: str, headers: Mapping[str, str], max_bytes: int

@@ -1,11 +1,9 @@
-"""The node's end of a drive process: starts it, keeps it running, and talks to it (node.runtime.drive_link).
+"""Starts and supervises a drive process, and connects the node to it (node.runtime.drive_link).
 
-When the process ends, another is started after a pause that grows from DRIVE_RESPAWN_MIN_S to
-DRIVE_RESPAWN_MAX_S while it keeps dying. A process that hangs is left alone: it holds its own socket end, its own
-catalog and slabs that stay pinned, nothing else; a second one could not open the drive anyway.
+A process that exits is restarted with a backoff from DRIVE_RESPAWN_MIN_S to DRIVE_RESPAWN_MAX_S. A hung process is
+left running: it holds only its socket, catalog and pinned slabs, and a second one could not open the drive.
 
-Where the node has workers, each has a connection of its own to the process, which the node hands in by a door
-(node.storage_engine.shared_server).
+Each worker has its own connection, passed to the process over a handoff socket (node.storage_engine.shared_server).
 """
 
 from __future__ import annotations
@@ -32,7 +30,7 @@ from node.storage_engine.worker_handoff import HANDOFF_MESSAGE
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DriveSettings:
-    """How drive processes of this node run. `shared`: by workers of the node, too."""
+    """Options for this node's drive processes. `shared` is set if workers also use them."""
 
     relaxed: bool = False
     direct_io: bool = True
@@ -42,17 +40,17 @@ class DriveSettings:
 
 
 class DriveProcess(DriveLink):
-    """The Drive port of production. Use on one event loop; `start` before the first `submit`."""
+    """A supervised drive process that implements Drive. Use it on one event loop, and call `start` first."""
 
     def __init__(self, path: str, arena: Arena, settings: DriveSettings) -> None:
         super().__init__(path)
-        self.on_start: Callable[[], None] | None = None  # workers may be let in
+        self.on_start: Callable[[], None] | None = None  # workers can connect now
         self.starts = 0
         self._arena = arena
         self._settings = settings
         self._process: subprocess.Popen[bytes] | None = None
         self._handoff: socket.socket | None = None
-        # What one process of this drive has acknowledged, for the next to be held to.
+        # The AckRecord's memory, against which the next process of this drive is checked.
         self._ack_record = os.memfd_create("holdfast-witness", os.MFD_CLOEXEC)
         os.ftruncate(self._ack_record, WITNESS_BYTES)
         weakref.finalize(self, os.close, self._ack_record)
@@ -61,15 +59,15 @@ class DriveProcess(DriveLink):
         self._stopped = False
         self._dead: list[subprocess.Popen[bytes]] = []  # not reaped yet
 
-    # ---- life --------------------------------------------------------------------------------------
+    # ---- lifecycle ----
     def start(self) -> None:
-        """Starts the process; it opens the drive by itself."""
+        """Starts the process, which opens the drive."""
         self._loop = asyncio.get_running_loop()
         self._stopped = False
         self._spawn()
 
     def stop(self) -> None:
-        """Closes the socket, on which the process ends by itself. Nobody waits for it."""
+        """Closes the socket, which makes the process exit. Does not wait for it."""
         self._stopped = True
         if self._respawn is not None:
             self._respawn.cancel()
@@ -77,7 +75,7 @@ class DriveProcess(DriveLink):
         self._lost("the node is stopping")
 
     def restart(self) -> None:
-        """Ends the process by force and starts another: the way back from CONDEMNED."""
+        """Kills the process so that it is restarted, which is how a CONDEMNED drive recovers."""
         if self._process is not None and self._socket is not None:
             self._process.send_signal(signal.SIGKILL)
 
@@ -86,9 +84,9 @@ class DriveProcess(DriveLink):
         return None if self._process is None else self._process.pid
 
     def connect(self, caller: int, arena: int, arena_bytes: int) -> socket.socket | None:
-        """A way of its own to the process for a worker of the node, by its number and the descriptor of its arena.
+        """Returns a new connection for a worker, given its number and its arena's descriptor.
 
-        None: there is no process now; `on_start` tells of the next.
+        Returns None if no process is running. `on_start` is called when the next one starts.
         """
         if self._handoff is None:
             return None
@@ -96,14 +94,14 @@ class DriveProcess(DriveLink):
         try:
             message = HANDOFF_MESSAGE.pack(caller, arena_bytes)
             socket.send_fds(self._handoff, [message], [theirs.fileno(), arena])
-        except OSError:  # it has ended, or hangs: its callers are its watchers' business
+        except OSError:  # the process has exited or hangs; the health checks handle that
             ours.close()
             return None
         finally:
             theirs.close()
         return ours
 
-    # ---- starting and losing it --------------------------------------------------------------------
+    # ---- starting and restarting ----
     def _spawn(self) -> None:
         self._respawn = None
         self._dead = [process for process in self._dead if process.poll() is None]
@@ -165,7 +163,7 @@ class DriveProcess(DriveLink):
         ]
 
     def _lost(self, why: str) -> None:
-        """Starts the process again later, unless the node stops."""
+        """Schedules a restart, unless the node is stopping."""
         if self._socket is None:
             return
         self._close_handoff()
@@ -184,7 +182,7 @@ class DriveProcess(DriveLink):
             self._handoff = None
 
     def _not_started(self, error: OSError) -> None:
-        """The node has no descriptors or no memory left for now, say."""
+        """Retries after a failure to start, such as running out of descriptors or memory."""
         print(f"drive {self.path}: {error}", file=sys.stderr, flush=True)
         self._plan_respawn()
 
@@ -195,14 +193,14 @@ class DriveProcess(DriveLink):
 
 
 class SharedDrive(DriveLink):
-    """The Drive port of a worker: the node starts the process and hands the connections over."""
+    """A worker's connection to a drive process, which the main process starts and hands over."""
 
     def start(self) -> None:
         self._loop = asyncio.get_running_loop()
 
     def attach(self, connection: socket.socket) -> None:
-        """To the process that serves the drive from now on."""
-        self._lost("the drive has another process")
+        """Switches to a connection to the drive's new process."""
+        self._lost("the drive process was restarted")
         connection.setblocking(False)
         self._connected(connection)
 
@@ -211,14 +209,12 @@ class SharedDrive(DriveLink):
 
 
 def _environment() -> dict[str, str]:
-    """Only what Python needs: the node's secrets are none of a drive's business."""
+    """Returns a minimal environment, which keeps the node's secrets out of drive processes."""
     kept = {
         name: os.environ[name]
         for name in ("PATH", "LANG", "LC_ALL", "LD_LIBRARY_PATH", "HOME")
         if name in os.environ
     }
     kept["PYTHONPATH"] = str(Path(node.__file__).parent.parent)
-    kept["MALLOC_ARENA_MAX"] = (
-        "2"  # several small threads: one heap each would cost more than it gives
-    )
+    kept["MALLOC_ARENA_MAX"] = "2"  # a heap per thread would waste memory
     return kept

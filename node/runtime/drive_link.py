@@ -1,9 +1,8 @@
-"""A connection to a drive's process: verbs out, answers in.
+"""The socket connection to a drive process: sends operations and receives replies.
 
-Theory of operation. Frames that are submitted within a few turns of the event loop leave in one system
-call, and one read takes every answer that has come; no task is made for a call. What a caller gets is
-the bare future: it never times out here (the gate's guard sees to that), and cancelling it only drops
-the answer. When the socket closes, everything outstanding fails with TargetFailed.
+Frames submitted within a few event loop iterations are sent in one system call, one read takes all available
+replies, and no task is created per call. Futures do not time out here (the guard does that), and cancelling one
+only discards its reply. When the socket closes, all outstanding calls fail with TargetFailed.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ _SOCKET_BYTES = 1024 * 1024
 
 
 def socket_pair() -> tuple[socket.socket, socket.socket]:
-    """Ours, which does not block, and the process's end; each sends a mebibyte ahead."""
+    """Returns the node's non-blocking socket and the process's socket, each with a 1 MiB send buffer."""
     ours, theirs = socket.socketpair()
     for end in (ours, theirs):
         end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SOCKET_BYTES)
@@ -35,19 +34,19 @@ def socket_pair() -> tuple[socket.socket, socket.socket]:
 
 
 class DriveLink:
-    """The calls of the Drive port. Use on one event loop."""
+    """Implements the calls of Drive over a socket. Use it on one event loop."""
 
     def __init__(self, path: str) -> None:
         self.path = path
-        self.on_change: Callable[[bool], None] | None = None  # True: there is a connection again
-        self.on_failed: Callable[[bytes], None] | None = None  # an answer that is a Failed
+        self.on_change: Callable[[bool], None] | None = None  # True on connect, False on loss
+        self.on_failed: Callable[[bytes], None] | None = None  # called with each Failed reply
         self._loop: asyncio.AbstractEventLoop | None = None
         self._socket: socket.socket | None = None
         self._calls: dict[int, Answered] = {}
         self._next_call = 0
         self._out: list[bytes] = []
         self._flush_planned = False
-        self._writing = False  # the socket was full: waiting for room
+        self._writing = False  # waiting for space in the socket
         self._has_answered = False  # on this connection
 
     @property
@@ -59,13 +58,13 @@ class DriveLink:
         return len(self._calls)
 
     def restart(self) -> None:
-        """Ends the process by force, for another to begin."""
+        """Kills the drive process, in subclasses that own it."""
 
     # ---- calls -------------------------------------------------------------------------------------
     def submit(self, frame: bytes) -> asyncio.Future[bytes]:
-        """Queue a frame (16-byte drive id and encoded verb); -> the encoded reply.
+        """Queues a frame (16-byte drive id and encoded operation) and returns a future for the encoded reply.
 
-        TargetFailed when the process is gone, Shed when DRIVE_QUEUE_CALLS are outstanding.
+        Fails with TargetFailed if the process is not running, or Shed if DRIVE_QUEUE_CALLS are outstanding.
         """
         assert self._loop is not None, "not started"
         future = self._loop.create_future()
@@ -73,7 +72,7 @@ class DriveLink:
         return future
 
     def send(self, frame: bytes, answered: Answered) -> None:
-        """Queue a frame; `answered` gets what the future of `submit` would."""
+        """Like `submit`, but passes the reply or error to `answered`."""
         loop = self._loop
         assert loop is not None, "not started"
         if self._socket is None:
@@ -127,7 +126,7 @@ class DriveLink:
         except BlockingIOError:
             return
         except EOFError:
-            self._lost("drive process ended")
+            self._lost("drive process exited")
             return
         except FramingError as error:
             self.restart()
@@ -139,14 +138,14 @@ class DriveLink:
         self._has_answered = True
         for call, body in answers:
             reply = body.tobytes()
-            # The tag behind the array's head: Failed answers concern whoever watches the drive, too.
+            # The tag follows the array header. Failed replies also go to the health monitor.
             if reply[1] == _FAILED_TAG and self.on_failed is not None:
                 self.on_failed(reply)
-            answered = self._calls.pop(call, None)  # what the last one did may have ended them all
+            answered = self._calls.pop(call, None)  # an earlier callback may have failed all calls
             if answered is not None:
                 answered(reply)
 
-    # ---- the connection comes and goes ---------------------------------------------------------------
+    # ---- connecting and disconnecting ----
     def _connected(self, connection: socket.socket) -> None:
         assert self._loop is not None, "not started"
         self._socket = connection
@@ -158,7 +157,7 @@ class DriveLink:
             self.on_change(True)
 
     def _lost(self, why: str) -> None:
-        """The socket is closed: fail what is outstanding."""
+        """Closes the socket and fails all outstanding calls."""
         connection, self._socket = self._socket, None
         if connection is None:
             return

@@ -1,8 +1,8 @@
-"""The process of one drive: `python -m node.runtime.drive_process PATH name=value …`.
+"""The entry point of a drive process: `python -m node.runtime.drive_process PATH name=value …`.
 
-Started by node.runtime.drive_client with three inherited descriptors: its end of a socket pair, the
-node's arena and the drive's witness. It has nothing else of the node's, and ends when the socket does.
-The path comes first, so that the process list shows which drive a process serves.
+It inherits only a socket, the arena, the AckRecord's memory (`witness`) and, with workers, a handoff socket
+(`door`). A running node may start a newer release of this module, so its path and argument names must not change.
+PATH comes first so that the process list shows the drive.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from node.storage_engine.store import DriveOptions
 
 
 def main(arguments: list[str]) -> None:
-    """Serves until the socket is closed. Names: those that drive_client gives."""
+    """Serves the drive until the socket is closed. The arguments come from node.runtime.drive_client."""
     path = arguments[0]
     given = dict(argument.split("=", 1) for argument in arguments[1:])
     fraction, size, most = given["reserve"].split(",")
@@ -33,19 +33,21 @@ def main(arguments: list[str]) -> None:
         path=path,
         relaxed=given["relaxed"] == "1",
         direct_io=given["direct_io"] == "1",
-        reserve=DriveReserve(fraction=float(fraction), size_bytes=int(size), max_fraction=float(most)),
+        reserve=DriveReserve(
+            fraction=float(fraction), size_bytes=int(size), max_fraction=float(most)
+        ),
         unlink_after_s=float(given["unlink_after_s"]),
     )
     threading.excepthook = _stop
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # a ^C on the node's terminal is not for us
-    sys.setswitchinterval(0.0005)  # the syncer's answers must not wait for the serving thread
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the node handles Ctrl-C
+    sys.setswitchinterval(0.0005)  # the syncer's replies must not wait for the serving thread
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     connection = socket.socket(fileno=int(given["socket"]))
     arena = _shared(int(given["arena"]), int(given["arena_bytes"]))
     ack_record = AckRecord(_shared(int(given["witness"]), BYTES))
     gc.freeze()
-    gc.set_threshold(50_000, 20, 100)  # a page of a listing is not to pay for three collections
+    gc.set_threshold(50_000, 20, 100)  # avoids several collections per listing page
     status = 0
     try:
         if "door" in given:  # the node has workers
@@ -57,7 +59,7 @@ def main(arguments: list[str]) -> None:
         print(f"drive {path}: {left}", file=sys.stderr, flush=True)
         status = 1
     finally:
-        # Threads may hang in a system call for ever; none of them is waited for.
+        # Exit without joining threads, which may be stuck in a system call.
         sys.stdout.flush()
     os._exit(status)
 
@@ -69,7 +71,7 @@ def _shared(descriptor: int, size_bytes: int) -> mmap.mmap:
 
 
 def _stop(failure: threading.ExceptHookArgs) -> None:
-    """A thread that died would leave calls without an answer: the whole process ends, and is started anew."""
+    """Exits the process when a thread crashes, since calls would otherwise get no reply. The node restarts it."""
     sys.__excepthook__(
         failure.exc_type, failure.exc_value or failure.exc_type(), failure.exc_traceback
     )

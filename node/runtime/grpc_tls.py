@@ -1,9 +1,9 @@
-"""How gRPC's connections between nodes prove themselves, and how a listening one takes a renewed certificate.
+"""Mutual TLS credentials for gRPC between nodes, including certificate renewal without a restart.
 
-Before each handshake gRPC asks a server whether there is something new. What it is given replaces what it has and
-frees it, while another thread may be about to begin a handshake with that: the process dies of it ("Use-after-free bug
-when simultaneous updates on SSL server handshaker", open in gRPC's own list). So it is told of a change once for each
-renewal, and meanwhile a handshake of our own, begun and left standing, keeps what is replaced in memory.
+Before each handshake, gRPC asks the server for new credentials. It frees the old ones although another thread may
+be about to use them, which crashes the process (gRPC's open issue "Use-after-free bug when simultaneous updates on
+SSL server handshaker"). So each renewal is reported only once, while a half-open handshake keeps the old ones in
+memory.
 """
 
 from __future__ import annotations
@@ -19,19 +19,17 @@ import grpc
 
 from node.runtime.tls import CertificateBundle, Certificates
 
-# grpc is partly untyped; these are the functions of it that are.
+# Typed aliases for untyped grpc functions.
 _client_credentials: Callable[..., Any] = grpc.ssl_channel_credentials
 _server_credentials: Callable[..., Any] = grpc.dynamic_ssl_server_credentials
 
-HANDSHAKE_TIMEOUT_S = (
-    10.0  # for the first answer to a handshake of our own; gRPC gives up a standing one after 120 s
-)
-KEPT_S = 5.0  # from the moment of a change on; a thread needs what was replaced for microseconds
-_HANDSHAKE = b"\x16"  # the first byte of TLS's answer, unless that is a refusal
+HANDSHAKE_TIMEOUT_S = 10.0  # for the first response; gRPC drops a half-open handshake after 120 s
+KEPT_S = 5.0  # how long the old credentials are kept; a thread needs microseconds
+_HANDSHAKE = b"\x16"  # the first byte of a TLS response that is not an alert
 
 
 def client_credentials(certificates: Certificates) -> Any:
-    """What a client shows and asks for: certificates as they are now."""
+    """Returns gRPC client credentials for the current certificates."""
     found = certificates.material
     return _client_credentials(found.ca, found.key, found.certificate)
 
@@ -42,7 +40,7 @@ def _configuration(found: CertificateBundle) -> Any:
 
 
 class ServerCredentials:
-    """What a server shows to its clients, who are let in with a certificate of the same CA only."""
+    """Renewable gRPC server credentials, which require a client certificate from the same CA."""
 
     def __init__(self, certificates: Certificates) -> None:
         self._certificates = certificates
@@ -55,35 +53,33 @@ class ServerCredentials:
         )
 
     def _fetch(self) -> Any:
-        """Called by gRPC's threads before each handshake. None: nothing has changed."""
+        """Returns new credentials or None. gRPC's threads call this before each handshake."""
         try:
             return _configuration(self._news.popleft())
         except IndexError:
             return None
 
     async def renew(self, host: str, port: int) -> None:
-        """Makes the server at this address show the certificates as they are now. OSError: not yet, try again."""
+        """Makes the server at this address use the current certificates. Raises OSError if it should be retried."""
         found = self._certificates.material
         if found is self._shown:
             return
         async with _half_open_handshake(host, port):
             self._news.append(found)
             with contextlib.suppress(OSError):
-                async with _half_open_handshake(
-                    host, port
-                ):  # gRPC takes the news now at the latest
+                async with _half_open_handshake(host, port):  # makes gRPC fetch the new credentials
                     self._shown = found
             self._news.clear()
             await asyncio.sleep(KEPT_S)
         if found is not self._shown:
-            raise ConnectionAbortedError(f"{host}:{port} did not answer a handshake")
+            raise ConnectionAbortedError(f"{host}:{port} did not respond to a handshake")
 
 
 @contextlib.asynccontextmanager
 async def _half_open_handshake(host: str, port: int) -> AsyncIterator[None]:
-    """Half of a handshake: when gRPC has answered, it holds all that the other half would need."""
+    """Starts a TLS handshake and leaves it unfinished, so that gRPC holds a reference to its credentials."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # nothing is told to it
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # no data is sent
     context.set_alpn_protocols(["h2"])
     answer, hello = ssl.MemoryBIO(), ssl.MemoryBIO()
     with contextlib.suppress(ssl.SSLWantReadError):

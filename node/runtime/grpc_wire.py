@@ -1,14 +1,12 @@
-"""The Wire over grpc.aio.
+"""The gRPC transport between nodes: client connections, the server and the heartbeat sender.
 
-Raw bytes both ways (identity serialisers); what they mean is node.rpc's business. Every stream kind is
-one bidirectional method of `holdfast.v1.Peer`. Each lane to each peer has a connection of its own, and
-a broken connection is replaced by a fresh channel, never waited for: a fresh channel resolves the name
-again and has no backoff of its own to sit out.
+Messages are raw bytes that node.rpc interprets. Each stream kind is a bidirectional method of `holdfast.v1.Peer`,
+and each lane to each peer has its own connection. A broken channel is replaced rather than awaited, because a new
+one resolves the name again and has no backoff.
 
-The keepalive values are measured, not guessed: gRPC's defaults never notice a peer without power, its
-ping timeout of 60 s hides a frozen one, and a server with default settings answers frequent pings with
-GOAWAY. On the bulk lane only missing data counts (keepalive is reset by any arriving byte), and the
-ping timeout stays long: a late ping must not cut a busy stream.
+The keepalive values come from measurements. With gRPC's defaults a peer that lost power is never detected, a frozen
+one only after 60 s, and frequent pings get GOAWAY. The bulk lane relies on keepalive, which any received byte
+resets, and keeps the long ping timeout so that a late ping cannot cut a busy stream.
 """
 
 from __future__ import annotations
@@ -21,7 +19,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, ClassVar
 
-# Its INFO lines (a GOAWAY for each peer that goes) would drown our own log; read once, at import.
+# gRPC's INFO lines would flood the log. It reads this variable once, at import.
 os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
 
 import grpc
@@ -35,11 +33,11 @@ from node.runtime.tls import Certificates
 
 SERVICE = "/holdfast.v1.Peer/"
 BEAT = SERVICE + "beat"
-BYTES = SERVICE + "bytes"  # -> where uploads and downloads are taken past gRPC
+BYTES = SERVICE + "bytes"  # returns the address of the TCP listener for shard data
 BYTE_KINDS = ("upload", "download")
 STREAM_KINDS = ("frames", *BYTE_KINDS)
 
-# grpc is partly untyped; these are the functions of it that are.
+# Typed aliases for untyped grpc functions.
 _unary_handler: Callable[[Any], Any] = grpc.unary_unary_rpc_method_handler
 _streams_handler: Callable[[Any], Any] = grpc.stream_stream_rpc_method_handler
 _blocking_channel: Callable[..., Any] = grpc.insecure_channel
@@ -47,15 +45,15 @@ _blocking_channel: Callable[..., Any] = grpc.insecure_channel
 _secure_blocking_channel: Callable[..., Any] = grpc.secure_channel
 
 STOP_S = 1.0
-BYTE_LANE_RETRY_S = 30.0  # for a way past gRPC, where there was none
-RENEW_AFTER_S = 1.0  # a heartbeat channel that fails is given this long to connect
+BYTE_LANE_RETRY_S = 30.0  # between attempts to find a peer's TCP listener
+RENEW_AFTER_S = 1.0  # a failing heartbeat channel is replaced after this long
 
 Options = list[tuple[str, int]]
 
 _MESSAGE_OPTIONS: Options = [
     ("grpc.max_send_message_length", limits.PEER_MAX_MESSAGE_BYTES),
     ("grpc.max_receive_message_length", limits.PEER_MAX_MESSAGE_BYTES),
-    # A stream's window stays as it is: left to itself it grows with the speed of the line, on each of hundreds.
+    # Use a fixed window. Otherwise each of hundreds of streams grows its window with the link speed.
     ("grpc.http2.bdp_probe", 0),
     ("grpc.http2.lookahead_bytes", limits.PEER_STREAM_AHEAD_BYTES),
 ]
@@ -67,9 +65,9 @@ _CLIENT_OPTIONS: Options = [
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.min_reconnect_backoff_ms", 1000),
     ("grpc.max_reconnect_backoff_ms", 1000),
-    ("grpc.use_local_subchannel_pool", 1),  # else channels to one target share a connection
+    ("grpc.use_local_subchannel_pool", 1),  # otherwise channels to one peer share a connection
     ("grpc.enable_http_proxy", 0),
-    ("grpc.enable_retries", 0),  # only one layer retries, and it is not this one
+    ("grpc.enable_retries", 0),  # retries belong to a higher layer
 ]
 
 _FAST_KEEPALIVE: Options = [
@@ -90,7 +88,7 @@ _SERVER_OPTIONS: Options = [
     ("grpc.http2.max_ping_strikes", 0),
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.so_reuseport", 0),
-    # The server's own pings find callers without power; data resets them, see above.
+    # The server's pings detect callers that lost power. Received data resets them.
     ("grpc.keepalive_time_ms", 5000),
     ("grpc.keepalive_timeout_ms", 3000),
     ("grpc.http2.max_pings_without_data", 0),
@@ -98,13 +96,13 @@ _SERVER_OPTIONS: Options = [
 
 
 def client_options(lane: str) -> Options:
-    """Channel arguments of a lane."""
+    """Returns the gRPC channel options for a lane."""
     return _CLIENT_OPTIONS + (_BULK_KEEPALIVE if lane == "bulk" else _FAST_KEEPALIVE)
 
 
 def _broken(error: BaseException) -> TargetFailed:
     if isinstance(error, grpc.RpcError) and isinstance(error, aio.AioRpcError):
-        # Of gRPC's chain of causes the last one says what is wrong: "connect: Connection refused (111)".
+        # Keep only the root cause, such as "connect: Connection refused (111)".
         cause = (error.details() or "").rpartition("Failed to connect to remote host: ")[2]
         return TargetFailed(f"{error.code().name}: {cause}")
     return TargetFailed(str(error) or type(error).__name__)
@@ -116,7 +114,7 @@ def _cancelled_by_us(task: asyncio.Task[object] | None) -> bool:
 
 # ---- the dialling side ------------------------------------------------------------------------------
 class GrpcStream:
-    """node.runtime.ports.WireStream of a call that this side opened."""
+    """A WireStream over an outgoing gRPC call."""
 
     __slots__ = ("_call", "_connected", "_connecting")
 
@@ -139,7 +137,7 @@ class GrpcStream:
             raise _broken(error) from error
 
     async def _write_first(self, message: bytes) -> None:
-        """It waits for the connection, and gRPC lets it wait for ever if the call is cancelled meanwhile."""
+        """Sends the first message. It waits for the connection, and would hang in gRPC if the call were cancelled."""
         try:
             async with asyncio.timeout(None) as self._connecting:
                 await self._call.write(message)
@@ -183,9 +181,9 @@ class GrpcStream:
 
 
 class GrpcConnection:
-    """node.runtime.ports.WireConnection: one channel."""
+    """A WireConnection over one gRPC channel."""
 
-    _tasks: ClassVar[set[asyncio.Task[None]]] = set()  # a task that nobody holds may be collected
+    _tasks: ClassVar[set[asyncio.Task[None]]] = set()  # keeps tasks from being garbage-collected
 
     def __init__(self, peer: str, lane: str, certificates: Certificates | None = None) -> None:
         options = client_options(lane)
@@ -219,7 +217,7 @@ class GrpcConnection:
             self._start(self._channel.close(None))
 
     async def find_byte_lane(self) -> None:
-        """Finds the way past gRPC, for the next streams."""
+        """Discovers the peer's TCP listener, for later streams to use."""
         ask: Any = self._channel.unary_unary(BYTES)
         try:
             await self.byte_lane.find(await ask(b"", timeout=CONNECT_S))
@@ -233,7 +231,7 @@ class GrpcConnection:
 
 
 class GrpcWire:
-    """node.runtime.ports.Wire."""
+    """Implements Wire over gRPC."""
 
     def __init__(self, certificates: Certificates | None = None) -> None:
         self._certificates = certificates
@@ -244,7 +242,7 @@ class GrpcWire:
 
 # ---- the listening side -----------------------------------------------------------------------------
 class GrpcServerStream:
-    """node.runtime.ports.WireStream of a call that the other side opened."""
+    """A WireStream over an incoming gRPC call."""
 
     __slots__ = ("_aborted", "_context", "_task")
 
@@ -281,7 +279,7 @@ class GrpcServerStream:
         return None if message is aio.EOF else bytes(message)
 
     async def end(self) -> None:
-        """The stream ends when its handler returns."""
+        """Does nothing: the stream ends when its handler returns."""
 
     def abort(self) -> None:
         self._aborted = True
@@ -296,14 +294,14 @@ class _Handlers(grpc.GenericRpcHandler):
     def __init__(
         self, accept: Accept, beat: Callable[[bytes], bytes], place: Callable[[], bytes]
     ) -> None:
-        self.streams: set[GrpcServerStream] = set()  # those under way
+        self.streams: set[GrpcServerStream] = set()  # open streams
 
         async def on_beat(request: bytes, context: Any) -> bytes:
             try:
                 return beat(request)
             except HoldfastError as error:
                 await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
-                raise AssertionError("abort returns never") from error
+                raise AssertionError("abort must not return") from error
 
         async def on_bytes(_request: bytes, _context: Any) -> bytes:
             return place()
@@ -339,7 +337,7 @@ def _stream_handler(
 
 
 class GrpcServer:
-    """Listens for peers. `accept(kind, stream)` runs for each stream, `beat(bytes)` answers heartbeats."""
+    """The gRPC server for peers. Runs `accept(kind, stream)` for each stream and `beat(bytes)` for heartbeats."""
 
     def __init__(
         self,
@@ -347,7 +345,7 @@ class GrpcServer:
         beat: Callable[[bytes], bytes],
         certificates: Certificates | None = None,
     ) -> None:
-        """`certificates`: whoever has none of the same CA is not let in."""
+        """With `certificates`, clients need a certificate from the same CA."""
         self._proof = None if certificates is None else ServerCredentials(certificates)
         self.listener = Listener(accept, certificates)
         self._handlers = _Handlers(accept, beat, lambda: self.listener.place)
@@ -355,7 +353,7 @@ class GrpcServer:
         self._address = ("", 0)
 
     async def start(self, host: str, port: int) -> int:
-        """The bound port (for port 0); RuntimeError when the address cannot be had."""
+        """Starts listening and returns the bound port. Raises RuntimeError if the address is unavailable."""
         self._server = aio.server(options=_SERVER_OPTIONS)
         self._server.add_generic_rpc_handlers((self._handlers,))
         name = f"[{host}]" if ":" in host else host
@@ -370,22 +368,21 @@ class GrpcServer:
         return bound
 
     async def renew(self) -> None:
-        """Peers are shown the certificates as they are now, where they changed. OSError: not yet, try again."""
+        """Switches to renewed certificates, if any. Raises OSError if it should be retried."""
         await self.listener.renew()
         if self._proof is not None:
             await self._proof.renew(*self._address)
 
     async def stop(self, grace_s: float = 0.0) -> None:
-        """Links of peers stand for ever, so they are told at once; other calls get `grace_s`.
+        """Stops the server. Peer links never end, so they are aborted; other calls get `grace_s`.
 
-        Waits for grpc's own tasks as well: the end of the loop would cancel them, and each would
-        print a traceback.
+        Also waits for gRPC's own tasks, each of which would print a traceback if the loop cancelled it.
         """
         if self._server is None:
             return
         await self.listener.stop()
         stopping = asyncio.ensure_future(self._server.stop(grace_s))
-        await asyncio.sleep(0)  # from here on it accepts nothing more
+        await asyncio.sleep(0)  # lets the server stop accepting
         for stream in list(self._handlers.streams):
             stream.abort()
         await stopping
@@ -394,13 +391,13 @@ class GrpcServer:
 
 
 def _is_call(task: asyncio.Task[Any]) -> bool:
-    """One of grpc's own tasks, around a handler."""
+    """Returns whether this is one of gRPC's handler tasks."""
     return getattr(task.get_coro(), "__name__", "") == "_schedule_rpc_coro"
 
 
 # ---- heartbeats -----------------------------------------------------------------------------------------
 class _HeartbeatChannel:
-    """One peer's channel of the pulse; opened and closed by the pulse's thread, used by those of its pool."""
+    """The heartbeat channel to one peer. The sender's thread opens and closes it, and pool threads use it."""
 
     def __init__(self, peer: str, certificates: Certificates | None) -> None:
         self.peer = peer
@@ -413,7 +410,7 @@ class _HeartbeatChannel:
         self._lock = threading.Lock()
 
     def enter(self, limit: int) -> bool:
-        """Whether another heartbeat may be under way; the caller leaves when it ended."""
+        """Reserves a slot for one heartbeat, if fewer than `limit` are in flight. The caller must call `leave`."""
         with self._lock:
             if self._in_flight >= limit:
                 return False
@@ -425,10 +422,9 @@ class _HeartbeatChannel:
             self._in_flight -= 1
 
     def asker(self) -> Callable[..., bytes]:
-        """Sends a heartbeat and waits for its answer. A thread that waits costs a third less than a callback, for
-        which gRPC starts a thread of its own each time."""
+        """Returns a blocking call for heartbeats, which costs a third less than gRPC's thread per callback."""
         now = time.monotonic()
-        # A channel that failed may sit in a backoff or hold an old address: a fresh one does not.
+        # A failed channel may be backing off or using an old address, so replace it.
         if self._channel is not None and self.sick and now - self._opened_at > RENEW_AFTER_S:
             self.close()
         if self._channel is None:
@@ -451,18 +447,18 @@ class _HeartbeatChannel:
 
 
 class GrpcHeartbeatSender:
-    """node.runtime.ports.HeartbeatSender: a thread of its own with blocking gRPC, so a busy loop delays no heartbeat."""
+    """Implements HeartbeatSender with its own thread and blocking gRPC, so that a busy loop delays nothing."""
 
     def __init__(
         self,
         certificates: Certificates | None = None,
         *,
         bound_s: float = 1.0,
-        max_under_way: int = 3,
+        max_in_flight: int = 3,
     ) -> None:
         self._certificates = certificates
         self._bound_s = bound_s
-        self._max_in_flight = max_under_way
+        self._max_in_flight = max_in_flight
         self._wake = threading.Event()
         self._stopping = False
         self._kicked: set[str] = set()
@@ -488,7 +484,7 @@ class GrpcHeartbeatSender:
         self._wake.set()
 
     def stop(self) -> None:
-        """The thread is woken and ends within moments."""
+        """Stops the thread and waits briefly for it."""
         self._stopping = True
         self._wake.set()
         if self._thread is not None:
@@ -519,7 +515,7 @@ class GrpcHeartbeatSender:
             self._wake.wait(max(0.0, due - time.monotonic()))
             self._wake.clear()
         for lane in lanes:
-            lane.close()  # which ends what is under way
+            lane.close()  # cancels heartbeats in flight
         pool.shutdown(wait=False, cancel_futures=True)
 
     def _beat(
@@ -529,7 +525,7 @@ class GrpcHeartbeatSender:
         beat: bytes,
         answered: Callable[[str, bytes, float], None],
     ) -> None:
-        """In a thread of the pool."""
+        """Sends one heartbeat, on a pool thread."""
         sent_at = time.monotonic()
         try:
             answer = ask(beat, timeout=self._bound_s)
@@ -544,4 +540,4 @@ class GrpcHeartbeatSender:
             try:
                 loop.call_soon_threadsafe(answered, lane.peer, answer, time.monotonic() - sent_at)
             except RuntimeError:
-                self._stopping = True  # the loop was closed in this very moment
+                self._stopping = True  # the loop has just been closed

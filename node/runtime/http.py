@@ -1,4 +1,4 @@
-"""Requests to other servers: documents that are read, bounded in size, and messages. The caller bounds the time."""
+"""Outgoing HTTP requests to other servers, with response size limits. The caller sets the overall timeout."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from node.runtime.downloads import DownloadClient
 if TYPE_CHECKING:
     import httpx
 
-_CONNECT_S, _WRITE_S, _ANSWER_S = 10.0, 30.0, 300.0  # to complete a large upload takes its time
+_CONNECT_S, _WRITE_S, _ANSWER_S = 10.0, 30.0, 300.0  # completing a large upload is slow
 _CONNECTIONS = 32
 _PROXY_VARIABLES = ("http_proxy", "https_proxy", "all_proxy")
 
 
 async def fetch(url: str, *, max_bytes: int, headers: Mapping[str, str] | None = None) -> bytes:
-    """The body of a 200. Unavailable for everything else; redirects are not followed."""
-    import httpx  # by those alone who federate: it takes a tenth of a second
+    """Returns the body of a 200 response. Raises Unavailable otherwise; redirects are not followed."""
+    import httpx  # imported lazily because it takes 0.1 s
 
     body = bytearray()
     try:
@@ -32,20 +32,20 @@ async def fetch(url: str, *, max_bytes: int, headers: Mapping[str, str] | None =
             client.stream("GET", url, headers=headers) as answer,
         ):
             if answer.status_code != 200:
-                raise Unavailable(f"{url} answered {answer.status_code}")
+                raise Unavailable(f"{url} returned status {answer.status_code}")
             async for chunk in answer.aiter_bytes():
                 body += chunk
                 if len(body) > max_bytes:
-                    raise Unavailable(f"{url} answered with more than {max_bytes} bytes")
+                    raise Unavailable(f"{url} returned more than {max_bytes} bytes")
     except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
         raise Unavailable(f"{url} cannot be read ({_cause(error)})") from None
     return bytes(body)
 
 
 async def post(url: str, data: bytes) -> int:
-    """Sends JSON; -> the status of the answer, whose body is not read. Unavailable where there is none.
+    """Posts JSON and returns the status without reading the body. Raises Unavailable if there is no response.
 
-    The error does not name the address, which may hold a password.
+    The error omits the URL, which may contain a password.
     """
     import httpx
 
@@ -63,7 +63,7 @@ async def post(url: str, data: bytes) -> int:
 
 @dataclass(frozen=True, slots=True)
 class HttpResponse:
-    """`headers`: names in lower case."""
+    """An HTTP response, with header names in lower case."""
 
     status: int
     headers: Mapping[str, str]
@@ -71,7 +71,7 @@ class HttpResponse:
 
 
 class HttpClient:
-    """Requests over connections that are kept. Each wait for a byte is bounded, the whole is not."""
+    """An HTTP client with keep-alive connections. Its timeouts apply to inactivity, not to the whole request."""
 
     def __init__(self) -> None:
         self._client: httpx.AsyncClient | None = None
@@ -88,9 +88,10 @@ class HttpClient:
         *,
         max_bytes: int,
     ) -> HttpResponse:
-        """Unavailable where there is no answer, or one above `max_bytes`. What `body` raises goes to the caller.
+        """Sends a request. Raises Unavailable if the response is missing or exceeds `max_bytes`.
 
-        Who asks for the encoding "identity" gets the bytes as they came: an object may be compressed by itself.
+        Errors from `body` propagate. With `accept-encoding: identity` the response is not decoded, because an
+        object may itself be compressed.
         """
         as_it_came = headers.get("accept-encoding") == "identity"
         if self._downloads and as_it_came and method in ("GET", "HEAD"):
@@ -117,7 +118,7 @@ class HttpClient:
                 async for chunk in answer.aiter_raw() if as_it_came else answer.aiter_bytes():
                     found += chunk
                     if len(found) > max_bytes:
-                        raise Unavailable(f"answered with more than {max_bytes} bytes")
+                        raise Unavailable(f"returned more than {max_bytes} bytes")
                 answer.headers.encoding = "latin-1"  # keeps the bytes, as the S3 API stores them
                 return HttpResponse(answer.status_code, dict(answer.headers), bytes(found))
         except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:

@@ -1,4 +1,4 @@
-"""How much memory a node takes: its own process and those of its drives."""
+"""Measures the memory used by the node's processes, from /proc."""
 
 from __future__ import annotations
 
@@ -14,19 +14,16 @@ _OWN = ("Pss_Anon:", "Pss_Shmem:")
 
 
 def used_bytes() -> int:
-    """Of this process and its children, without files that are merely cached. 0 where the system does not say.
+    """Returns the memory of this process and its children, excluding the page cache, or 0 if unknown.
 
-    Never waits for a process: `smaps` would give shares exactly, under a lock that a hung drive may hold for ever.
+    It avoids the more exact `smaps`, which takes a lock that a hung drive process may hold indefinitely.
     """
-    own = _pages_of(os.getpid(), "RssAnon:", "RssShmem:")  # what is shared was touched here, too
+    own = _pages_of(os.getpid(), "RssAnon:", "RssShmem:")  # counts shared memory once
     return own + sum(_pages_of(child, "RssAnon:") for child in _children())
 
 
 def shared_bytes(pid: int) -> int:
-    """The same of a process that has some of its memory in common with others: its part of that.
-
-    Not for a drive's process: see above.
-    """
+    """Returns a process's proportional memory use. Never use it on a drive process (see `used_bytes`)."""
     try:
         lines = _PROC.joinpath(str(pid), "smaps_rollup").read_text().splitlines()
     except OSError:

@@ -1,4 +1,4 @@
-"""Whether a drive's path is really a drive, or a directory of the disk around it."""
+"""Detects whether a drive's path is a mount point or only a directory on the parent file system."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from node.storage_engine.layout import awaits_new_drive
 
 
 def may_be_taken(path: str) -> bool:
-    """Whether an empty drive may be made a new one without being asked for by name. May block on a hung mount."""
+    """Returns whether an empty drive may be adopted automatically. May block on a hung mount."""
     return is_own_mount(path) or awaits_new_drive(path)
 
 
 def is_own_mount(path: str) -> bool:
-    """Its device differs from its parent's. False where that cannot be told. May block on a hung mount."""
+    """Returns whether the path is on another device than its parent; False on error. May block on a hung mount."""
     try:
         return os.stat(path).st_dev != os.stat(os.path.join(path, os.pardir)).st_dev
     except OSError:

@@ -1,4 +1,4 @@
-"""The seams to the machine: five protocols. Production has one implementation of each, a simulation another."""
+"""Interfaces to the clock, randomness, threads, drives and network, which the simulation replaces."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ T = TypeVar("T")
 
 class Clock(Protocol):
     def monotonic(self) -> float:
-        """Seconds that only grow; deadlines are values of this clock."""
+        """Returns monotonic seconds. Deadlines are values of this clock."""
         ...
 
     def now(self) -> float:
-        """Wall clock, seconds since 1970. For Last-Modified and signatures, never for order."""
+        """Returns Unix time. Use it for Last-Modified and signatures, never for ordering."""
         ...
 
     async def sleep(self, seconds: float) -> None: ...
@@ -25,7 +25,7 @@ class Clock(Protocol):
 
 class Rng(Protocol):
     def bytes(self, count: int, /) -> bytes:
-        """Unpredictable bytes."""
+        """Returns cryptographically secure random bytes."""
         ...
 
     def uniform(self, low: float, high: float) -> float: ...
@@ -35,82 +35,78 @@ class Rng(Protocol):
 
 class Cpu(Protocol):
     async def run(self, work: Callable[..., T], *arguments: object) -> T:
-        """Run a C-heavy function that releases the GIL beside the loop."""
+        """Runs CPU-heavy work that releases the GIL in a thread."""
         ...
 
 
 class Drive(Protocol):
-    """One local drive: node.protocol.drive_ops in, replies out, both encoded."""
+    """One local drive, which takes encoded drive operations and returns encoded replies."""
 
     def submit(self, frame: bytes) -> asyncio.Future[bytes]:
-        """Queue a verb, behind the 16-byte id of the drive it is meant for.
+        """Queues an operation, prefixed with the 16-byte id of the drive.
 
-        The future fails with node.errors.TargetFailed when the drive's process is gone. It never
-        times out by itself (the gate's guard does that); a cancelled future only drops the answer.
+        The future fails with TargetFailed if the drive process has exited. It has no timeout (the guard adds one),
+        and cancelling it only discards the reply.
         """
         ...
 
     def send(self, frame: bytes, answered: Callable[[bytes | HoldfastError], None]) -> None:
-        """The same without a future: `answered` is called once, with the reply or the error.
+        """Like `submit`, but calls `answered` once with the reply or error.
 
-        It may be called before `send` returns, and must not raise.
+        The callback may run before `send` returns, and must not raise.
         """
         ...
 
 
 class WireStream(Protocol):
-    """Messages both ways, in order, each at most limits.PEER_MAX_MESSAGE_BYTES. One reader, one writer.
+    """An ordered two-way stream of messages up to PEER_MAX_MESSAGE_BYTES, for one reader and one writer.
 
-    `send` and `receive` raise node.errors.TargetFailed once the stream is broken or aborted; cancelling
-    one of them may break the stream.
+    `send` and `receive` raise TargetFailed once the stream is broken or aborted. Cancelling either may break it.
     """
 
     async def send(self, message: bytes | memoryview) -> None:
-        """Returns when flow control lets the next message go; it never bounds the wait itself.
-
-        From then on a buffer that `message` is a view of may be used again.
-        """
+        """Sends a message and waits, without a timeout, for flow control. Its buffer may then be reused."""
         ...
 
     async def receive(self) -> bytes | None:
-        """The next message; None at the end of the stream.
+        """Returns the next message, or None at the end of the stream.
 
-        On the dialling side None means a good end. On the listening side it may also mean that the
-        caller is gone: where that matters, the protocol on top needs an end mark of its own.
+        On the listening side, None may also mean that the caller disconnected, so a protocol may need an end
+        marker.
         """
         ...
 
     async def end(self) -> None:
-        """The dialling side sends nothing more (it may still receive)."""
+        """Half-closes the stream from the dialling side, which may still receive."""
         ...
 
     def abort(self) -> None:
-        """Break the stream now, both ways. May be called at any time, more than once."""
+        """Breaks the stream in both directions. Safe to call at any time and repeatedly."""
         ...
 
 
 class WireConnection(Protocol):
-    """One connection to one peer; streams on it share its fate."""
+    """One connection to one peer. If it breaks, so do all its streams."""
 
     def open(self, kind: str) -> WireStream:
-        """A stream of this kind (frames, upload, download); never blocks, failures show on first use."""
+        """Opens a frames, upload or download stream without blocking. Errors appear on first use."""
         ...
 
     def close(self) -> None:
-        """Break every stream on it and let it go. Never blocks."""
+        """Closes the connection and its streams without blocking."""
         ...
 
 
 class Wire(Protocol):
-    """To the peers: bytes in streams. node.rpc makes calls, authentication and uploads of them."""
+    """The byte transport to peers, on which node.rpc builds authentication, calls and transfers."""
 
     def dial(self, peer: str, lane: str) -> WireConnection:
-        """A fresh connection for this lane (node.rpc.methods.Lane); never blocks, never raises."""
+        """Returns a new connection for a lane (node.rpc.methods.Lane). Never blocks or raises."""
         ...
 
 
 class HeartbeatSender(Protocol):
-    """Sends heartbeats on time whatever the event loop does."""
+    """Sends heartbeats on schedule, even when the event loop is busy."""
 
     def start(
         self,
@@ -119,15 +115,14 @@ class HeartbeatSender(Protocol):
         make: Callable[[str], bytes],
         answered: Callable[[str, bytes, float], None],
     ) -> None:
-        """Every interval, send `make(peer)` to each peer and give its answer to `answered(peer, answer, rtt_s)`.
+        """Sends `make(peer)`, unless it is empty, to each peer every interval.
 
-        Nothing is sent where it is b"".
-        `make` may be called from another thread; `answered` is called on the event loop.
+        `make` may run on another thread. `answered(peer, response, rtt_s)` runs on the event loop.
         """
         ...
 
     def kick(self, peer: str) -> None:
-        """Send one to this peer now."""
+        """Sends a heartbeat to this peer immediately."""
         ...
 
     def stop(self) -> None: ...

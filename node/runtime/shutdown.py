@@ -1,8 +1,7 @@
-"""How a node's process ends, and how its program starts anew in its place.
+"""Shutdown and restart of the node's process.
 
-A signal asks for the end, or an operator through the admin API; either way it is the same end, and bounded. To
-start anew, the process executes its program once more, with the same arguments and environment: this works without a
-supervisor, and one that is there sees a process that goes on. What is open now closes by itself as that happens.
+Signals and the admin API trigger the same time-limited shutdown. A restart re-executes the program with the same
+arguments and environment, so it needs no supervisor and keeps the process id. Open descriptors close on exec.
 """
 
 from __future__ import annotations
@@ -15,13 +14,13 @@ from typing import NoReturn
 
 from node.limits import STOP_S
 
-# for the processes of the drives to write out what they have, when the node stops
+# Time for the drive processes to flush at shutdown.
 DRIVES_END_S = 2.5
 CHILD_POLL_INTERVAL_S = 0.02
 
 
 class ShutdownRequest:
-    """Whether this process is to end, and to start `anew` then. `late` is called when it takes longer than STOP_S."""
+    """A request to stop or restart this process. `late` is called if stopping takes longer than STOP_S."""
 
     def __init__(self) -> None:
         self.anew = False
@@ -33,7 +32,7 @@ class ShutdownRequest:
         return self._asked.is_set()
 
     def ask(self, *, anew: bool = False) -> None:
-        """May be repeated. Who wants the process to stay away is obeyed, whoever else wants it back."""
+        """Requests a shutdown. May be repeated; a request to stop overrides a request to restart."""
         if self.asked:
             self.anew = self.anew and anew
             return
@@ -46,7 +45,7 @@ class ShutdownRequest:
 
 
 async def wait_for_drive_processes() -> None:
-    """Their processes write out what they have. Who starts the node anew, or moves a drive, must not meet them."""
+    """Waits for the drive processes to flush and exit, so that the drives can be reopened or moved."""
     for _ in range(round(DRIVES_END_S / CHILD_POLL_INTERVAL_S)):
         if not _has_children():
             return
@@ -56,22 +55,20 @@ async def wait_for_drive_processes() -> None:
 def _has_children() -> bool:
     try:
         while os.waitpid(-1, os.WNOHANG)[0]:
-            pass  # that one has ended
+            pass  # reaped one child
     except ChildProcessError:
         return False
     return True
 
 
 def exit_process(status: int, *, anew: bool) -> NoReturn:
-    """At once, without a look at threads: one that asks a dead mount may hang for ever."""
+    """Exits or re-executes immediately, without joining threads, which may be stuck on a hung mount."""
     sys.stdout.flush()
     sys.stderr.flush()
     if anew:
         try:
             os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
         except OSError as error:
-            print(
-                f"holdfast: {sys.executable} does not start: {error}", file=sys.stderr, flush=True
-            )
-            status = 1  # whoever supervises it may have more luck
+            print(f"holdfast: cannot start {sys.executable}: {error}", file=sys.stderr, flush=True)
+            status = 1  # a supervisor may still be able to restart it
     os._exit(status)

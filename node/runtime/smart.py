@@ -1,4 +1,4 @@
-"""What a drive says of its own health, by `smartctl` where it is installed and may be used."""
+"""Reads a drive's SMART health status with `smartctl`, if it is installed and permitted."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ SMARTCTL_TIMEOUT_S = 10.0
 
 
 def device_of(path: str, sysfs: Path = Path("/sys")) -> str | None:
-    """The disk under a path, as /dev/sda; None for what has none (overlays, tmpfs, pools)."""
+    """Returns the disk that holds a path, such as /dev/sda, or None for overlays, tmpfs and pools."""
     try:
         number = os.stat(path).st_dev
         block = (sysfs / f"dev/block/{os.major(number)}:{os.minor(number)}").resolve(strict=True)
@@ -23,7 +23,7 @@ def device_of(path: str, sysfs: Path = Path("/sys")) -> str | None:
 
 
 async def expects_to_fail(path: str) -> bool | None:
-    """Its overall verdict; None when nothing is known. Ends within ANSWER_S: a hung drive is not waited for."""
+    """Returns whether SMART predicts a failure, or None if unknown. Times out after SMARTCTL_TIMEOUT_S."""
     device = await asyncio.to_thread(device_of, path)
     if device is None:
         return None

@@ -1,4 +1,4 @@
-"""The real clock, randomness and threads."""
+"""The production clock, random source and thread pool, and tuning of malloc and garbage collection."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from typing import TypeVar
 
 from node.limits import MIB, PEER_MAX_MESSAGE_BYTES
 
-FREED_MEMORY_KEPT_BYTES = 32 * MIB  # that the node's heap does not give back to the kernel
+FREED_MEMORY_KEPT_BYTES = 32 * MIB  # free heap memory that is not returned to the kernel
 T = TypeVar("T")
 
 # malloc.h
@@ -23,7 +23,7 @@ _M_TRIM_THRESHOLD, _M_TOP_PAD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -2, -3, -8
 
 
 class SystemClock:
-    # Asked several times for every call: not worth a frame of their own.
+    # Called several times per request, so they are bound directly.
     monotonic = staticmethod(time.monotonic)
     now = staticmethod(time.time)
 
@@ -45,11 +45,10 @@ class SystemRng:
 
 
 def prepare_memory() -> None:
-    """For the first moment of a process: buffers of a megabyte come from one heap and stay there.
+    """Configures malloc to reuse large buffers from a single heap. Call it at process start.
 
-    By default the C library maps and unmaps each of them, and gives every thread a heap of its own that
-    grows and shrinks; each time the kernel clears the pages: a sixth of the work of an upload. What is kept
-    is bounded. Where the C library has no mallopt, nothing changes.
+    By default each large buffer is mapped and unmapped, and each thread has its own heap. Zeroing those pages cost
+    a sixth of an upload's CPU time. Does nothing if the C library has no mallopt.
     """
     with contextlib.suppress(OSError, AttributeError):
         mallopt = ctypes.CDLL(None).mallopt
@@ -63,10 +62,10 @@ def prepare_memory() -> None:
 
 
 def freeze_gc() -> None:
-    """What was made so far stays for good: collections skip it from now on, and are rare.
+    """Excludes existing objects from garbage collection, and makes collections rare.
 
-    Without this a tenth of a small request is spent on walking through modules and tables. Nothing is collected
-    before: it would take a tenth of a second, and a start makes hardly any garbage.
+    Scanning modules and tables otherwise costs a tenth of a small request. No collection runs first, because it
+    would take 0.1 s and startup creates little garbage.
     """
     gc.freeze()
     gc.set_threshold(20_000, 20, 50)
@@ -74,7 +73,7 @@ def freeze_gc() -> None:
 
 
 class ThreadCpu:
-    """A few threads for coding and hashing: as many as cores, since their work holds a core each."""
+    """A thread pool for erasure coding and hashing, with one thread per core (2 to 8)."""
 
     def __init__(self, threads: int | None = None) -> None:
         self._pool = concurrent.futures.ThreadPoolExecutor(
@@ -86,6 +85,6 @@ class ThreadCpu:
         return await asyncio.get_running_loop().run_in_executor(self._pool, work, *arguments)
 
     def close(self) -> None:
-        """Lets running work end by itself; nothing new is begun."""
+        """Cancels queued work and lets running work finish."""
         with contextlib.suppress(RuntimeError):
             self._pool.shutdown(wait=False, cancel_futures=True)

@@ -1,7 +1,7 @@
-"""A node's certificate: for clients and the console, and with a CA of the cluster for peers as well.
+"""Loads and reloads the node's TLS certificate, for clients, the console and, with a cluster CA, peers.
 
-Files are read again now and then, so a renewed certificate needs no restart. One that cannot be read leaves the old
-one in use, and so does a mount that does not answer.
+The files are reread periodically, so renewal needs no restart. If they are unreadable or their mount hangs, the
+previous certificate stays in use.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from node.runtime.files import AsyncFileReader
 
 @dataclass(frozen=True, slots=True)
 class CertificateBundle:
-    """What is in the files: PEM texts, and the end of the certificate's time (wall clock)."""
+    """A certificate, key and CA in PEM form, with the certificate's expiry as Unix time."""
 
     certificate: bytes
     key: bytes
@@ -32,10 +32,10 @@ class CertificateBundle:
 
 
 class Certificates:
-    """The certificate in use. `context` is for servers that talk to clients."""
+    """The node's current certificate. `context` is for client-facing servers."""
 
     def __init__(self, files: TlsFiles) -> None:
-        """ConfigError says which file is wrong."""
+        """Loads the files. Raises a ConfigError that names the invalid one."""
         self.files = files
         self._paths = (files.certificate, files.key, *([files.ca] if files.ca else []))
         self._files = AsyncFileReader(self._paths)
@@ -51,7 +51,7 @@ class Certificates:
         return self.files.ca is not None
 
     async def renew(self) -> bool:
-        """-> whether the files changed and are in use now. ConfigError: they cannot be read, or not be used."""
+        """Reloads the files and returns whether they changed. Raises ConfigError if they are unusable."""
         try:
             found = await self._files.read()
         except OSError as error:
@@ -61,7 +61,7 @@ class Certificates:
         if found == self._found:
             return False
         material = self._material(found)
-        # A key that does not fit is found here.
+        # Try a scratch context first, to detect a mismatched key.
         self._load(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), material)
         self._load(self.context, material)
         self.material, self._found = material, found
@@ -73,8 +73,8 @@ class Certificates:
                 context.load_cert_chain(certificate, key)
         except (OSError, ssl.SSLError) as error:
             raise ConfigError(
-                f"{self.files.key} does not fit {self.files.certificate} ({error}): give the certificate's "
-                "own key, without a passphrase"
+                f"{self.files.key} does not match {self.files.certificate} ({error}): use the "
+                "certificate's own key, without a passphrase"
             ) from error
 
     def _material(self, found: Sequence[bytes]) -> CertificateBundle:
@@ -92,7 +92,7 @@ def _certificates(path: str, text: bytes) -> list[x509.Certificate]:
     try:
         return x509.load_pem_x509_certificates(text)
     except ValueError as error:
-        raise ConfigError(f"{path} holds no certificate in PEM form") from error
+        raise ConfigError(f"{path} contains no PEM certificate") from error
 
 
 def read_pem(path: str) -> bytes:
@@ -111,7 +111,7 @@ def _why(error: OSError) -> str:
 
 
 def _decoded(path: str, data: bytes) -> bytes:
-    """PEM is ASCII with remarks in any encoding: only a file that names its own by a byte order mark is decoded."""
+    """Converts a file with a byte order mark to UTF-8. Other files may have comments in any encoding."""
     try:
         return text_files.decode(data).encode() if text_files.encoding_of(data) else data
     except ValueError as error:
@@ -120,7 +120,7 @@ def _decoded(path: str, data: bytes) -> bytes:
 
 @contextlib.contextmanager
 def as_file(pem: bytes) -> Iterator[str]:
-    """A path for OpenSSL, which reads files alone, and none that begins with a mark."""
+    """Yields a path to the PEM data, because OpenSSL reads only files, and none with a byte order mark."""
     with os.fdopen(os.memfd_create("pem"), "wb") as file:
         file.write(pem)
         file.flush()

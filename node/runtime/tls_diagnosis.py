@@ -1,7 +1,6 @@
-"""Why nodes do not trust each other: gRPC says "Socket closed" for whatever is wrong with a certificate.
+"""Explains TLS failures between nodes, for which gRPC reports only "Socket closed".
 
-Python's TLS, with the same certificates, says what it is: in a handshake of a node's certificate with itself, and in
-one with a peer that gRPC got no connection to.
+It repeats the handshake with Python's ssl module: the node's certificate against itself, and against the peer.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ import ssl
 from node.config.tls import TlsFiles
 from node.runtime.tls import Certificates, as_file
 
-STEP_TIMEOUT_S = 1.0  # for each step of a handshake that looks for the reason
+STEP_TIMEOUT_S = 1.0  # for each step of a diagnostic handshake
 
 # OpenSSL's X509_V_ERR_ codes, as ssl.SSLCertVerificationError has them in `verify_code`.
 _NOT_YET_VALID, _EXPIRED, _WRONG_PURPOSE, _WRONG_HOST, _WRONG_ADDRESS = 9, 10, 26, 62, 64
@@ -21,7 +20,7 @@ _NO_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
 
 
 def own_fault(mine: Certificates, host: str) -> str:
-    """What peers will refuse this node's certificate for, which know it as `host`; "" for nothing."""
+    """Returns why peers would reject this node's certificate for `host`, or "" if it is valid."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     asking = _context(mine, ssl.PROTOCOL_TLS_CLIENT).wrap_bio(
         to_client, to_server, server_hostname=host
@@ -40,7 +39,7 @@ def own_fault(mine: Certificates, host: str) -> str:
 
 
 async def fault_between(mine: Certificates, peer: str) -> str:
-    """Why no connection to this peer can be had, where that is for a certificate; "" otherwise."""
+    """Returns the certificate problem that prevents connecting to a peer, or "" if there is none."""
     host, _, port = peer.rpartition(":")
     host = host.strip("[]")
     context = _context(mine, ssl.PROTOCOL_TLS_CLIENT)
@@ -52,19 +51,19 @@ async def fault_between(mine: Certificates, peer: str) -> str:
             return f"the peer's certificate: {_explain(error, 'serverAuth', host, mine.files)}"
         except ssl.SSLError as error:
             if error.reason in _NO_TLS:
-                return "the peer does without TLS: set HOLDFAST_TLS_CA on all nodes, or on none"
-            return f"no handshake with the peer: {error.reason}"
-        except OSError:  # it is not there, or has no time
+                return "the peer does not use TLS: set HOLDFAST_TLS_CA on all nodes, or on none"
+            return f"TLS handshake with the peer failed: {error.reason}"
+        except OSError:  # unreachable or timed out
             return ""
-        await asyncio.sleep(pause_s)  # a node that stops ends handshakes as well, but not twice
+        await asyncio.sleep(pause_s)  # retry once: a stopping node also drops handshakes
     return (
-        "the peer does not accept this node's certificate: where nothing is wrong with that, the peer's "
-        "HOLDFAST_TLS_CA names another CA, or its clock is wrong"
+        "the peer does not accept this node's certificate: if the certificate is valid, the "
+        "peer's HOLDFAST_TLS_CA names another CA or its clock is wrong"
     )
 
 
 async def _is_welcome(context: ssl.SSLContext, host: str, port: int) -> bool:
-    """Whether the peer goes on after it has seen this node's certificate, which it judges behind the handshake."""
+    """Returns whether the peer accepts this node's certificate, which it checks after the handshake."""
     async with asyncio.timeout(STEP_TIMEOUT_S):
         reader, writer = await asyncio.open_connection(host, port, ssl=context)
     try:
@@ -77,25 +76,25 @@ async def _is_welcome(context: ssl.SSLContext, host: str, port: int) -> bool:
 
 
 def _explain(error: ssl.SSLCertVerificationError, use: str, host: str, files: TlsFiles) -> str:
-    """What it is, and what to do."""
+    """Describes a verification error and its remedy."""
     code = error.verify_code
     if code == _WRONG_PURPOSE:
         return (
             f"it lacks {use} among its extended key usages: issue it for serverAuth and clientAuth"
         )
     if code == _EXPIRED:
-        return "it has expired, or who signed it: renew it"
+        return "it has expired, or its issuer's certificate has: renew it"
     if code == _NOT_YET_VALID:
-        return "it is not valid yet: look at the clocks of both nodes"
+        return "it is not valid yet: check the clocks of both nodes"
     if code in (_WRONG_HOST, _WRONG_ADDRESS):
-        return f"it is not for {host}, as HOLDFAST_VOLUMES calls the node: issue it for this name"
+        return f"it is not for {host}, the node's name in HOLDFAST_VOLUMES: issue it for this name"
     if code in _STRANGE_ISSUERS:
-        return f"it is not signed by {files.ca}, which HOLDFAST_TLS_CA names: one CA signs those of all nodes"
+        return f"it is not signed by {files.ca} (HOLDFAST_TLS_CA): one CA must sign the certificates of all nodes"
     return error.verify_message
 
 
 def _context(mine: Certificates, side: ssl._SSLMethod) -> ssl.SSLContext:
-    """With what gRPC is given for the same side; no file is read for it."""
+    """Returns a context with the same certificates that gRPC uses, without rereading the files."""
     found = mine.material
     context = ssl.SSLContext(side)
     context.verify_mode = ssl.CERT_REQUIRED

@@ -1,8 +1,17 @@
-"""The inside of a drive process: one catalog, its shard files, and the loop that serves their verbs.
+"""The storage engine, which keeps one drive's metadata and shards and runs in a separate process per drive.
 
-    serve     the socket: frames in, answers out, one write batch for all that came at once
-    store     an opened drive, and each verb's way to catalog/ or shards/
-    layout    the directory: format.json, foreign things, the check file
+The node sends drive operations (node.protocol.drive_ops) over a socket and passes bulk data in shared memory.
+Metadata and small shards are stored in a RocksDB catalog, and larger shards in files. Operations that arrive
+together form one atomic batch, and a write is acknowledged only after the sync that covers it.
 
-Only node.runtime.drive_process imports this package; the node never does.
+- server, shared_server: the request loop, for a node without and with workers
+- store: an open drive, which routes each operation to catalog/ or shards/
+- catalog/: the commit protocol's registers, scans, repair queue and usage counters
+- shards/: writing, reading, verifying and deleting shard files
+- layout: the drive's directory, format.json and free space
+- ack_record, recheck: detection of lost writes after a failed sync
+- message_reader, worker_handoff, faults: socket framing and errors
+
+A PUT of a small object goes through Server.take, Store.small, KeyOps.commit and Store.end_batch. A large one first
+writes its shard file through Store.large and ShardFiles. node.runtime.drive_process is the entry point.
 """

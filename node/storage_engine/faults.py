@@ -1,4 +1,4 @@
-"""The one error of a drive process; it becomes a Failed answer."""
+"""DriveError, the storage engine's exception, which is returned to the node as a Failed reply."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ SICK_ERRNOS = frozenset({errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, errn
 
 
 class DriveError(Exception):
-    """A verb that cannot be done. `condemns`: nothing is acknowledged any more until the drive is checked."""
+    """A failed drive operation. If `condemns` is set, nothing more is acknowledged until the drive is rechecked."""
 
     def __init__(self, fault: DriveFault, detail: str = "", *, condemns: bool = False) -> None:
         super().__init__(f"{fault}: {detail}")
@@ -23,7 +23,7 @@ class DriveError(Exception):
 
 
 def of_os_error(error: OSError, doing: str, *, writing: bool) -> DriveError:
-    """The fault behind an errno. A read error concerns the one file; a write error concerns the drive."""
+    """Converts an OSError. A read error affects only one file, but a write error condemns the drive."""
     detail = f"{doing}: {error.strerror or error}"
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         return DriveError(DriveFault.NO_SPACE, detail)

@@ -1,4 +1,4 @@
-"""The drive's directory: format.json, the copy of identities, what is foreign in it, and the state check's file."""
+"""The drive's directory: format.json, the copy of the IAM data, the health check file and free space."""
 
 from __future__ import annotations
 
@@ -16,17 +16,18 @@ from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine.faults import DriveError, of_os_error
 
-DRIVE_FULL_S = 60.0  # a drive that refused data for want of room is shown as full for so long
-DRIVE_TIGHT_FRACTION = 0.05  # with less room than this above the reserve, it goes at once
+DRIVE_FULL_S = 60.0  # a drive is reported as full for this long after refusing data
+# Below this much space above the reserve, files are deleted without delay.
+DRIVE_TIGHT_FRACTION = 0.05
 FORMAT_NAME = "format.json"
 FORMAT_TEMPORARY = "format.json.new"
 IDENTITY_NAME = "identity"
 CHECK_NAME = "check"
-SPENT = "spent"  # in RETIRED: the drive was filled since
+SPENT = "spent"  # marker in RETIRED: the rebuild has finished
 CATALOG, SHARDS, QUARANTINE = "catalog", "shards", "quarantine"
-# what lay here before the drive was made a new one; whole shard files are taken back
+# The drive's contents from before a rebuild. Intact shard files are salvaged from it.
 RETIRED = "retired"
-# node.drives.format.VERSION, the newest; a drive process knows nothing of that module
+# Equals node.drives.format.VERSION, which drive processes do not import.
 FORMAT_VERSION = 2
 _OWN_FILES = frozenset({FORMAT_TEMPORARY, CHECK_NAME, RETIRED})
 _OWN_DIRECTORIES = frozenset({CATALOG, SHARDS, QUARANTINE})
@@ -40,7 +41,7 @@ class _Format(msgspec.Struct):
 
 
 def drive_id_of(data: bytes) -> bytes:
-    """The 16-byte id inside format.json; DriveError(CORRUPT)."""
+    """Returns the 16-byte drive id in format.json. Raises DriveError(CORRUPT)."""
     try:
         drive_id = bytes.fromhex(msgspec.json.decode(data, type=_Format).drive_id)
         if len(drive_id) != 16 or not any(drive_id):
@@ -48,35 +49,35 @@ def drive_id_of(data: bytes) -> bytes:
     except (msgspec.MsgspecError, ValueError) as error:
         raise DriveError(
             DriveFault.CORRUPT,
-            f"{FORMAT_NAME} is damaged ({error}): put it back, or take the drive as a new one with "
+            f"{FORMAT_NAME} is damaged ({error}): restore it, or rebuild the drive with "
             "`holdfast drive rebuild`",
         ) from error
     return drive_id
 
 
 def check_version(data: bytes) -> None:
-    """DriveError(FOREIGN) for a format.json of a newer program: its catalog is not even opened then."""
+    """Raises DriveError(FOREIGN) for a format.json from a newer release, before the catalog is opened."""
     version = msgspec.json.decode(data, type=_Format).version
     if not 1 <= version <= FORMAT_VERSION:
         raise DriveError(
             DriveFault.FOREIGN,
-            f"{FORMAT_NAME} has version {version} and this program knows versions 1 to {FORMAT_VERSION}: "
-            "run the Holdfast that wrote it, or a newer one",
+            f"{FORMAT_NAME} has version {version}, but this release supports versions 1 to "
+            f"{FORMAT_VERSION}: run the release that wrote it, or a newer one",
         )
 
 
 def retire(path: str) -> None:
-    """Moves everything of ours aside into RETIRED, so that the drive is empty. May be repeated after a crash."""
+    """Moves all Holdfast data into RETIRED, leaving an empty drive. Safe to repeat after a crash."""
     aside = os.path.join(path, RETIRED)
     drop_retired(path, math.inf)
     try:
         if os.path.exists(os.path.join(aside, FORMAT_NAME)):
             raise DriveError(
                 DriveFault.BAD_REQUEST,
-                f"{aside} holds what lay here before the last time: delete it first",
+                f"{aside} contains data from an earlier rebuild: delete it first",
             )
         os.makedirs(aside, exist_ok=True)
-        # format.json goes last: until then the drive is still the damaged one, never an empty one.
+        # Move format.json last, so that an interrupted drive still appears damaged rather than empty.
         for name in (CATALOG, SHARDS, QUARANTINE, IDENTITY_NAME, FORMAT_NAME):
             with contextlib.suppress(FileNotFoundError):
                 os.rename(os.path.join(path, name), os.path.join(aside, name))
@@ -88,7 +89,7 @@ def retire(path: str) -> None:
 
 
 def awaits_new_drive(path: str) -> bool:
-    """Whether what lay here was set aside, and the new drive has not come: something went wrong between the two."""
+    """Returns whether the drive was retired but not yet formatted again, which means an interrupted rebuild."""
     aside = os.path.join(path, RETIRED)
     return os.path.exists(os.path.join(aside, FORMAT_NAME)) and not (
         os.path.exists(os.path.join(aside, SPENT))
@@ -97,8 +98,8 @@ def awaits_new_drive(path: str) -> bool:
 
 
 def mark_retired_spent(path: str) -> None:
-    """The new drive has all that it should: what is left of the old one may go."""
-    with contextlib.suppress(OSError):  # there is none, or the operator deletes it
+    """Marks the retired data as no longer needed, because the rebuild has finished."""
+    with contextlib.suppress(OSError):  # there is none, or the operator is deleting it
         os.close(
             os.open(
                 os.path.join(path, RETIRED, SPENT), os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600
@@ -107,7 +108,7 @@ def mark_retired_spent(path: str) -> None:
 
 
 def drop_retired(path: str, before_s: float) -> None:
-    """What was spent before then goes to quarantine, from where it is deleted a day later."""
+    """Moves retired data that was spent before `before_s` to quarantine, which is purged after a day."""
     aside = os.path.join(path, RETIRED)
     with contextlib.suppress(OSError):  # there is none, or it is not spent
         if os.stat(os.path.join(aside, SPENT)).st_mtime < before_s:
@@ -115,7 +116,7 @@ def drop_retired(path: str, before_s: float) -> None:
 
 
 def is_formed(data: bytes) -> bool:
-    """Whether format.json says that its cluster was formed before: then an empty drive has missed something."""
+    """Returns whether the cluster's bootstrap has finished, in which case an empty drive needs a rebuild."""
     try:
         return msgspec.json.decode(data, type=_Format).state == "formed"
     except msgspec.MsgspecError:
@@ -123,7 +124,7 @@ def is_formed(data: bytes) -> bool:
 
 
 def read_format(path: str) -> bytes:
-    """format.json as it is, b"" on an empty drive; DriveError FOREIGN or IO."""
+    """Returns format.json, or b"" for an empty drive. Raises DriveError (FOREIGN or IO)."""
     try:
         try:
             with open(os.path.join(path, FORMAT_NAME), "rb") as file:
@@ -134,17 +135,15 @@ def read_format(path: str) -> bytes:
                     continue
                 if name in _OWN_DIRECTORIES and not os.listdir(os.path.join(path, name)):
                     continue
-                # A catalog or shards without format.json were some cluster's: never mixed with ours.
-                raise DriveError(
-                    DriveFault.FOREIGN, f"no {FORMAT_NAME}, but there is {name}"
-                ) from None
+                # A catalog or shards without format.json came from another cluster and must not be reused.
+                raise DriveError(DriveFault.FOREIGN, f"found {name} but no {FORMAT_NAME}") from None
             return b""
     except OSError as error:
         raise of_os_error(error, "reading the directory", writing=False) from error
 
 
 def write_format(path: str, data: bytes) -> None:
-    """format.json, whole or not at all, durable on return."""
+    """Writes format.json atomically and durably."""
     _write_whole(path, FORMAT_NAME, data)
 
 
@@ -162,12 +161,12 @@ def _write_whole(path: str, name: str, data: bytes) -> None:
 
 
 class IdentityCopy:
-    """The drive's copy of its node's identities, sealed by the node. Methods run on any thread."""
+    """The drive's copy of the IAM data, encrypted by the node. Thread-safe."""
 
     def __init__(self, path: str) -> None:
         self._path = path
         self._lock = threading.Lock()
-        self._version = 0  # the highest one written in this life of the process
+        self._version = 0  # the highest version that this process wrote
 
     def read(self) -> drive_ops.Blob:
         try:
@@ -179,7 +178,7 @@ class IdentityCopy:
             raise of_os_error(error, f"reading {IDENTITY_NAME}", writing=False) from error
 
     def write(self, op: drive_ops.IdentityWrite, space: FreeSpace) -> drive_ops.Done:
-        """Whole or not at all, durable on return."""
+        """Replaces the copy atomically and durably."""
         with self._lock:
             if op.version >= self._version:
                 space.need(len(op.data))
@@ -194,7 +193,7 @@ def shard_file(path: str, data_id: bytes) -> str:
 
 
 def make_directories(path: str) -> None:
-    """shards/00…ff, quarantine and the directory itself, durable on return."""
+    """Creates shards/00 to shards/ff and the quarantine directory, durably."""
     try:
         shards = os.path.join(path, SHARDS)
         os.makedirs(os.path.join(path, QUARANTINE), exist_ok=True)
@@ -205,7 +204,7 @@ def make_directories(path: str) -> None:
             sync_directory(shards)
         sync_directory(path)
     except OSError as error:
-        raise of_os_error(error, "making directories", writing=True) from error
+        raise of_os_error(error, "creating directories", writing=True) from error
 
 
 def sync_directory(path: str) -> None:
@@ -217,7 +216,7 @@ def sync_directory(path: str) -> None:
 
 
 def probe(path: str) -> float:
-    """Writes, syncs and reads back the check file; -> seconds the sync took. DriveError when it fails."""
+    """Writes, syncs and reads back the check file, and returns the sync time. Raises DriveError."""
     name = os.path.join(path, CHECK_NAME)
     content = os.urandom(16) * (_CHECK_BYTES // 16)
     try:
@@ -233,18 +232,18 @@ def probe(path: str) -> float:
         finally:
             os.close(descriptor)
     except OSError as error:
-        raise of_os_error(error, "drive state check", writing=True) from error
+        raise of_os_error(error, "drive health check", writing=True) from error
     if back != content:
         raise DriveError(
             DriveFault.IO,
-            "drive state check: read back other bytes than were written",
+            "drive health check: the data read back differs from the data written",
             condemns=True,
         )
     return took_s
 
 
 class FreeSpace:
-    """How much is left. Asks the file system at most every quarter second, and counts in between."""
+    """Tracks free space. Queries the file system at most every 0.25 s and subtracts writes in between."""
 
     _EVERY_S = 0.25
 
@@ -258,7 +257,7 @@ class FreeSpace:
         self.reserve_bytes = 0
 
     def refresh(self) -> tuple[int, int]:
-        """(total, free) bytes now."""
+        """Returns the current (total, free) bytes."""
         try:
             stat = os.statvfs(self._path)
         except OSError as error:
@@ -270,24 +269,24 @@ class FreeSpace:
         return self.total_bytes, self._free
 
     def tight(self) -> bool:
-        """Whether room is getting short: what may go had better go now."""
+        """Returns whether space is so low that unreferenced files should be deleted immediately."""
         if time.monotonic() >= self._next:
             self.refresh()
         return self._free - self.reserve_bytes < self.total_bytes * DRIVE_TIGHT_FRACTION
 
     @property
     def full(self) -> bool:
-        """Whether data was refused lately. One large upload may not fit where small ones still do."""
+        """Returns whether data was refused recently. Small uploads may still fit."""
         return time.monotonic() < self._full_until
 
     def need(self, count: int) -> None:
-        """DriveError(NO_SPACE) when `count` more bytes would go into the reserve."""
+        """Accounts for `count` more bytes. Raises DriveError(NO_SPACE) if they would use the reserve."""
         if time.monotonic() >= self._next:
             self.refresh()
         if self._free - count < self.reserve_bytes:
             self._full_until = time.monotonic() + DRIVE_FULL_S
             raise DriveError(
                 DriveFault.NO_SPACE,
-                f"{self._free} bytes free, {self.reserve_bytes} are kept in reserve",
+                f"{self._free} bytes free, {self.reserve_bytes} reserved",
             )
         self._free -= count

@@ -1,4 +1,4 @@
-"""Messages between a node and a drive's process, as either end receives them.
+"""Reads framed messages from the socket between a node and a drive process. Both sides use it.
 
 message := length (u32, big endian, of what follows) call (u32) body
 """
@@ -14,19 +14,19 @@ from node.limits import DRIVE_MESSAGE_BYTES, KIB
 HEAD = struct.Struct(">II")
 Message = tuple[int, memoryview]  # call, body
 
-_READ_BYTES = 256 * KIB  # at once: a drive makes one batch of them
-_KEPT_BYTES = 2 * _READ_BYTES  # memory that a longer message took goes back to the system
+_READ_BYTES = 256 * KIB  # per read; a drive makes one batch of each read
+_KEPT_BYTES = 2 * _READ_BYTES  # memory beyond this is released after a large message
 
 
 class FramingError(Exception):
-    """What came is no message: the other end is not to be believed any more."""
+    """The data is not a valid message, so the connection can no longer be trusted."""
 
 
 class MessageReader:
-    """Receives into one buffer, again and again; its pages are touched only when they are needed."""
+    """Receives messages into one reused buffer, whose pages are allocated on demand."""
 
     def __init__(self, connection: socket.socket, least_bytes: int) -> None:
-        """`least_bytes`: of a body."""
+        """`least_bytes` is the minimum body length."""
         self._connection = connection
         self._least = 4 + least_bytes
         self._memory = mmap.mmap(-1, DRIVE_MESSAGE_BYTES + _KEPT_BYTES, mmap.MAP_PRIVATE)
@@ -34,7 +34,10 @@ class MessageReader:
         self._taken = self._filled = 0
 
     def receive(self) -> list[Message]:
-        """The messages that one read completes; their bodies are valid until the next. EOFError, Garbled, OSError."""
+        """Reads once and returns the complete messages, which stay valid until the next call.
+
+        Raises EOFError, FramingError or OSError.
+        """
         buffer, end = self._buffer, self._filled - self._taken
         if self._taken:
             if end:
@@ -49,7 +52,7 @@ class MessageReader:
         while end - at >= 8:
             length, call = HEAD.unpack_from(buffer, at)
             if not self._least <= length <= DRIVE_MESSAGE_BYTES:
-                raise FramingError(f"a message of {length} bytes")
+                raise FramingError(f"invalid message length: {length} bytes")
             past = at + 4 + length
             if past > end:
                 break

@@ -1,11 +1,9 @@
-"""A drive on which a sync has failed is read back from its device before it counts again.
+"""Verifies a drive against its device after a failed sync, before it serves again.
 
-Theory of operation. The failed sync's pages may lie in the page cache as if they had been written. So everything
-that is about to be read is synced once more (which fails while the device does) and then dropped from the cache.
-Catalog rows carry checksums and are verified as they are read; that none which was acknowledged is gone shows by
-the witness. Shard files that became whole shortly before the failure are read in full; one that fails goes
-to quarantine, where the census finds it missing and queues it for repair, as it does what the drive has missed.
-All that is older is for the scrub, which begins a new pass.
+After a failed sync, unwritten pages may appear clean in the page cache. Files are therefore synced again and
+evicted before they are read. Catalog rows are verified by their checksums, and the AckRecord shows whether any
+acknowledged row is missing. Shard files completed shortly before the failure are read in full; corrupt ones are
+quarantined, and the redundancy scan queues their repair. A new scrub pass covers older data.
 """
 
 from __future__ import annotations
@@ -20,7 +18,7 @@ from node.storage_engine.shards.verify import check_blocks
 
 
 def drop_cached(directory: str) -> None:
-    """Makes the next reads of the files in `directory` come from the device. DriveError while it fails."""
+    """Syncs the files in `directory` and evicts them from the page cache. Raises DriveError if the device fails."""
     try:
         for entry in os.scandir(directory):
             if entry.is_file(follow_symlinks=False):
@@ -28,9 +26,9 @@ def drop_cached(directory: str) -> None:
                 if entry.name.endswith(".log") or entry.name.startswith("MANIFEST-"):
                     log_tail.truncate_unwritten(entry.path)
     except FileNotFoundError:
-        return  # a catalog that is gone is for whoever opens it to say
+        return  # opening the catalog reports this
     except OSError as error:
-        raise of_os_error(error, "syncing the catalog anew", writing=True) from error
+        raise of_os_error(error, "syncing the catalog again", writing=True) from error
 
 
 def _drop_cached(path: str) -> None:
@@ -45,7 +43,7 @@ def _drop_cached(path: str) -> None:
 def quarantine_corrupt(
     path: str, data_ids: Iterable[bytes], path_of: Callable[[bytes], str]
 ) -> int:
-    """Reads these shard files from the device; those that fail go to quarantine. -> how many."""
+    """Verifies shard files against the device, quarantines corrupt ones and returns their number."""
     failed = 0
     for data_id in data_ids:
         file = path_of(data_id)
@@ -54,11 +52,11 @@ def quarantine_corrupt(
             with open(file, "rb") as opened:
                 check_blocks(opened.fileno(), data_id)
         except FileNotFoundError:
-            continue  # dropped since; or lost, which the census finds
+            continue  # deleted, or lost, which the redundancy scan detects
         except (OSError, DriveError):
             try:
                 os.rename(file, os.path.join(path, layout.QUARANTINE, os.path.basename(file)))
             except OSError as error:
-                raise of_os_error(error, "setting a shard file aside", writing=True) from error
+                raise of_os_error(error, "quarantining a shard file", writing=True) from error
             failed += 1
     return failed

@@ -1,11 +1,10 @@
-"""The loop of a drive process: one read takes all frames that wait, one batch takes all they change.
+"""The request loop of a drive process, which handles all frames from one socket read as one write batch.
 
-    frame  := length (u32, big endian, of what follows) call (u32) drive id (16 bytes) verb
-    answer := length (u32, big endian, of what follows) call (u32) reply
+    frame := length (u32, big endian, of what follows) call (u32) drive id (16 bytes) operation
+    reply := length (u32, big endian, of what follows) call (u32) encoded reply
 
-A frame is addressed to a drive id, so that a message meant for the drive that was here before is
-refused. The zero id is good enough for FormatRead, FormatWrite and Check: whoever asks does not know
-the id yet. The process ends when its socket does.
+The drive id ensures that a frame meant for a replaced drive is rejected. FormatRead, FormatWrite and Check accept
+the zero id, because the caller may not know the id yet. The process exits when its socket closes.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ _DAMAGED = frozenset({DriveFault.CORRUPT, DriveFault.ROLLED_BACK})
 
 
 class Server:
-    """Serves one drive over one socket: by `run`, or by `try_open`, `take` and `close` in another loop."""
+    """Serves one drive over one socket. Call `run`, or drive it with `try_open`, `take` and `close`."""
 
     def __init__(
         self,
@@ -56,11 +55,11 @@ class Server:
         self._sending = threading.Lock()
         self._replies = ReplyChannel(self._send, self._condemn)
         self.store: Store | None = None
-        self._closed: DriveError = DriveError(DriveFault.UNFORMATTED)  # why there is no store
+        self._closed: DriveError = DriveError(DriveFault.UNFORMATTED)  # why the store is not open
         self.condemned: DriveError | None = None
 
     def run(self) -> None:
-        """Until the other end is closed."""
+        """Serves until the node closes the socket."""
         self.try_open()
         inbox = MessageReader(self._socket, DRIVE_ID_BYTES)
         with contextlib.suppress(EOFError, ConnectionError):
@@ -69,13 +68,13 @@ class Server:
         self.close()
 
     def close(self) -> None:
-        """The node is gone: everything that is written is kept."""
+        """Flushes and closes the store."""
         if self.store is not None and self.condemned is None:
             self.store.close(_CLOSE_S)
 
     # ---- frames ------------------------------------------------------------------------------------
     def take(self, frames: Iterable[Message]) -> None:
-        """One batch. Nothing keeps a view of the frames beyond it."""
+        """Handles one batch of frames. No view of them is kept afterwards."""
         now: list[Encoded] = []
         waiting: list[Encoded] = []
         for call, frame in frames:
@@ -105,14 +104,14 @@ class Server:
             except DriveError as error:
                 self._condemn(error)
         if self.condemned is not None:
-            # Nothing of a batch that may not have been written is acknowledged.
+            # Acknowledge nothing from a batch that may not have been written.
             failed = drive_ops.encode(drive_ops.Failed(self._verdict(), self.condemned.detail))
             now = [(call, failed) for call, _ in (*now, *waiting)]
         if now:
             self._send(now)
 
     def _other(self, call: int, drive_id: bytes, op: drive_ops.DriveOp) -> drive_ops.Reply | None:
-        """What is not for the catalog of an open drive. None: it answers for itself."""
+        """Handles an operation that is not for the catalog. Returns None if the reply is sent later."""
         if self.condemned is not None and not isinstance(op, drive_ops.Retire | drive_ops.Believe):
             raise DriveError(self._verdict(), self.condemned.detail)
         if self.store is None and isinstance(op, drive_ops.Check | drive_ops.FormatRead):
@@ -138,7 +137,7 @@ class Server:
             with self._sending:
                 self._socket.sendall(data)
         except OSError:
-            return  # the node is gone; the serving thread sees that, too
+            return  # the node has exited, which the serving thread also detects
 
     def _condemn(self, error: DriveError) -> None:
         if self.condemned is None:
@@ -146,23 +145,25 @@ class Server:
             self._ack_record.doubt()
 
     def _verdict(self) -> DriveFault:
-        """What a condemned drive answers. One with a damaged catalog is not opened again: it would soon end so."""
+        """Returns the fault that a condemned drive reports. Catalog damage is kept, since a restart would not fix
+        it.
+        """
         damaged = self.condemned is not None and self.condemned.fault in _DAMAGED
         return self.condemned.fault if self.condemned and damaged else DriveFault.CONDEMNED
 
     def _close_if_damaged(self) -> None:
-        """A drive that is served with a damaged catalog is closed, so that it can be made a new one."""
+        """Closes a store whose catalog is damaged, so that the drive can be rebuilt."""
         damage = self.condemned if self._verdict() in _DAMAGED else None
         if self.store is None or (damage := damage or self.store.damage) is None:
             return
         store, self.store = self.store, None
         self._closed, self.condemned = damage, None
-        with contextlib.suppress(DriveError):  # it is damaged
+        with contextlib.suppress(DriveError):  # expected with a damaged catalog
             store.close(_CLOSE_S)
 
-    # ---- before there is a store -------------------------------------------------------------------
+    # ---- operations without an open store ----
     def try_open(self, *, fresh: bool = False) -> None:
-        """Opens the drive if it is formatted; else notes why not. Tried again by the verbs below."""
+        """Opens the drive if it is formatted, and otherwise records why not."""
         try:
             data = layout.read_format(self._options.path)
             if not data:
@@ -198,7 +199,7 @@ class Server:
             case drive_ops.Believe():
                 return self._believe(op)
             case drive_ops.Check() if drive_id == NO_DRIVE and self._unformatted():
-                # Nothing is written where a cluster has not been formed.
+                # Write nothing to an unformatted drive.
                 space = layout.FreeSpace(self._options.path, self._options.reserve)
                 total, free = space.refresh()
                 return drive_ops.Usage(
@@ -210,13 +211,13 @@ class Server:
         self._close_if_damaged()
         is_open = self.store is not None
         if is_open or self._closed.fault is not DriveFault.ROLLED_BACK:
-            raise DriveError(DriveFault.BAD_REQUEST, "this drive has forgotten nothing")
+            raise DriveError(DriveFault.BAD_REQUEST, "this drive has not lost acknowledged writes")
         engine = Engine(os.path.join(self._options.path, layout.CATALOG))
         try:
             accept_rollback(engine, op.watermarks)
         finally:
             engine.close()
-        self._ack_record.meet(NO_DRIVE, empty=True)  # what it remembers is not to count either
+        self._ack_record.meet(NO_DRIVE, empty=True)  # clear the acknowledgement record too
         self._closed = DriveError(DriveFault.UNFORMATTED)
         self.try_open()
         if self.store is None:
@@ -234,11 +235,11 @@ class Server:
         there = layout.read_format(path)
         if there and layout.drive_id_of(there) != wanted:
             raise DriveError(
-                DriveFault.WRONG_DRIVE, f"this is {layout.drive_id_of(there).hex()} already"
+                DriveFault.WRONG_DRIVE,
+                f"the drive is already formatted as {layout.drive_id_of(there).hex()}",
             )
         if self.store is not None and self.store.drive_id != wanted:
-            # The directory was emptied under a store that has not noticed yet. Whatever its catalog says at
-            # the end is about files that are no more.
+            # The directory was emptied while the store was open. Errors from closing it concern deleted files.
             gone, self.store = self.store, None
             with contextlib.suppress(Exception):
                 gone.close(_CLOSE_S)

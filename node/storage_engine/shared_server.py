@@ -1,13 +1,11 @@
-"""A drive that the workers of its node use, too: each over a connection and with an arena of its own.
+"""The request loop of a drive process that also serves the node's workers, each with its own socket and arena.
 
-Theory of operation. The node hands a worker's connection and arena in through a door, one letter for each. Calls of
-all callers meet in the one serving thread, so the drive is the same to all of them; a call's upper bits say whose it
-is, and so do the upper bits of an offset in an arena. When a worker is gone, so is its connection; its arena stays
-mapped until the last call that may still use it has ended, and nobody else is ever given that memory.
+The main process passes each worker's descriptors over a handoff socket. One thread serves all callers, and the
+upper bits of call ids and arena offsets identify the caller. A disconnected worker's arena stays mapped until its
+last call ends, and is never reused.
 
-A check of the drive writes and reads back, so there is one at a time: who asks meanwhile gets its answer, too.
-
-A worker that takes no answers for _PATIENCE_S is cut off: others wait behind it.
+Only one health check runs at a time, and concurrent callers share its reply. A worker that reads no replies for
+_SEND_TIMEOUT_S is disconnected, because it would block the others.
 """
 
 from __future__ import annotations
@@ -43,7 +41,7 @@ _STAGES = frozenset(
 
 
 class _Caller:
-    """A worker, or the node's own process (number 0)."""
+    """The connection of a worker, or of the main process (number 0)."""
 
     def __init__(self, number: int, connection: socket.socket) -> None:
         self.number = number
@@ -53,7 +51,7 @@ class _Caller:
 
 
 class SharedServer(Server):
-    """Serves one drive to its node and the node's workers. It ends when the node's connection does."""
+    """Serves one drive to the main process and its workers, until the main process disconnects."""
 
     def __init__(
         self,
@@ -70,11 +68,11 @@ class SharedServer(Server):
         self._arenas: dict[int, memoryview] = {}
         self._checks: dict[
             bytes, list[int]
-        ] = {}  # by the drive id that is meant: who waits, the first one asked
+        ] = {}  # calls waiting for a check, by drive id; only the first was executed
         self._checking = threading.Lock()
         self._unfinished: defaultdict[int, set[bytes]] = defaultdict(
             set
-        )  # shard files, by whose they are
+        )  # open shard files, by caller
 
     def run(self) -> None:
         self.try_open()
@@ -96,12 +94,12 @@ class SharedServer(Server):
         except OSError:
             return
         if len(data) != HANDOFF_MESSAGE.size or len(descriptors) != 2:
-            if not data:  # the node is gone
+            if not data:  # the main process has exited
                 waiting.unregister(self._handoff)
             return
         number, arena_bytes = HANDOFF_MESSAGE.unpack(data)
         caller = _Caller(number, socket.socket(fileno=descriptors[0]))
-        # An answer that finds no room for so long is an error, where Python alone would wait for ever.
+        # Without a send timeout, a full socket would block forever.
         bound = struct.pack("ll", 0, int(_SEND_TIMEOUT_S * 1e6))
         caller.connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, bound)
         self._arenas[number] = memoryview(mmap.mmap(descriptors[1], arena_bytes))
@@ -110,7 +108,7 @@ class SharedServer(Server):
         waiting.register(caller.connection, selectors.EVENT_READ, caller)
 
     def _receive(self, caller: _Caller) -> bool:
-        """Takes what has come from a caller; False: it is gone."""
+        """Handles a caller's frames. Returns False if it has disconnected."""
         try:
             frames = caller.inbox.receive()
         except (OSError, EOFError):
@@ -127,9 +125,9 @@ class SharedServer(Server):
             if self.store is not None:
                 self.store.files.drop(data_id, lambda _: None)
 
-    # ---- what differs from a drive with one caller -------------------------------------------------
+    # ---- multiplexing callers ----
     def _of(self, caller: int, frames: list[Message]) -> Iterator[Message]:
-        """A caller's frames as the drive takes them."""
+        """Tags a caller's frames with its number, and holds back duplicate checks."""
         for call, frame in frames:
             whole = caller << _CALL_BITS | call
             tag = frame[DRIVE_ID_BYTES + 1] if len(frame) > DRIVE_ID_BYTES + 1 else None
@@ -144,18 +142,18 @@ class SharedServer(Server):
             yield whole, frame
 
     def _note_stage(self, caller: int, payload: memoryview) -> None:
-        """Who ends in the middle of an upload tells nobody to drop it."""
+        """Tracks a worker's open shard files, so that they can be dropped if it exits during an upload."""
         try:
             op = drive_ops.decode_op(payload)
         except msgspec.MsgspecError:
-            return  # it is answered
+            return  # `take` reports the error
         if isinstance(op, drive_ops.StageOpen):
             self._unfinished[caller].add(op.data_id)
         elif isinstance(op, drive_ops.StageSync | drive_ops.StageDrop):
             self._unfinished[caller].discard(op.data_id)
 
     def _also(self, answers: Sequence[Encoded]) -> list[Encoded]:
-        """The same for those who wait for a check that was answered."""
+        """Returns copies of check replies for the other callers that wait for them."""
         found: list[Encoded] = []
         with self._checking:
             for drive_id, (first, *others) in list(self._checks.items()):
@@ -172,7 +170,7 @@ class SharedServer(Server):
         for number, mine in by_caller.items():
             caller = self._callers.get(number)
             if caller is None:
-                continue  # it is gone
+                continue  # disconnected
             parts = [
                 part for call, reply in mine for part in (HEAD.pack(len(reply) + 4, call), reply)
             ]
@@ -180,7 +178,8 @@ class SharedServer(Server):
                 try:
                     caller.connection.sendall(b"".join(parts))
                 except OSError:
-                    caller.connection.shutdown(socket.SHUT_RDWR)  # the serving thread sees that
+                    # The serving thread then disconnects it.
+                    caller.connection.shutdown(socket.SHUT_RDWR)
                     raise
 
     def try_open(self, *, fresh: bool = False) -> None:

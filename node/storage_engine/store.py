@@ -1,4 +1,4 @@
-"""An opened, formatted drive: catalog, shard files and syncer, and every verb's way to one of them."""
+"""An open drive: owns its catalog, shard files and syncer, and routes each drive operation to them."""
 
 from __future__ import annotations
 
@@ -34,13 +34,10 @@ from node.storage_engine.shards import direct, sweep
 from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
 from node.storage_engine.shards.files import ShardFiles
 
-# files synced so long before a failed sync are read again: since the last good check
+# Files synced this long before a failed sync (one health check interval) are verified again.
 RECHECK_WINDOW_S = 3.0
-DRIVE_RETIRED_KEEP_S = (
-    7 * 86400.0
-)  # what lay on a drive before it was made a new one, once that is filled
+DRIVE_RETIRED_KEEP_S = 7 * 86400.0  # how long retired data is kept after a rebuild finishes
 
-# What a drive answers before the node has heard how far it had come.
 _ALLOWED_BEFORE_ROLLBACK_CHECK = (
     drive_ops.Remember,
     drive_ops.Check,
@@ -54,7 +51,7 @@ _ALLOWED_BEFORE_ROLLBACK_CHECK = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DriveOptions:
-    """How a drive process was started."""
+    """The command-line options of a drive process."""
 
     path: str
     relaxed: bool = False
@@ -64,7 +61,7 @@ class DriveOptions:
 
 
 class ReplyChannel:
-    """Where answers go, and where the drive is condemned; both from any thread."""
+    """Thread-safe callbacks that send replies and condemn the drive."""
 
     def __init__(
         self,
@@ -76,7 +73,7 @@ class ReplyChannel:
 
 
 class Store:
-    """Opens the drive at `options.path`; DriveError when it cannot be opened."""
+    """The open drive at `options.path`. Construction raises DriveError if it cannot be opened."""
 
     def __init__(
         self,
@@ -89,7 +86,7 @@ class Store:
         new_cluster: bool = True,
         fresh: bool = True,
     ) -> None:
-        """`new_cluster`: see Catalog. `fresh`: there need not be a catalog yet."""
+        """See Catalog for `new_cluster` and `fresh`."""
         self.drive_id = drive_id
         self._options = options
         self._replies = replies
@@ -99,11 +96,10 @@ class Store:
         try:
             there = Engine.there(catalog)
             if not fresh and not there:
-                # An empty one in its place would have forgotten every promise, under the same drive id.
+                # A new catalog under the same drive id would have lost every promise.
                 raise DriveError(
                     DriveFault.CORRUPT,
-                    "its catalog is gone: put it back, or take the drive as a new one with "
-                    "`holdfast drive rebuild`",
+                    "its catalog is missing: restore it, or rebuild the drive with `holdfast drive rebuild`",
                 )
             ack_record.meet(drive_id, empty=not there)
             self._space = layout.FreeSpace(options.path, options.reserve)
@@ -126,7 +122,7 @@ class Store:
                 if ack_record.doubted:
                     self._recheck()
             except DriveError:
-                engine.close()  # or the next attempt finds it locked by this very process
+                engine.close()  # otherwise the next attempt would find it locked
                 raise
         except DriveError:
             os.close(self._directory)
@@ -142,7 +138,7 @@ class Store:
         self._syncer = Syncer(self.catalog, replies.send, self._sync_failed, ack_record)
         self._scans = ScanOps(self.catalog)
         self._keys = KeyOps(self.catalog, self._space, time.monotonic)
-        if not there or options.relaxed:  # it has acknowledged nothing that could be missing
+        if not there or options.relaxed:  # no acknowledged write can be missing
             ack_record.pass_rollback_check()
         self._watermarks = WatermarkStore(self.catalog, drive_id, ack_record, found)
         self._rollback_checked = False
@@ -186,18 +182,18 @@ class Store:
 
     # ---- the serving thread ------------------------------------------------------------------------
     def small(self, op: object) -> tuple[drive_ops.Reply, bool] | None:
-        """The answer of a verb that is done here and now, and whether it waits; None for one on files."""
+        """Runs a catalog operation and returns (reply, wait for flush), or None for a file operation."""
         if type(op) is drive_ops.Several:
             return run_batched_ops(self.small, op)
         function = self._small.get(type(op))
         if not self._rollback_checked and not isinstance(op, _ALLOWED_BEFORE_ROLLBACK_CHECK):
             self._rollback_checked = self._watermarks.rollback_checked
             if not self._rollback_checked:
-                raise DriveError(DriveFault.REBUILDING, "the other nodes were not heard yet")
+                raise DriveError(DriveFault.REBUILDING, "the rollback check has not finished")
         return None if function is None else function(op)
 
     def large(self, call: int, op: object) -> None:
-        """Starts a verb that works on files; it answers for itself."""
+        """Starts a file operation, which sends its own reply."""
         finish = partial(self._finish, call)
         match op:
             case drive_ops.StageOpen():
@@ -219,7 +215,7 @@ class Store:
                     whole = partial(self._file_synced, op.data_id, op.size)
                     self.files.salvage(op, whole, partial(self._finish_synced, call))
                 elif not self._owned(op.data_id):
-                    # Written by an upload that gave up, or on its way out: whole perhaps, and not stored.
+                    # Left by an aborted upload or awaiting deletion: possibly intact, but unreferenced.
                     raise DriveError(DriveFault.NOT_FOUND, f"{op.data_id.hex()} is not stored here")
                 else:
                     self.files.check(op, finish)
@@ -236,12 +232,12 @@ class Store:
                 self._free_space_if_tight()
                 self._housekeeping()
             case _:
-                raise DriveError(DriveFault.BAD_REQUEST, f"unknown verb {type(op).__name__}")
+                raise DriveError(
+                    DriveFault.BAD_REQUEST, f"unknown drive operation {type(op).__name__}"
+                )
 
     def end_batch(self, waiting: list[Encoded], now: list[Encoded]) -> None:
-        """Writes what was gathered; afterwards `now` is to be sent, and what is left in `waiting` will be when
-        it is durable.
-        """
+        """Writes the pending batch. The caller then sends `now`; replies left in `waiting` follow the flush."""
         self.files.new_batch = True
         changed = self.catalog.write_out()
         flushed = None
@@ -251,7 +247,7 @@ class Store:
             for data_id in self._unlinks.due():
                 self.files.unlink(data_id)
         if self._options.relaxed:
-            self.catalog.durable = self.catalog.written  # as durable as it gets
+            self.catalog.durable = self.catalog.written  # relaxed durability never syncs
             now.extend(waiting)
             waiting.clear()
             if flushed is not None:
@@ -314,7 +310,7 @@ class Store:
         ).start()
 
     def close(self, timeout_s: float) -> None:
-        """A tidy end, if it can be had in time; else the next start sweeps."""
+        """Closes cleanly if that is possible within the timeout. Otherwise the next start runs a sweep."""
         tidy = self._syncer.stop(timeout_s) and not self._sweeping and not self.files.open_count()
         written = False
         try:
@@ -365,13 +361,13 @@ class Store:
 
     @property
     def damage(self) -> DriveError | None:
-        """A part of the catalog is lost. What can be read goes on to be served, until the drive is rebuilt."""
+        """Returns an error if part of the catalog is unreadable. The rest is served until the drive is rebuilt."""
         damage = self.catalog.engine.damage
         if not damage:
             return None
         return DriveError(
             DriveFault.CORRUPT,
-            f"a part of it cannot be read; take the drive as a new one with `holdfast drive rebuild` ({damage})",
+            f"part of the catalog is unreadable; rebuild the drive with `holdfast drive rebuild` ({damage})",
         )
 
     def _usage(self) -> drive_ops.Usage:
@@ -384,12 +380,12 @@ class Store:
             raise DriveError(DriveFault.IO, str(error), condemns=True) from error
         if (opened.st_dev, opened.st_ino) != (there.st_dev, there.st_ino):
             raise DriveError(
-                DriveFault.WRONG_DRIVE, "another directory lies at the path now", condemns=True
+                DriveFault.WRONG_DRIVE, "the path now refers to another directory", condemns=True
             )
         data = layout.read_format(path)
         if not data or layout.drive_id_of(data) != self.drive_id:
             raise DriveError(
-                DriveFault.WRONG_DRIVE, "format.json is another one now", condemns=True
+                DriveFault.WRONG_DRIVE, "format.json was replaced or removed", condemns=True
             )
         took_s = layout.probe(path)
         self._ballast.balance()
@@ -411,21 +407,20 @@ class Store:
         )
 
     def _recheck(self) -> None:
-        """Before the first answer after a failed sync (node.storage_engine.recheck)."""
+        """Verifies recent files after a failed sync, before the first reply (node.storage_engine.recheck)."""
         files = filter(self._owned, self._ack_record.files_in_doubt(RECHECK_WINDOW_S))
         path_of = partial(layout.shard_file, self._options.path)
         failed = recheck.quarantine_corrupt(self._options.path, files, path_of)
         self.catalog.restart_scrub()
         self._ack_record.trust()
         print(
-            f"drive {self._options.path}: read back from the device after a failed sync; "
-            f"{failed} shard files are in quarantine",
+            f"drive {self._options.path}: verified after a failed sync; {failed} shard files quarantined",
             file=sys.stderr,
             flush=True,
         )
 
     def _start_sweep(self) -> None:
-        """Files that were there when the catalog was opened and that it does not know."""
+        """Starts a thread that quarantines files that were unknown to the catalog when it was opened."""
         self._sweeping = True
         staged = frozenset(self.catalog.staged)
         seen: set[bytes] = set()
@@ -446,7 +441,7 @@ class Store:
             self._sweeping = False
             if moved:
                 print(
-                    f"drive {self._options.path}: {moved} shard files without an owner are in quarantine",
+                    f"drive {self._options.path}: {moved} orphaned shard files quarantined",
                     file=sys.stderr,
                     flush=True,
                 )
@@ -455,19 +450,19 @@ class Store:
 
 
 def _check_acknowledged_writes(engine: Engine, ack_record: AckRecord) -> None:
-    """DriveError(CORRUPT) when the catalog lacks writes that an earlier process has acknowledged."""
+    """Raises DriveError(ROLLED_BACK) if the catalog lacks writes that an earlier process acknowledged."""
     if engine.sequence() >= ack_record.durable:
         return
     with contextlib.suppress(
         DriveError
-    ):  # the next node must know it, too, if it can be written down
+    ):  # persist the flag if possible, so that it survives a node restart
         engine.write({rows.ROW_ROLLED_BACK: rows.seal(rows.ROW_ROLLED_BACK, b"")}, {})
         engine.flush()
     raise rolled_back_error()
 
 
 def _lock(path: str) -> int:
-    """The drive's directory, opened and locked for this process alone."""
+    """Opens the drive's directory and locks it exclusively."""
     try:
         directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except OSError as error:
@@ -482,5 +477,5 @@ def _lock(path: str) -> int:
 
 def _id(data_id: bytes) -> bytes:
     if len(data_id) != 16:
-        raise DriveError(DriveFault.BAD_REQUEST, f"a data id of {len(data_id)} bytes")
+        raise DriveError(DriveFault.BAD_REQUEST, f"invalid data id length: {len(data_id)} bytes")
     return data_id

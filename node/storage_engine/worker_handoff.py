@@ -1,9 +1,9 @@
-"""How a worker of the node is let in at a drive's process: what both ends of the door agree on."""
+"""Constants for handing a worker's connection and arena to a drive process, shared by both sides."""
 
 from __future__ import annotations
 
 import struct
 
-ARENA_SHIFT = 40  # the bits of an offset above these say whose arena it is in
-HANDOFF_MESSAGE = struct.Struct(">IQ")  # the caller's number, above 0, and the size of its arena
-MAX_CALLERS = 1 << 20  # numbers that callers may have
+ARENA_SHIFT = 40  # higher bits of an arena offset identify the arena's owner
+HANDOFF_MESSAGE = struct.Struct(">IQ")  # the worker's number (above 0) and its arena size
+MAX_CALLERS = 1 << 20  # upper limit of worker numbers

@@ -1,1 +1,1 @@
-"""A drive's catalog: rows in RocksDB, the verbs on them, and the flush that makes them durable."""
+"""A drive's metadata catalog: its RocksDB rows, the operations on them, and the sync that makes them durable."""

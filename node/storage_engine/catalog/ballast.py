@@ -1,9 +1,8 @@
-"""Room that a drive's catalog can count on, whoever else fills the file system.
+"""A ballast file that reserves disk space for the catalog in case other programs fill the file system.
 
-A catalog that finds no room cannot even be opened, so reads fail with it, and so do the deletes that would make room.
-The reserve keeps this node's own data out of the last bytes, but nobody else's. So a file without content lies beside
-the catalog. It is cut down where room runs out, a part at a time, since whoever has filled the drive may take that,
-too; and it grows again when there is plenty. Nobody reads it: after a power-off any length of it is right.
+A catalog without free space cannot be opened, so reads fail, and so do the deletes that would free space. The drive
+reserve restrains only this node. When space runs out the ballast shrinks in steps, since the other program may take
+the freed space too, and it grows back when space is plentiful. It is never read, so any length is valid.
 """
 
 from __future__ import annotations
@@ -17,19 +16,17 @@ from node.limits import MIB
 from node.storage_engine.faults import DriveError
 from node.storage_engine.layout import FreeSpace
 
-DRIVE_BALLAST_BYTES = (
-    64 * MIB
-)  # beside the catalog, that it gets back when others have filled the drive
+DRIVE_BALLAST_BYTES = 64 * MIB
 T = TypeVar("T")
 
-NAME = "ballast"  # RocksDB passes over names that are none of its own
+NAME = "ballast"  # RocksDB ignores files that it does not know
 PARTS = 4
 NO_SPACE = os.strerror(errno.ENOSPC)
 
 
 class Ballast:
     def __init__(self, catalog: str, space: FreeSpace) -> None:
-        """`catalog`: its directory. Takes half of the reserve at the most."""
+        """`catalog` is the catalog's directory. The file takes at most half of the drive reserve."""
         self._path = os.path.join(catalog, NAME)
         self._space = space
 
@@ -45,7 +42,7 @@ class Ballast:
         return min(DRIVE_BALLAST_BYTES, self._space.reserve_bytes // 2)
 
     def balance(self) -> None:
-        """Gives room back where less than a part of it is free; takes it again where the reserve is whole without."""
+        """Shrinks the ballast if less than one step is free, and restores it when there is enough space."""
         _, free = self._space.refresh()
         if free < self._whole // PARTS:
             self.give()
@@ -53,7 +50,7 @@ class Ballast:
             self._take()
 
     def opened(self, open_catalog: Callable[[], T]) -> T:
-        """The catalog, which gets as much room as it wants to be opened, if there is that much."""
+        """Opens the catalog, shrinking the ballast for as long as opening fails for lack of space."""
         while True:
             try:
                 return open_catalog()
@@ -62,7 +59,7 @@ class Ballast:
                     raise
 
     def give(self) -> bool:
-        """A part of it, for the catalog -> whether there was any left."""
+        """Shrinks the ballast by one step. Returns False if there was nothing to free."""
         held = self.size_bytes
         if not held:
             return False
@@ -83,5 +80,5 @@ class Ballast:
                 os.posix_fallocate(descriptor, 0, self._whole)
             finally:
                 os.close(descriptor)
-        except OSError:  # no room after all, or a file system that cannot: the reserve is left
+        except OSError:  # out of space, or fallocate is unsupported
             self.give()

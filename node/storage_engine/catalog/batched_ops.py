@@ -1,4 +1,4 @@
-"""Many small verbs in one message: each is answered as if it had come alone."""
+"""Executes the Several operation, which carries many catalog operations in one message."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Answer = tuple[drive_ops.Reply, bool]
 def run_batched_ops(
     small: Callable[[drive_ops.DriveOp], Answer | None], op: drive_ops.Several
 ) -> Answer:
-    """`small` answers one; None: not here and now. A fault of the drive itself ends them all, and is raised."""
+    """Runs each operation with `small` and collects the replies. Raises an error that condemns the drive."""
     found: list[bytes] = []
     waits = False
     for data in op.ops:
@@ -24,7 +24,7 @@ def run_batched_ops(
             one = drive_ops.decode_op(data)
             answer = small(one)
             if answer is None:
-                raise DriveError(DriveFault.BAD_REQUEST, f"{type(one).__name__} travels alone")
+                raise DriveError(DriveFault.BAD_REQUEST, f"{type(one).__name__} cannot be batched")
             reply = answer[0]
             waits = waits or answer[1]
         except DriveError as error:

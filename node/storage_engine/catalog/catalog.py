@@ -1,13 +1,12 @@
-"""A drive's catalog in use: rows, the batch being gathered over them, and what is kept in memory.
+"""A drive's open catalog: its rows, the pending write batch and the in-memory indexes.
 
-Theory of operation. Everything that arrived in one read of the socket is applied in order to an
-overlay and becomes one atomic RocksDB batch (`write_out`). A batch has a sequence number; the syncer
-raises `durable` to the last batch that was written before its flush began. A row that a synced verb
-changed is marked with the number of its batch: an answer that names such a row waits until `durable`
-has reached it, so no answer ever tells what a power-off would forget. Decided flags, discards and
-queue rows are not marked: they are facts about the world that hold even if this drive forgets them.
+All operations from one socket read are applied in order to an overlay, which `write_out` writes as one atomic,
+numbered RocksDB batch. The syncer advances `durable` to the last batch written before its flush began. A row
+changed by a synced operation is marked with its batch number, and replies about that row wait until it is durable,
+so no reply reveals state that a power failure could undo. Commit flags, discards and queue rows are not marked,
+because they stay true even if this drive loses them.
 
-Only the serving thread calls in here, but for `durable`, which the syncer writes, and `add_staged`.
+Only the serving thread uses this class, except for `durable` (the syncer) and `add_staged` (file threads).
 """
 
 from __future__ import annotations
@@ -25,18 +24,18 @@ from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.catalog.usage_counters import UsageCounters
 from node.storage_engine.faults import DriveError
 
-DRIVE_REGISTERS_KEPT = 1024  # that a drive keeps decoded, since the next verb will be about them
+DRIVE_REGISTERS_KEPT = 1024  # decoded registers cached for the next operation
 
-# What happens to shard files: (data id, new row, staged used up).
+# Reference changes of shard files: (data id, new row, whether a staged file is consumed).
 References = list[tuple[bytes, rows.DataRow | None, bool]]
 MAX_KEY_BYTES = 4096
-_UNSYNCED = 1024  # rows; so many are looked through now and then
+_UNSYNCED = 1024  # minimum number of marked rows before pruning
 _payload = attrgetter("payload")
-_NOTHING = Register()  # of a key that is not known
+_NOTHING = Register()  # the register of an unknown key
 
 
 class Catalog:
-    """The rows of one drive. Loads its in-memory sets when made; raises DriveError(CORRUPT)."""
+    """The rows of one drive. Construction loads the indexes and may raise DriveError(CORRUPT)."""
 
     def __init__(
         self,
@@ -47,14 +46,14 @@ class Catalog:
         new_cluster: bool = True,
         fresh: bool = True,
     ) -> None:
-        """`new_cluster`: the cluster is being formed, so an empty catalog is one that missed nothing.
+        """`new_cluster` means that an empty catalog needs no rebuild, because the cluster is being bootstrapped.
 
-        `fresh`: the drive was just formatted; later an empty catalog is one that has lost everything.
+        `fresh` means that the drive was just formatted. Otherwise an empty catalog has lost its data.
         """
         self.engine = engine
         self.wall = wall
         self.in_doubt: dict[bytes, dict[bytes, float]] = {}
-        # Keys that held nothing else when this epoch was accepted: nothing goes when it is decided.
+        # Keys whose in-doubt epoch is their only entry, so that committing it drops nothing.
         self.alone: dict[bytes, tuple[bytes, rec.Counted]] = {}
         self.queue_depth = 0
         self.tombstones = 0
@@ -63,14 +62,14 @@ class Catalog:
         self.staged: dict[bytes, rows.StagedRow] = {}
         self.floor = ep.ZERO
         self.view = 0
-        self.unlinks: list[bytes] = []  # files that go once the batch is durable
+        self.unlinks: list[bytes] = []  # files to delete once the batch is durable
         self.durable = 0
         self.written = 0
         self._rows: dict[bytes, bytes | None] = {}
         self._shards: dict[bytes, bytes | None] = {}
         self.cached_registers: dict[bytes, Register] = {}
         self._unsynced: dict[bytes, int] = {}
-        self._unsynced_most = _UNSYNCED  # then those that are durable by now are forgotten
+        self._unsynced_most = _UNSYNCED  # prune durable rows at this size
         self.marked = 0  # the last batch with a marked row
         self.tallies = UsageCounters(self)
         self.was_clean = self._open(drive_id, new_cluster, fresh=fresh)
@@ -84,7 +83,7 @@ class Catalog:
             if self.get(rows.ROW_FORMAT) is not None or not fresh:
                 raise DriveError(
                     DriveFault.CORRUPT,
-                    "the catalog has lost its drive id: put it back, or take the drive as a new one "
+                    "the catalog has lost its drive id: restore it, or rebuild the drive "
                     "with `holdfast drive rebuild`",
                 )
             self.put(rows.ROW_DRIVE, rows.seal(rows.ROW_DRIVE, drive_id))
@@ -95,12 +94,12 @@ class Catalog:
             clean = True
         else:
             if rows.unseal(rows.ROW_DRIVE, known) != drive_id:
-                raise DriveError(DriveFault.CORRUPT, "the catalog is another drive's")
+                raise DriveError(DriveFault.CORRUPT, "the catalog belongs to another drive")
             version = self.get(rows.ROW_FORMAT)
             stored = 0 if version is None else rows.decode_generation(rows.ROW_FORMAT, version)
             if not 1 <= stored <= rows.CATALOG_FORMAT:
                 raise DriveError(
-                    DriveFault.CORRUPT, "the catalog's format is not one of this program"
+                    DriveFault.CORRUPT, "the catalog's format is not supported by this release"
                 )
             self._migrate(stored)
             clean = self.get(rows.ROW_CLEAN) is not None
@@ -112,7 +111,7 @@ class Catalog:
     def _migrate(self, stored: int) -> None:
         for version in range(stored, rows.CATALOG_FORMAT):
             STEPS[version](self)
-            # Its number goes with the step: after a power-off the step is done again, or was done.
+            # The version is written in the same batch, so a power failure cannot leave a step half done.
             self.put(rows.ROW_FORMAT, rows.encode_generation(rows.ROW_FORMAT, version + 1))
             self.write_out()
             self.engine.flush()
@@ -141,10 +140,10 @@ class Catalog:
         try:
             return drive_ops.ScrubState() if row is None else rows.decode_scrub(rows.ROW_SCRUB, row)
         except DriveError:
-            return drive_ops.ScrubState()  # progress alone: the pass begins anew
+            return drive_ops.ScrubState()  # only progress is lost; the pass restarts
 
     def restart_scrub(self) -> None:
-        """A pass of the scrub is under way from the start."""
+        """Starts a new scrub pass from the first key."""
         self.scrub = drive_ops.ScrubState(started_s=self.wall(), finished_s=self.scrub.finished_s)
         self.put(rows.ROW_SCRUB, rows.encode(rows.ROW_SCRUB, self.scrub))
 
@@ -152,7 +151,7 @@ class Catalog:
         return self.engine.scan(prefix, rows.after(prefix))
 
     def close(self, *, clean: bool) -> None:
-        """The last batch; `clean`: nothing on the drive needs a sweep at the next start."""
+        """Writes the last batch and closes. `clean` means that the next start needs no sweep."""
         if clean:
             self.put(rows.ROW_CLEAN, rows.seal(rows.ROW_CLEAN, b""))
         try:
@@ -174,12 +173,12 @@ class Catalog:
         self._rows[row] = None
 
     def get_shard(self, row: bytes) -> drive_ops.Shard:
-        """An inline shard that has a row of its own; b"" when it is lost or rotten."""
+        """Returns an inline shard stored in its own row, or b"" if it is missing or corrupt."""
         try:
             value = self._shards[row] if row in self._shards else self.engine.get_shard(row)
             return b"" if value is None else rows.unseal(row, memoryview(value))
         except DriveError:
-            return b""  # as good as lost: the reader takes another drive's and reports this one
+            return b""  # the reader uses another drive and reports this one
 
     def put_shard(self, row: bytes, shard: drive_ops.Shard) -> None:
         self._shards[row] = rows.seal(row, shard)
@@ -188,7 +187,7 @@ class Catalog:
         self._shards[row] = None
 
     def write_out(self) -> bool:
-        """Hands the gathered batch to RocksDB; -> False when there was nothing. DriveError condemns."""
+        """Writes the pending batch and returns False if it was empty. A DriveError condemns the drive."""
         if self.tallies.changed:
             self.tallies.write()
         if not self._rows and not self._shards:
@@ -199,9 +198,9 @@ class Catalog:
         self.written += 1
         return True
 
-    # ---- what is not durable yet -----------------------------------------------------------------
+    # ---- durability tracking ----
     def mark(self, row: bytes) -> None:
-        """The gathered batch changes this row on behalf of a synced verb."""
+        """Records that a synced operation changes this row in the pending batch."""
         if self.marked <= self.durable:
             self._unsynced.clear()
         self._unsynced[row] = self.marked = self.written + 1
@@ -211,7 +210,7 @@ class Catalog:
             self._unsynced_most = max(_UNSYNCED, 2 * len(self._unsynced))
 
     def unsynced(self, row: bytes) -> bool:
-        """True when a power-off now could undo a change of this row that a synced verb made."""
+        """Returns whether a power failure could still undo a synced operation's change to this row."""
         return self._unsynced.get(row, 0) > self.durable
 
     def anything_unsynced(self) -> bool:
@@ -219,7 +218,7 @@ class Catalog:
 
     # ---- registers -------------------------------------------------------------------------------
     def load(self, key: bytes) -> Register:
-        """A key's register. The payloads of its entries are rows.EntryRow."""
+        """Loads a key's register."""
         if not 0 < len(key) <= MAX_KEY_BYTES:
             raise bad_key(key)
         row = rows.REGISTER + key
@@ -232,7 +231,7 @@ class Catalog:
         return Register(data.highest, tuple(entries))
 
     def committed(self, key: bytes, register: Register, epoch: bytes) -> None:
-        """Stores what the commit of `epoch` made of a register."""
+        """Stores a register that has accepted `epoch`, and records the epoch as in doubt."""
         self.store(key, register)
         self.mark(rows.REGISTER + key)
         since_s = self.wall()
@@ -241,7 +240,7 @@ class Catalog:
         self.in_doubt.setdefault(key, {})[epoch] = since_s
 
     def cache_register(self, key: bytes, register: Register) -> None:
-        """Spares the next verb a `load`, unless the key changes first."""
+        """Caches a register until the key changes, to save the next operation a `load`."""
         if len(self.cached_registers) >= DRIVE_REGISTERS_KEPT:
             self.cached_registers.clear()
         self.cached_registers[key] = register
@@ -281,9 +280,9 @@ class Catalog:
 
     # ---- tombstones ------------------------------------------------------------------------------
     def note_tombstone(self, key: bytes, *, known: bool) -> None:
-        """A tombstone came: the collector finds it by this row. One that came again is as young as its last.
+        """Writes or refreshes the row by which the collector finds a tombstone.
 
-        `known`: the key has such a row. To look for one that is not there takes as long as the rest of a delete.
+        `known` means that the row exists. Looking up an absent row would double the cost of a delete.
         """
         if not known:
             self.tombstones += 1
@@ -291,7 +290,7 @@ class Catalog:
         self.put(row, rows.encode_since(row, self.wall()))
 
     def hint_tombstone(self, key: bytes) -> None:
-        """The scrub met a tombstone: one whose hint went lost has it again."""
+        """Restores a tombstone's row if it is missing. The scrub calls this."""
         if self.get(rows.TOMBSTONE + key) is None:
             self.note_tombstone(key, known=False)
 
@@ -308,7 +307,7 @@ class Catalog:
         return None if value is None else self.queue_entry(row, value)
 
     def queue_entry(self, row: bytes, value: bytes) -> rows.QueueRow | None:
-        """A rotten one is dropped: a census finds what the key lacks."""
+        """Decodes a repair entry. A corrupt one is dropped; the redundancy scan will find the key again."""
         try:
             return rows.decode_queue(row, value)
         except DriveError:
@@ -317,7 +316,7 @@ class Catalog:
             return None
 
     def enqueue(self, key: bytes, epoch: bytes, missed: tuple[int, ...]) -> None:
-        """Adds or widens a key's repair entry; an older epoch than the queued one adds nothing."""
+        """Adds or extends a key's repair entry. An epoch older than the queued one is ignored."""
         old = self.queued(key)
         since_s = self.wall()
         if old is None:
@@ -332,7 +331,7 @@ class Catalog:
         self.put(row, rows.encode(row, rows.QueueRow(epoch, since_s, missed)))
 
     def dequeue(self, key: bytes, epoch: bytes, slots: tuple[int, ...] = ()) -> None:
-        """Takes `slots` out of a key's repair entry, all of them when none are named."""
+        """Removes `slots`, or all slots if it is empty, from a key's repair entry."""
         old = self.queued(key)
         if old is None or old.epoch > epoch:
             return
@@ -344,14 +343,14 @@ class Catalog:
             self.queue_depth -= 1
             self.delete(row)
 
-    # ---- shard files and who refers to them --------------------------------------------------------
+    # ---- shard file references ----
     def data(self, data_id: bytes) -> rows.DataRow | None:
         row = rows.DATA + data_id
         value = self.get(row)
         return None if value is None else rows.decode_data(row, value)
 
     def size_of(self, data_id: bytes) -> int:
-        """Of a shard file that a record names; 0: nobody knows, so it is none."""
+        """Returns the size of a referenced shard file, or 0 if it is unknown."""
         try:
             known = self.data(data_id)
         except DriveError:
@@ -359,7 +358,7 @@ class Catalog:
         return 0 if known is None else known.size
 
     def add_staged(self, data_id: bytes, size: int) -> None:
-        """A file became whole and synced. The one change that a file thread makes: in a batch of its own."""
+        """Records a complete, synced file. File threads call this, so it writes its own batch."""
         staged = rows.StagedRow(size, self.wall())
         row = rows.STAGED + data_id
         self.engine.write({row: rows.encode(row, staged)}, {})
@@ -372,9 +371,9 @@ class Catalog:
     def plan_references(
         self, added: rec.Record | None, gone: Collection[Entry], *, bare: bool = False
     ) -> References:
-        """What happens to shard files when a record comes and entries go.
+        """Computes the changes to shard file reference counts when a record is added and entries are dropped.
 
-        DriveError(NOT_FOUND) when `added` names a file that is not here, unless it comes `bare`.
+        Raises DriveError(NOT_FOUND) if `added` refers to a missing file, unless it is `bare`.
         """
         if not gone and (added is None or added.inline or not added.parts):
             return []
@@ -416,15 +415,15 @@ class Catalog:
 
 
 def bad_key(key: bytes) -> DriveError:
-    return DriveError(DriveFault.BAD_REQUEST, f"a key of {len(key)} bytes")
+    return DriveError(DriveFault.BAD_REQUEST, f"invalid key length: {len(key)} bytes")
 
 
 def data_ids(record: rec.Record) -> frozenset[bytes]:
-    """The shard files a record names."""
+    """Returns the ids of the shard files that a record refers to."""
     if record.inline:
         return frozenset()
     return frozenset(part.data_id for part in record.parts if part.data_id)
 
 
-# From each format of the catalog to the next, by its own puts and deletes, at opening. Format 1 is the first.
+# Upgrades from each catalog format to the next, applied on opening. The first format is 1.
 STEPS: dict[int, Callable[[Catalog], None]] = {}

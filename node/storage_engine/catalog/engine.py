@@ -1,7 +1,7 @@
-"""RocksDB behind one narrow class: the only module that imports rocksdict, the seam where its errors end.
+"""A thin wrapper around RocksDB: the only importer of rocksdict, whose errors it converts to DriveError.
 
-rocksdict holds the GIL in everything but `flush_wal`; that is why a drive has a process of its own,
-and why writes go without sync and the flush follows in a thread (node.storage_engine.catalog.syncer).
+rocksdict holds the GIL in everything except `flush_wal`. For that reason each drive has its own process, and writes
+are unsynced and flushed later by a thread (node.storage_engine.catalog.syncer).
 """
 
 from __future__ import annotations
@@ -18,26 +18,24 @@ from node import limits
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine.faults import DriveError
 
-DRIVE_MEMTABLE_BYTES = 4 * limits.MIB  # of the catalog's rows; three at the most
-DRIVE_SHARD_MEMTABLE_BYTES = 8 * limits.MIB  # of inline shards that have rows of their own
+DRIVE_MEMTABLE_BYTES = 4 * limits.MIB  # for catalog rows; at most three memtables
+DRIVE_SHARD_MEMTABLE_BYTES = 8 * limits.MIB  # for inline shards in their own rows
 DRIVE_BLOCK_CACHE_BYTES = 4 * limits.MIB
-DRIVE_NEW_FILES = 10  # written-out memtables of a catalog before they are joined with the rest
+DRIVE_NEW_FILES = 10  # level 0 files that trigger a compaction
 DRIVE_CATALOG_FILES = 128  # files the catalog keeps open
 SHARDS = "shards"
 
 
 class LockedError(DriveError):
-    """Another process still has the catalog open (a hung predecessor, perhaps)."""
+    """Another process, perhaps a hung predecessor, still has the catalog open."""
 
 
 class Engine:
-    """An open catalog. Thread-safe; a failed write or flush leaves it unusable, on purpose."""
+    """An open RocksDB database. Thread-safe. A failed write or flush deliberately leaves it unusable."""
 
     def __init__(self, path: str) -> None:
-        """Opens or creates the database. DriveError: CORRUPT, IO, or LockedError."""
-        self.damage = (
-            ""  # a part of the database that could not be read: rows are lost, nobody knows which
-        )
+        """Opens or creates the database. Raises DriveError (CORRUPT or IO) or LockedError."""
+        self.damage = ""  # set when part of the database is unreadable and unknown rows are lost
         cache = rocksdict.Cache(DRIVE_BLOCK_CACHE_BYTES)
         try:
             self._db = rocksdict.Rdict(
@@ -51,7 +49,7 @@ class Engine:
 
     @staticmethod
     def there(path: str) -> bool:
-        """Whether a database was ever made here."""
+        """Returns whether a database exists at this path."""
         return os.path.exists(os.path.join(path, "CURRENT"))
 
     def get(self, row: bytes) -> bytes | None:
@@ -65,13 +63,14 @@ class Engine:
         try:
             value: bytes | None = self._shards.get(row)
         except Exception as error:
-            raise _mapped(error, "get") from error  # a shard that is lost is repaired by itself
+            # Not catalog damage: a lost shard can be repaired.
+            raise _mapped(error, "get") from error
         return value
 
     def write(
         self, rows: Mapping[bytes, bytes | None], shards: Mapping[bytes, bytes | None]
     ) -> None:
-        """One atomic batch, not synced; None deletes."""
+        """Writes one atomic batch without a sync. None deletes a row."""
         batch = rocksdict.WriteBatch(raw_mode=True)
         try:
             for row, value in rows.items():
@@ -89,18 +88,18 @@ class Engine:
             raise _mapped(error, "write", writing=True) from error
 
     def flush(self) -> None:
-        """Syncs the log: everything written before the call is durable when it returns. Frees the GIL."""
+        """Syncs the write-ahead log, making all earlier writes durable. Releases the GIL."""
         try:
             self._db.flush_wal(True)
         except Exception as error:
             raise _mapped(error, "log sync", writing=True) from error
 
     def sequence(self) -> int:
-        """Number of the newest write. It goes on from there when the catalog is opened again."""
+        """Returns the sequence number of the latest write, which continues across reopening."""
         return int(self._db.latest_sequence_number())
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Rows from `start` (inclusive) up to `end` (exclusive), for half the price of a cursor."""
+        """Yields rows from `start` (inclusive) to `end` (exclusive), at half the cost of a cursor."""
         options = _up_to(end)
         walk = cast(
             "Iterator[tuple[bytes, bytes]]", self._db.items(from_key=start, read_opt=options)
@@ -108,7 +107,7 @@ class Engine:
         last = None
         for last in walk:
             yield last
-        # This kind of walk ends in the same way where a block cannot be read. A cursor tells one from the other.
+        # This iterator also stops silently at an unreadable block. A cursor detects that case.
         cursor = self.cursor(end)
         cursor.seek(start if last is None else last[0] + b"\0")
         while (item := cursor.item()) is not None:
@@ -128,17 +127,17 @@ class Engine:
         return int(self._db.property_int_value("rocksdb.estimate-num-keys") or 0)
 
     def close(self) -> None:
-        """Again is harmless. Walks that are still held keep the database open until they go."""
+        """Closes the database, once all iterators are dropped. Safe to call twice."""
         try:
             self._shards.close()
-            del self._shards_handle  # it holds the database open, too
+            del self._shards_handle  # it also keeps the database open
             self._db.close()
         except (rocksdict.DbClosedError, AttributeError):
             return
 
 
 class Cursor:
-    """A seekable walk over rows; it does not see what is written after it was made."""
+    """A seekable iterator over a snapshot of the rows."""
 
     def __init__(
         self,
@@ -155,9 +154,9 @@ class Cursor:
         self._cursor.seek(row)
 
     def item(self) -> tuple[bytes, bytes] | None:
-        """(row, value) under the cursor, None at the end; DriveError when the walk broke off."""
+        """Returns the current (row, value), or None at the end. Raises DriveError on a read error."""
         cursor = self._cursor
-        row = cursor.key()  # None where it is not valid
+        row = cursor.key()  # None if the cursor is invalid
         if row is not None:
             return row, cursor.value()
         try:
@@ -168,14 +167,14 @@ class Cursor:
 
 
 def _up_to(end: bytes) -> rocksdict.ReadOptions:
-    """Whoever walks must hold on to them: the bound lies in there, and RocksDB only points at it."""
+    """Returns options with an upper bound. The caller must keep them alive, because RocksDB holds a raw pointer."""
     options = rocksdict.ReadOptions()
     options.set_iterate_upper_bound(end)
     return options
 
 
 def _yield_to_clients() -> None:
-    """Threads that join files of the catalog get a core when nobody else wants it, or a small share."""
+    """Lowers the CPU priority of RocksDB's compaction threads."""
     nice = os.getpriority(os.PRIO_PROCESS, 0) + limits.COMPACTION_NICE
     for task in Path("/proc/self/task").glob("*"):
         with contextlib.suppress(OSError):  # a thread that has ended
@@ -184,30 +183,30 @@ def _yield_to_clients() -> None:
 
 
 def _unopened(error: DriveError) -> DriveError:
-    """One of its files that is gone is damage here; later it means that the device was taken away."""
+    """Classifies an error at opening, when a missing file means corruption rather than a removed device."""
     gone = "no such file or directory" in error.detail.lower()
     if error.fault is not DriveFault.CORRUPT and not gone:
         return error
-    detail = f"{error.detail}; to take the drive as a new one: `holdfast drive rebuild`"
+    detail = f"{error.detail}; rebuild the drive with `holdfast drive rebuild`"
     return DriveError(DriveFault.CORRUPT, detail)
 
 
 def options_of(cache: rocksdict.Cache, *, blobs: bool) -> rocksdict.Options:
-    """Of the catalog's rows, or with `blobs` of inline shards that have rows of their own."""
+    """Returns the options for catalog rows or, with `blobs`, for inline shards in their own rows."""
     options = rocksdict.Options(raw_mode=True)
     options.create_if_missing(True)
     options.create_missing_column_families(True)
-    # A torn tail is what a power-off leaves; what was synced lies before it.
+    # A power failure leaves a torn log tail; everything synced precedes it.
     options.set_wal_recovery_mode(rocksdict.DBRecoveryMode.point_in_time())
     options.set_write_buffer_size(DRIVE_SHARD_MEMTABLE_BYTES if blobs else DRIVE_MEMTABLE_BYTES)
     options.set_max_write_buffer_number(3)
-    if not blobs:  # a filter: most keys that are written are not in it
+    if not blobs:  # most written keys are new, so a Bloom filter pays off
         options.set_memtable_prefix_bloom_ratio(0.02)
         options.set_memtable_whole_key_filtering(True)
     options.set_max_total_wal_size(4 * DRIVE_SHARD_MEMTABLE_BYTES)
     options.set_max_background_jobs(2)
-    # Files of new rows lie across all keys, so joining them writes the whole catalog again: rather seldom. What they
-    # cost a read is a look at a filter each.
+    # Level 0 files span all keys, so compacting them rewrites the whole catalog and should be rare. Each file costs
+    # a read only one filter lookup.
     options.set_level_zero_file_num_compaction_trigger(DRIVE_NEW_FILES)
     options.set_level_zero_slowdown_writes_trigger(4 * DRIVE_NEW_FILES)
     options.set_level_zero_stop_writes_trigger(6 * DRIVE_NEW_FILES)
@@ -223,8 +222,8 @@ def options_of(cache: rocksdict.Cache, *, blobs: bool) -> rocksdict.Options:
     table.set_bloom_filter(10, False)
     table.set_cache_index_and_filter_blocks(True)
     table.set_pin_l0_filter_and_index_blocks_in_cache(True)
-    # In parts: as one block, the index of a large file fits into no shard of a small cache, and every single
-    # read fetches the whole of it, a megabyte and more.
+    # Partition the index. As one block, a large file's index does not fit in a cache shard, and every read would
+    # fetch a megabyte or more.
     table.set_index_type(rocksdict.BlockBasedIndexType.two_level_index_search())
     table.set_partition_filters(True)
     table.set_pin_top_level_index_and_filter(True)
@@ -248,5 +247,5 @@ def _mapped(error: Exception, doing: str, *, writing: bool = False) -> DriveErro
         return DriveError(DriveFault.CORRUPT, text, condemns=writing)
     if "lock hold" in lowered or "/lock:" in lowered:
         return LockedError(DriveFault.IO, text)
-    # Out of space inside RocksDB leaves it read-only: only reopening helps, so it condemns as well.
+    # Running out of space leaves RocksDB read-only until it is reopened, so that also condemns the drive.
     return DriveError(DriveFault.IO, text, condemns=writing)

@@ -1,7 +1,7 @@
-"""The verbs of the commit protocol on a catalog: the pure register, applied inside the gathered batch.
+"""Executes the commit protocol's drive operations by applying register transitions to the catalog.
 
-Each function answers one verb: (reply, wait). `wait`: the answer goes out only after a flush that
-began after this batch was written. Whatever can fail is done before the first row is changed.
+Each handler returns (reply, wait). If `wait` is set, the reply is sent only after a flush that began after this
+batch was written. Every step that can fail comes before the first row change.
 """
 
 from __future__ import annotations
@@ -24,16 +24,14 @@ from node.storage_engine.layout import FreeSpace
 
 Answer = tuple[drive_ops.Reply, bool]
 
-_TOMBSTONE = int(rec.Kind.TOMBSTONE)  # a member of an enum is slow to look up
-_ROW_BYTES = 1088  # roughly what the rows of an inline record take beside its shard
+_TOMBSTONE = int(rec.Kind.TOMBSTONE)  # enum lookups are slow
+_ROW_BYTES = 1088  # approximate size of an inline record's rows, excluding the shard
 
-_KEPT = rec.catalog_key(
-    rec.SYSTEM_BUCKET, rec.VERSION_PREFIX
-)  # versions that are not the current one
+_KEPT = rec.catalog_key(rec.SYSTEM_BUCKET, rec.VERSION_PREFIX)  # prefix of noncurrent versions
 
 
 class KeyOps:
-    """Answers for the keys of one drive."""
+    """Handles the per-key operations of one drive."""
 
     def __init__(
         self, catalog: Catalog, space: FreeSpace, monotonic: Callable[[], float] = time.monotonic
@@ -70,10 +68,9 @@ class KeyOps:
         return self.read(drive_ops.Read(op.key))
 
     def _known(self, key: bytes) -> Register:
-        """The register of a key; FILLING where a replaced drive may have had one and has lost it.
+        """Returns a key's register. Raises REBUILDING if a replacement drive has not recovered it.
 
-        Such a drive counts as unanswered: it neither says that the key is absent nor votes on it, since
-        it does not know any more what it accepted or promised before.
+        Such a drive must not report the key as absent or vote on it, because its earlier promises are lost.
         """
         register = self._catalog.load(key)
         if self._catalog.filling and not register.entries:
@@ -99,7 +96,7 @@ class KeyOps:
         return drive_ops.Promised(catalog.floor, tuple(found)), catalog.anything_unsynced()
 
     def promise(self, op: drive_ops.Promise) -> Answer:
-        """Only of a register that this drive has lost; others know themselves what they promised."""
+        """Restores a promise, but only for a register that this drive has lost."""
         catalog, key = self._catalog, _key(op.key)
         register, lost = self._perhaps_lost(key)
         if lost and op.highest > register.highest:
@@ -109,7 +106,7 @@ class KeyOps:
         return drive_ops.Done(), catalog.unsynced(rows.REGISTER + key)
 
     def _perhaps_lost(self, key: bytes) -> tuple[Register, bool]:
-        """A key's register, and whether this drive may have had another one that is gone."""
+        """Returns a key's register and whether the drive may have lost an earlier one."""
         try:
             register = self._catalog.load(key)
         except DriveError as error:
@@ -119,14 +116,14 @@ class KeyOps:
         return register, self._catalog.filling and not register.entries
 
     def _forget_lost(self, key: bytes) -> None:
-        """In-doubt entries of a row that rotted, and what it had counted."""
+        """Drops the in-doubt entries of a corrupt row and invalidates the usage counters."""
         if self._catalog.get(rows.REGISTER + key) is not None:
             self._catalog.tallies.doubt()
         for epoch in tuple(self._catalog.in_doubt.get(key, ())):
             self._catalog.drop_in_doubt(key, epoch)
 
     def _waits(self, key: bytes, register: Register) -> bool:
-        """An answer that names this register's highest epoch, entries or (where it is empty) the floor waits."""
+        """Returns whether a reply about this register, or about the floor if it is empty, must wait for a flush."""
         catalog = self._catalog
         return catalog.unsynced(rows.REGISTER + key) or (
             not register.entries and catalog.unsynced(rows.ROW_FLOOR)
@@ -145,7 +142,8 @@ class KeyOps:
             raise _rebuilding_error()
         if op.view < catalog.view:
             raise DriveError(
-                DriveFault.OLD_VIEW, "a drive of the set was replaced since this commit was sent"
+                DriveFault.OLD_VIEW,
+                "a drive of the erasure set was replaced after this commit was sent",
             )
         if epoch in self._superseded.since or (register.entries and register.find(epoch)):
             highest = reg.highest_answered(register, catalog.floor)
@@ -168,8 +166,8 @@ class KeyOps:
                 key, register
             )
         if record.inline:
-            # A delete in a versioned bucket keeps what it hides. That may use the reserve, as records without data of
-            # their own do: else nobody could make room.
+            # A delete in a versioned bucket preserves the previous version. That write may use the reserve, like
+            # records without data; otherwise users could not free space on a full drive.
             if not key.startswith(_KEPT):
                 self._space.need(len(shard) + _ROW_BYTES)
         elif isinstance(record, rec.Record):
@@ -180,7 +178,7 @@ class KeyOps:
         if record.kind == _TOMBSTONE:
             catalog.note_tombstone(key, known=_has_tombstone(register.entries))
         if register.entries:
-            catalog.cache_register(key, after)  # the older ones go when it is decided
+            catalog.cache_register(key, after)  # needed to drop older entries once committed
         else:
             catalog.alone[key] = (epoch, rec.counted(record))
         return drive_ops.Committed(True, after.highest), True
@@ -190,18 +188,18 @@ class KeyOps:
         entry = register.find(epoch)
         shard = b"" if entry is None else self._catalog.shard_of(key, entry)
         if not shard:
-            raise DriveError(DriveFault.NOT_FOUND, "the inline shard that is to be copied")
-        self._catalog.cache_register(key, register)  # a version is copied before it is replaced
+            raise DriveError(DriveFault.NOT_FOUND, "the inline shard to copy is missing")
+        self._catalog.cache_register(key, register)  # the source is usually overwritten next
         return shard
 
     def repair(self, op: drive_ops.Repair) -> Answer:
         catalog, key = self._catalog, _key(op.key)
         record = _decoded(op.record)
-        # A rotten row is a key this drive has lost, as a replaced drive has: repair rebuilds both.
+        # Repair restores a corrupt row in the same way as a key on a replacement drive.
         register, lost = self._perhaps_lost(key)
         if lost:
             if not op.highest or (catalog.filling and not op.refill):
-                self._known(key)  # says why not
+                self._known(key)  # raises the specific error
             register = reg.fence(register, op.highest)
         known = register.find(record.epoch)
         field = rows.SHARD_LOST if op.bare and record.inline else rows.shard_field(op.shard)
@@ -214,12 +212,12 @@ class KeyOps:
         if verdict in (reg.Repaired.BELOW_FLOOR, reg.Repaired.SUPERSEDED):
             waits = self._waits(key, register) or catalog.unsynced(rows.ROW_FLOOR)
             return drive_ops.RepairDone(verdict), waits
-        if op.shard:  # the record alone may use the reserve
+        if op.shard:  # a record without data may use the reserve
             self._space.need(len(op.shard) + _ROW_BYTES)
         if known is not None:
-            gone = (*gone, known)  # its references are counted anew, with those of the record
+            gone = (*gone, known)  # its references are recounted with the new record's
         plan = catalog.plan_references(record, gone, bare=op.bare)
-        catalog.alone.pop(key, None)  # an older version may come in below an in-doubt one
+        catalog.alone.pop(key, None)  # an older version may be added below an in-doubt one
         if lost:
             self._forget_lost(key)
         catalog.tallies.change(key, usage_of(register), usage_of(after))
@@ -256,7 +254,7 @@ class KeyOps:
         if epoch not in catalog.in_doubt.get(key, ()):
             return
         alone = catalog.alone.get(key)
-        if alone is not None and alone[0] == epoch:  # most writes: there is nothing older
+        if alone is not None and alone[0] == epoch:  # the common case: no older entries
             catalog.tallies.change(key, rec.NOTHING, alone[1])
             catalog.drop_in_doubt(key, epoch)
             return
@@ -277,7 +275,7 @@ class KeyOps:
         if found is None:
             return drive_ops.Done(), False
         if found.decided:
-            raise DriveError(DriveFault.BAD_REQUEST, "a decided version is never dead")
+            raise DriveError(DriveFault.BAD_REQUEST, "a committed version cannot be discarded")
         after, gone = reg.discard(register, op.epoch)
         plan = catalog.plan_references(None, gone)
         self._forget(key, gone, after)
@@ -298,12 +296,12 @@ class KeyOps:
         return drive_ops.Done(), wait
 
     def _collect(self, key: bytes, epoch: bytes) -> bool:
-        """-> whether the answer waits for a flush."""
+        """Collects one tombstone and returns whether the reply must wait for a flush."""
         catalog = self._catalog
         register = catalog.load(key)
         found = register.find(epoch)
         if found is not None and _decoded(found.payload.record).kind != rec.Kind.TOMBSTONE:
-            raise DriveError(DriveFault.BAD_REQUEST, "only tombstones are collected")
+            raise DriveError(DriveFault.BAD_REQUEST, "only tombstones can be collected")
         after, floor = reg.collect(register, catalog.floor, epoch)
         if after is None:
             catalog.delete(rows.REGISTER + key)
@@ -318,16 +316,16 @@ class KeyOps:
         if catalog.filling:
             raise _rebuilding_error()
         kinds = bytes(self._tombstone_state(_key(key), epoch) for key, epoch in op.tombstones)
-        # Waits for a flush whatever is marked: flags, and what they let go, are durable with the answer.
+        # Always wait for a flush, so that commit flags and the entries that they dropped are durable.
         return drive_ops.TombstoneStates(kinds), True
 
     def _tombstone_state(self, key: bytes, epoch: bytes) -> drive_ops.TombstoneState:
         try:
             register = self._catalog.load(key)
         except DriveError:
-            return drive_ops.TombstoneState.LACKING  # the row is rotten; repair rebuilds it
+            return drive_ops.TombstoneState.LACKING  # the row is corrupt and needs repair
         if not register.entries:
-            # Its own promise is not enough: only a floor refuses a repair, too.
+            # A promise is not enough: only the floor also rejects repairs.
             gone = epoch <= self._catalog.floor
             return drive_ops.TombstoneState.GONE if gone else drive_ops.TombstoneState.LACKING
         if register.entries[0].epoch > epoch:
@@ -356,11 +354,11 @@ class KeyOps:
         self._catalog.enqueue(_key(op.key), op.epoch, op.missed)
         return drive_ops.Done(), False
 
-    # ---- parts of the above ----------------------------------------------------------------------
+    # ---- shared steps ----
     def _forget(
         self, key: bytes, gone: tuple[Entry, ...], left: Register, *, keep: bytes = b""
     ) -> None:
-        """Drops what belongs to entries that go: their flags, their hints, their shards in rows of their own."""
+        """Deletes the in-doubt rows, tombstone hints and separate shards of dropped entries."""
         if _has_tombstone(gone) and not _has_tombstone(left.entries):
             self._catalog.drop_tombstone(key)
         for entry in gone:
@@ -381,9 +379,9 @@ def _has_tombstone(entries: tuple[Entry, ...]) -> bool:
 
 
 def _never_had(register: Register, epoch: bytes) -> bool:
-    """Whether what is held shows that `epoch`, which is not, was never taken here and replaced.
+    """Returns whether the entries prove that the absent `epoch` was never accepted and then superseded.
 
-    What replaces a version was written on it or on something later.
+    A version that superseded it would have a base at or above it.
     """
     return bool(register.entries) and register.entries[0].payload.base < epoch
 

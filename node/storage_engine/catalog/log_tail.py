@@ -1,8 +1,8 @@
-"""The end of a log that never reached its device.
+"""Truncates the tail of a RocksDB log that never reached the device.
 
-After a failed write ext4 may keep a file's length with no blocks behind its last bytes, and answer each read of them
-with EIO. RocksDB then opens nothing. A power-off would have taken those bytes, so they are cut off; bytes that a device
-has, and does not give at the moment, never are.
+After a failed write, ext4 may keep a file's length without allocating its last blocks and return EIO for them, so
+RocksDB cannot open. A power failure would have lost those bytes too. Allocated but unreadable bytes are never
+removed.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import fcntl
 import os
 import struct
 
-# linux/fiemap.h: a question about a range, with room for one extent.
+# From linux/fiemap.h: a range query with space for one extent.
 _FIEMAP = 0xC020660B
 _RANGE = struct.Struct("=QQ8xI4x")  # start, length, extents wanted
 _EXTENT = struct.Struct("=40xI12x")  # flags
@@ -20,7 +20,7 @@ _READ_BYTES = 1 << 20
 
 
 def truncate_unwritten(path: str) -> None:
-    """Of a file that is only appended to, and was just synced. OSError."""
+    """Truncates the unallocated tail of an append-only file that was just synced. Raises OSError."""
     descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
     try:
         readable = 0
@@ -36,9 +36,9 @@ def truncate_unwritten(path: str) -> None:
 
 
 def is_unallocated(descriptor: int, offset: int) -> bool:
-    """Whether the file system says that this byte has no place on the device yet."""
+    """Returns whether the file system reports that this byte has no block on the device."""
     try:
         answer = fcntl.ioctl(descriptor, _FIEMAP, _RANGE.pack(offset, 1, 1) + bytes(_EXTENT.size))
-    except OSError:  # it does not say
+    except OSError:  # FIEMAP is unsupported
         return False
     return bool(_EXTENT.unpack_from(answer, _RANGE.size)[0] & _DELALLOC)

@@ -1,18 +1,17 @@
-"""Rows of a drive's catalog, byte by byte.
+"""The binary format of the rows in a drive's catalog.
 
-    r key          register: highest epoch and entries, small inline shards embedded
-    u key epoch    an in-doubt entry: when it was accepted. So deciding a plain write is one delete
-    q key          repair entry: the newest epoch known to be missing somewhere, since when, on which slots
-    d data_id      a shard file that records refer to: its size and how many entries name it
-    s data_id      a shard file that is whole and synced, but that no record refers to yet
-    t key          a tombstone was accepted here, when: a hint for the collector, the register is the truth
+    r key          register: highest epoch and entries, with small inline shards embedded
+    u key epoch    in-doubt entry: when it was accepted; committing a plain write only deletes this row
+    q key          repair entry: the newest epoch known to be missing, since when, and on which slots
+    d data_id      referenced shard file: its size and reference count
+    s data_id      staged shard file: complete and synced, but not yet referenced
+    t key          when a tombstone was accepted: a hint for the collector; the register is authoritative
     b bucket       the bucket's fenced generation
-    c bucket       how many objects it has, and their bytes (node.storage_engine.catalog.usage_counters)
-    m name         format of the catalog, floor, clean shutdown
-    (shards) key epoch   inline shards too large to be embedded, in a column family with blob files
+    c bucket       usage counters (node.storage_engine.catalog.usage_counters)
+    m name         metadata: catalog format, floor, clean shutdown
+    (shards) key epoch   inline shards too large to embed, in a column family with blob files
 
-Every value ends with an XXH3-64 of what stands before it, seeded by the row's key: a rotten row and a
-row in the wrong place both fail.
+Every value ends with an XXH3-64 checksum seeded by the row's key, which detects corrupt and misplaced rows.
 """
 
 from __future__ import annotations
@@ -39,23 +38,23 @@ TOMBSTONE, USAGE = b"t", b"c"
 ROW_FORMAT = META + b"format"
 ROW_FLOOR = META + b"floor"
 ROW_CLEAN = META + b"clean"
-ROW_REBUILDING = META + b"filling"  # a replaced drive until it is rebuilt
-ROW_VIEW = META + b"view"  # the newest view of the set that was adopted
+ROW_REBUILDING = META + b"filling"  # present until a replacement drive is rebuilt
+ROW_VIEW = META + b"view"  # the newest adopted view of the set
 ROW_DRIVE = META + b"drive"
 ROW_SCRUB = META + b"scrub"
 ROW_COUNTED = (
     META + b"counted"
-)  # when all registers were counted last; absent: tallies are not known
-ROW_ROLLED_BACK = META + b"forgot"  # writes that were synced are gone: it must not vote any more
+)  # time of the last recount; absent if the usage counters are unknown
+ROW_ROLLED_BACK = META + b"forgot"  # synced writes were lost; the drive must not vote
 
 SHARD_NONE = b""
-SHARD_APART = b"\x01"  # in a row of its own
-SHARD_LOST = b"\x02"  # the record came alone
+SHARD_APART = b"\x01"  # stored in its own row
+SHARD_LOST = b"\x02"  # the record was repaired without its shard
 _EMBEDDED = b"\x00"
 
 
 class EntryRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A version as a register's row has it, and the payload of the register's entry."""
+    """The stored form of one version, which is the payload of a register entry."""
 
     epoch: bytes
     base: bytes
@@ -84,8 +83,8 @@ class StagedRow(msgspec.Struct, array_like=True, frozen=True):
     since_s: float
 
 
-# MessagePack of a RegisterRow with one entry, between its highest epoch and the entry's epoch: arrays of one and of
-# four, and the head of 24 bytes.
+# In a RegisterRow with one entry, these bytes lie between the highest epoch and the entry's epoch: the MessagePack
+# headers of an array of one, an array of four, and 24 bytes.
 _ONE_ENTRY = slice(3 + ep.EPOCH_BYTES, 7 + ep.EPOCH_BYTES)
 _ITS_EPOCH = slice(_ONE_ENTRY.stop, _ONE_ENTRY.stop + ep.EPOCH_BYTES)
 _ONE_ENTRY_HEAD = b"\x91\x94\xc4\x18"
@@ -97,12 +96,12 @@ _GENERATION = struct.Struct(">q")
 
 
 def seal(row: bytes, payload: bytes | memoryview) -> bytes:
-    """The value of `row`: payload and checksum."""
+    """Returns the payload with its checksum appended."""
     return b"".join((payload, xxh3_64_digest(payload, xxh3_64_intdigest(row))))
 
 
 def unseal(row: bytes, value: B) -> B:
-    """The payload of a row; DriveError(CORRUPT) when it is rotten."""
+    """Returns the payload of a row. Raises DriveError(CORRUPT) if the checksum fails."""
     payload = value[:-8]
     if len(value) < 8 or xxh3_64_digest(payload, xxh3_64_intdigest(row)) != value[-8:]:
         raise DriveError(DriveFault.CORRUPT, f"catalog row {row[:1].decode()}:{row[1:].hex()}")
@@ -123,7 +122,7 @@ def _decode(kind: msgspec.msgpack.Decoder[T], row: bytes, value: bytes) -> T:
         ) from error
 
 
-# (row, value) -> what it says; DriveError(CORRUPT).
+# These take (row, value) and raise DriveError(CORRUPT).
 decode_register = partial(_decode, msgspec.msgpack.Decoder(RegisterRow))
 decode_queue = partial(_decode, msgspec.msgpack.Decoder(QueueRow))
 decode_data = partial(_decode, msgspec.msgpack.Decoder(DataRow))
@@ -133,8 +132,10 @@ decode_usage = partial(_decode, msgspec.msgpack.Decoder(UsageCounts))
 
 
 def newest_epoch(row: bytes, value: bytes) -> bytes:
-    """Of a register's newest entry, b"" without one. Where there is one entry, which is nearly always, only its
-    epoch is looked at: who compares it with another drive's needs no checksum."""
+    """Returns the epoch of a register's newest entry, or b"".
+
+    With a single entry the checksum is skipped, because the caller compares the result with another drive's.
+    """
     if value[_ONE_ENTRY] == _ONE_ENTRY_HEAD:
         return value[_ITS_EPOCH]
     entries = decode_register(row, value).entries
@@ -142,9 +143,9 @@ def newest_epoch(row: bytes, value: bytes) -> bytes:
 
 
 def is_bare(row: bytes, value: bytes) -> bool:
-    """Whether a register's newest entry has lost its inline shard. That field is the last of a row."""
+    """Returns whether the newest entry has lost its inline shard, which is the last field of the row."""
     if not value.endswith(_LOST_AT_THE_END, 0, -8):
-        return False  # nearly all: without decoding them
+        return False  # the common case needs no decoding
     return decode_register(row, value).entries[-1].shard == SHARD_LOST
 
 
@@ -171,23 +172,23 @@ def in_doubt_row(key: bytes, epoch: bytes) -> bytes:
 
 
 def split_in_doubt(row: bytes) -> tuple[bytes, bytes]:
-    """(key, epoch) of an undecided row."""
+    """Returns (key, epoch) for an in-doubt row."""
     return row[1 : -ep.EPOCH_BYTES], row[-ep.EPOCH_BYTES :]
 
 
 def shard_field(shard: bytes | memoryview) -> bytes:
-    """What stands for a shard inside an entry."""
+    """Returns the value of EntryRow.shard for a shard."""
     if not shard:
         return SHARD_NONE
     return SHARD_APART if len(shard) > DRIVE_EMBEDDED_SHARD_BYTES else _EMBEDDED + shard
 
 
 def embedded(field: bytes) -> bytes:
-    """The shard inside an entry's field that is neither none nor apart."""
+    """Returns the shard embedded in an EntryRow.shard value."""
     return field[1:]
 
 
 def after(prefix: bytes) -> bytes:
-    """The smallest byte string above everything that starts with `prefix` (b"" when there is none)."""
+    """Returns the smallest byte string above all that start with `prefix`, or b"" if there is none."""
     stripped = prefix.rstrip(b"\xff")
     return stripped[:-1] + bytes((stripped[-1] + 1,)) if stripped else b""

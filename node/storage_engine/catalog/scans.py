@@ -1,4 +1,4 @@
-"""Walks over a catalog: listings, the census walk, and what is pending."""
+"""Range scans of a catalog: listings, redundancy scans, collectable tombstones and pending work."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from node.storage_engine.catalog.catalog import Catalog, data_ids
 from node.storage_engine.faults import DriveError
 
 MAX_PAGE = 10_000
-_MAX_TOMBSTONES_SEEN = 5_000  # rows that one question for old tombstones looks at
-_MAX_PAGE_DATA = 20_000  # shard files named in one page of the census walk
+_MAX_TOMBSTONES_SEEN = 5_000  # rows examined per request
+_MAX_PAGE_DATA = 20_000  # shard files listed per Entries page
 
 
 class ScanOps:
-    """Answers walks over one drive's keys. A walk sees the gathered batch, so it writes it out first."""
+    """Handles scan operations. Each first writes the pending batch, so that the scan includes it."""
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
@@ -40,7 +40,7 @@ class ScanOps:
         return drive_ops.Same() if op.known and drive_ops.digest(page) == op.known else page
 
     def _digest(self, op: drive_ops.Scan) -> bytes:
-        """Of the page without its groups, for a sixth of what the page takes."""
+        """Returns the digest of a page without common prefixes, at a sixth of the cost of building it."""
         base = rows.REGISTER + op.bucket.encode() + b"\0"
         skip, limit = len(base), min(max(op.limit, 0), MAX_PAGE)
         walk = self._catalog.engine.scan(base + _start(op), rows.after(base + op.prefix))
@@ -59,7 +59,7 @@ class ScanOps:
         in_doubt = self._catalog.in_doubt
         skip = len(base)
         listed: list[drive_ops.Listed] = []
-        sent_bytes = 0  # of whole records: one of a large multipart object takes two megabytes
+        sent_bytes = 0  # a large multipart object's record can be 2 MB
         while (item := cursor.item()) is not None:
             row, value = item
             full = len(listed) >= limit or (
@@ -75,8 +75,8 @@ class ScanOps:
             record = rec.summary_of(newest.record)
             decided = newest.epoch not in in_doubt.get(row[1:], ())
             if delimiter and decided and record.kind == rec.Kind.OBJECT:
-                # Only a decided object proves that its common prefix is not empty. Undecided keys and
-                # tombstones before it are listed one by one, for the reader that merges drives.
+                # Only a committed object proves that its common prefix is not empty. In-doubt keys and tombstones
+                # before it are listed individually, so that the pages of several drives can be merged.
                 cut = key.find(delimiter, len(prefix))
                 if cut >= 0:
                     common = key[: cut + len(delimiter)]
@@ -93,8 +93,7 @@ class ScanOps:
         return drive_ops.Page(tuple(listed), False)
 
     def entries(self, op: drive_ops.Entries) -> tuple[drive_ops.Reply, bool]:
-        """Keys with entries. One whose row is rotten, or whose data is lost, has kind 0 and an empty epoch: it needs a
-        repair."""
+        """Lists keys. A key with a corrupt row or lost data has kind 0 and an empty epoch, and needs repair."""
         catalog = self._catalog
         catalog.write_out()
         if op.known and not op.epochs and self._raw_digest(op) == op.known:
@@ -118,14 +117,14 @@ class ScanOps:
         return self._catalog.engine.scan(start, rows.after(rows.REGISTER))
 
     def _raw_digest(self, op: drive_ops.Entries) -> bytes:
-        """Of the page without its data, for a fraction of what the page takes."""
+        """Returns the digest of an Entries page, at a fraction of the cost of building it."""
         limit = min(max(op.limit, 0), MAX_PAGE)
         names: list[bytes] = []
         for row, value in self._all_keys(op):
             if len(names) >= limit:
                 return drive_ops.digest_of(names, more=True)
             try:
-                rows.unseal(row, value)  # a rotten row must not pass for the write that it once was
+                rows.unseal(row, value)  # a corrupt row must not match the intact one
                 if rows.is_bare(row, value):
                     names.append(row[1:])
                 elif epoch := rows.newest_epoch(row, value):
@@ -158,7 +157,7 @@ class ScanOps:
         )
 
     def tombstones(self, op: drive_ops.Tombstones) -> tuple[drive_ops.Reply, bool]:
-        """Candidates for the collector. Rows whose key was written again, or is gone, are dropped on the way."""
+        """Lists collectable tombstones, and drops the hints of keys that were rewritten or removed."""
         catalog = self._catalog
         catalog.write_out()
         limit = min(max(op.limit, 1), MAX_PAGE)
@@ -181,12 +180,12 @@ class ScanOps:
         return page, False
 
     def _old_tombstone(self, key: bytes) -> bytes | None:
-        """The epoch of a tombstone that stands decided and alone. A hint that is none any more is dropped."""
+        """Returns the epoch of a committed tombstone that is the key's only entry. Drops a stale hint."""
         try:
             register = self._catalog.load(key)
             buried = [entry for entry in register.entries if _is_tombstone(entry)]
         except (DriveError, rec.RecordError):
-            return None  # a rotten row is found by the scrub and rebuilt by repair
+            return None  # the scrub finds corrupt rows, and repair restores them
         if not buried:
             self._catalog.drop_tombstone(key)
             return None
@@ -198,10 +197,10 @@ class ScanOps:
         try:
             return rows.decode_since(row, value)
         except DriveError:
-            return 0.0  # the row is a hint; whether it is old enough hangs on nothing
+            return 0.0  # only a hint, so it is safe to treat as old
 
     def pending(self, op: drive_ops.Pending) -> tuple[drive_ops.Reply, bool]:
-        """In-doubt writes and repair entries by key; all of one key stand on one page."""
+        """Lists in-doubt writes and repair entries by key. A key's entries are never split across pages."""
         catalog = self._catalog
         catalog.write_out()
         limit = min(max(op.limit, 1), MAX_PAGE)
@@ -241,7 +240,7 @@ def _is_tombstone(entry: Entry) -> bool:
 
 
 def _start(op: drive_ops.Scan) -> bytes:
-    """The first key a scan may list. After a common prefix it goes on behind all keys that share it."""
+    """Returns the first key that a scan may list. After a common prefix, it skips all keys with that prefix."""
     if not op.after or op.after < op.prefix:
         return op.prefix
     if op.delimiter and op.after.startswith(op.prefix):
@@ -252,9 +251,9 @@ def _start(op: drive_ops.Scan) -> bytes:
 
 
 def _splits_group(listed: list[drive_ops.Listed], following: bytes, op: drive_ops.Scan) -> bool:
-    """Whether a page would end with a key that is itself the common prefix of the key that follows.
+    """Returns whether the page would end with a key that is also the common prefix of the next key.
 
-    The next page, asked for what comes after it, would take it for a group that was listed, and skip it.
+    The next request would mistake that key for an already listed prefix and skip the keys under it.
     """
     if not op.delimiter or not listed or listed[-1].kind == 0:
         return False

@@ -1,8 +1,7 @@
-"""What the scrub asks of a drive: rows and inline shards are verified here, shard files are named.
+"""The drive's part of the scrub: verifies rows and inline shards, and lists the shard files to verify.
 
-Theory of operation. The node walks over the registers of a drive, a page at a time; a page is bounded by keys and
-by the inline bytes that it reads, so that no client's verb waits long behind it. A row that fails its checksum is
-named with its key, whose row name is all that is left of it. Every held version is looked at, not the newest alone.
+Pages are limited by key count and inline bytes, so that client operations are not delayed for long. A corrupt row
+is reported by its key. Every stored version is checked, not only the newest.
 """
 
 from __future__ import annotations
@@ -17,11 +16,11 @@ from node.storage_engine.catalog import rows
 from node.storage_engine.catalog.catalog import Catalog, data_ids
 from node.storage_engine.faults import DriveError
 
-_MAX_FILES = 10_000  # named on one page
+_MAX_FILES = 10_000  # listed per page
 
 
 class ScrubOps:
-    """Answers the scrub's walk over one drive, and keeps its progress."""
+    """Handles the Scrub and ScrubMark operations of one drive."""
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog

@@ -1,8 +1,8 @@
-"""What a drive took and let go again lately, so that a commit it once took is a yes whenever it comes.
+"""Remembers commits that this drive accepted and recently superseded, so that a delayed duplicate still succeeds.
 
-A coordinator's own commit may come after a reader has completed the write and a newer version has replaced it. A no
-would tell the coordinator that its write is dead, and it would write it again, over whatever came since. This is
-memory only: a drive that was opened less than DRIVE_RECALL_S ago may have forgotten, and says so when it refuses.
+A coordinator's commit may arrive after a reader has completed the write and a newer version has replaced it. A
+rejection would make the coordinator retry and overwrite the newer version. The list is only in memory, so a drive
+opened less than DRIVE_RECALL_S ago reports in its rejections that the list may be incomplete.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from node.limits import DRIVE_RECALL_S, DRIVE_SUPERSEDED_KEPT
 
 
 class SupersededEpochs:
-    """Epochs that were accepted once and are not held any more."""
+    """Epochs that were accepted and have since been dropped."""
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
@@ -32,6 +32,6 @@ class SupersededEpochs:
 
     @property
     def recalls_ms(self) -> int:
-        """For how long nothing is missing here; 0: it has every epoch whose commit may still be under way."""
+        """Returns how far back the list is complete, or 0 if it covers every commit that can still be in flight."""
         known_s = self._monotonic() - self._complete_since
         return 0 if known_s >= DRIVE_RECALL_S else 1 + int(known_s * 1000)

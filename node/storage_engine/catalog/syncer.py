@@ -1,13 +1,11 @@
-"""One flush of the catalog's log for all who wrote meanwhile.
+"""Group commit: one flush of the catalog's write-ahead log covers all writes since the previous flush.
 
-Theory of operation. The serving thread writes a batch without sync and hands over the answers that
-must not go out before it is durable. The syncer takes all that wait, notes the newest batch written,
-flushes, and only then sends. What arrives during a flush waits for the next one. Changes nobody waits
-for are flushed by a timer, DRIVE_LAZY_SYNC_S after the first of them.
+The serving thread writes a batch without a sync and hands over the replies that need durability. The syncer takes
+all waiting replies, notes the latest batch, flushes, and then sends them. Replies that arrive during a flush wait
+for the next. Changes that no reply waits for are flushed within DRIVE_LAZY_SYNC_S.
 
-Where flushes are quick (a device with a protected cache), handing over costs more than the flush: then the
-serving thread flushes by itself. Each flush is timed; when they take longer than DRIVE_INLINE_SYNC_MAX_S, the
-syncer's thread has them again, so that reads do not wait for the device.
+On a device with a protected cache the handover costs more than the flush, so the serving thread flushes inline.
+When flushes average more than DRIVE_INLINE_SYNC_MAX_S, they move back to the syncer so that reads are not blocked.
 """
 
 from __future__ import annotations
@@ -23,7 +21,7 @@ from node.storage_engine.faults import DriveError
 
 Encoded = tuple[int, bytes]  # call id, encoded reply
 
-_WEIGHT = 1 / 8  # of one flush in the smoothed time
+_WEIGHT = 1 / 8  # weight of one flush in the moving average
 
 
 class Syncer:
@@ -45,32 +43,32 @@ class Syncer:
         self._afterwards: list[Callable[[], None]] = []
         self._lazy_until: float | None = None
         self._stopping = False
-        self._flush_s = limits.DRIVE_INLINE_SYNC_MAX_S  # smoothed; nothing is known yet
-        self.is_quick = False  # so that the serving thread may flush by itself
+        self._flush_s = limits.DRIVE_INLINE_SYNC_MAX_S  # moving average
+        self.is_quick = False  # whether the serving thread should flush inline
         self._thread = threading.Thread(target=self._run, name="syncer", daemon=True)
         self._thread.start()
 
     def flush(self, *, answers: bool) -> None:
-        """What was written is durable on return. `answers`: some wait for it. DriveError condemns."""
+        """Makes all writes durable. `answers` means that replies wait for it. A DriveError condemns the drive."""
         began, catalog = time.monotonic(), self._catalog
         written, newest = catalog.written, catalog.engine.sequence()
         catalog.engine.flush()
         self._ack_record.synced(newest)
         if answers:
             self._ack_record.acknowledged = newest
-        # Never lowered by much: the other thread may set an older one, which only means one flush more.
+        # A race with the other thread can only lower this value, which costs one extra flush.
         catalog.durable = max(catalog.durable, written)
         self._flush_s += (time.monotonic() - began - self._flush_s) * _WEIGHT
         self.is_quick = self._flush_s < limits.DRIVE_INLINE_SYNC_MAX_S
 
     def answer(self, answers: Sequence[Encoded]) -> None:
-        """Send these after a flush that begins from now on."""
+        """Sends these replies after the next flush that starts."""
         with self._wake:
             self._answers.extend(answers)
             self._wake.notify()
 
     def touch(self, afterwards: Sequence[Callable[[], None]] = ()) -> None:
-        """Something unsynced was written: flush it soon, then call `afterwards`."""
+        """Schedules a lazy flush, and calls `afterwards` when it completes."""
         with self._wake:
             self._afterwards.extend(afterwards)
             if self._lazy_until is None:
@@ -78,7 +76,7 @@ class Syncer:
                 self._wake.notify()
 
     def stop(self, timeout_s: float) -> bool:
-        """Ends the thread; -> False when it hangs in a flush."""
+        """Stops the thread. Returns False if it is stuck in a flush."""
         with self._wake:
             self._stopping = True
             self._wake.notify()

@@ -1,13 +1,11 @@
-"""How many objects a drive has of each bucket, and their bytes, kept with the registers they are counted from.
+"""Per-bucket counters of the objects and bytes on one drive.
 
-Theory of operation. A key counts by its decided version, if that is an object: what is in doubt, deleted or a
-delete marker counts nothing. A register and the tally of its bucket change in one batch, so a power-off takes both
-back or neither. Drives that hold the same registers have the same tallies; what the cluster makes of them is in
-node.buckets.usage.
+A key counts only if its committed version is an object. A register and its bucket's counters change in the same
+batch, so they stay consistent across a power failure. node.buckets.usage combines the counters of all drives.
 
-A recount walks over all registers, a page at a time, while the drive serves: what changes behind its place is added
-to what it has found, what changes before it will be met. So it ends with the exact tallies of that moment. It is how
-a catalog from before there were tallies gets them, and one in which a row had rotted that somebody had counted.
+A recount scans all registers in pages while the drive is serving. Changes behind its cursor are added to its totals
+and changes ahead of it are found by the scan, so the result is exact. It initializes the counters of an older
+catalog, and restores them after a counted row was corrupted.
 """
 
 from __future__ import annotations
@@ -28,11 +26,11 @@ from node.storage_engine.faults import DriveError
 
 _MAX_PAGE = 10_000
 _NONE = [0, 0, 0, 0]
-_Numbers = list[int]  # in the order of a Tally
+_Numbers = list[int]  # in the field order of UsageCounts
 
 
 class _Recount:
-    """A walk under way."""
+    """The state of a recount in progress."""
 
     def __init__(self) -> None:
         self.after = b""  # the last key that was counted
@@ -41,7 +39,7 @@ class _Recount:
 
 
 class Catalog(Protocol):
-    """Of node.storage_engine.catalog.catalog."""
+    """The part of Catalog that the counters use, declared here to avoid an import cycle."""
 
     engine: Engine
     wall: Callable[[], float]
@@ -55,7 +53,7 @@ class Catalog(Protocol):
 
 
 class UsageCounters:
-    """The tallies of one catalog."""
+    """The usage counters of one catalog."""
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
@@ -65,7 +63,7 @@ class UsageCounters:
         self.counted_s = 0.0
 
     def load(self, stored: Iterator[tuple[bytes, bytes]]) -> None:
-        """`stored`: their rows. A rotten one puts all in doubt, and is written anew by the recount."""
+        """Loads the counter rows. A corrupt row invalidates all counters until a recount rewrites it."""
         corrupt = False
         for row, value in stored:
             try:
@@ -73,7 +71,8 @@ class UsageCounters:
                     msgspec.structs.astuple(rows.decode_usage(row, value))
                 )
             except DriveError:
-                self._tallies[row[1:]], corrupt = [-1], True  # like no other
+                # Differs from any recount, so it is rewritten.
+                self._tallies[row[1:]], corrupt = [-1], True
         try:
             counted = self._catalog.get(rows.ROW_COUNTED)
             if counted is not None:
@@ -83,9 +82,9 @@ class UsageCounters:
         if corrupt:
             self.doubt()
 
-    # ---- keeping ---------------------------------------------------------------------------------
+    # ---- updates ----
     def change(self, key: bytes, before: Counted, after: Counted) -> None:
-        """The decided version of `key` was counted as `before`, and is `after` from this batch on."""
+        """Records that the committed version of `key` now counts as `after` instead of `before`."""
         if before == after:
             return
         place = rec.counted_in(key)
@@ -98,7 +97,7 @@ class UsageCounters:
             _add(self._recount.found, place, change)
 
     def write(self) -> None:
-        """Puts the rows of changed tallies into the batch that is being gathered."""
+        """Adds the changed counters to the pending batch."""
         for bucket in self.changed:
             row = rows.USAGE + bucket
             numbers = self._tallies.get(bucket, _NONE)
@@ -110,17 +109,17 @@ class UsageCounters:
         self.changed.clear()
 
     def doubt(self) -> None:
-        """Something was changed that could not be read: nobody may go by the tallies until they are recounted."""
+        """Marks the counters as unknown until the next recount, because an unreadable row was replaced."""
         self._recount = None
         self.counted_s = 0.0
         self._catalog.delete(rows.ROW_COUNTED)
 
     def complete(self) -> None:
-        """As of now they are what the registers say."""
+        """Marks the counters as accurate."""
         self.counted_s = self._catalog.wall()
         self._catalog.put(rows.ROW_COUNTED, rows.encode_since(rows.ROW_COUNTED, self.counted_s))
 
-    # ---- verbs -----------------------------------------------------------------------------------
+    # ---- drive operations ----
     def report(self, op: drive_ops.Tallies) -> tuple[drive_ops.Reply, bool]:
         if not self.counted_s or self._catalog.filling:
             return drive_ops.BucketUsages(()), False
@@ -149,7 +148,7 @@ class UsageCounters:
         return drive_ops.Recounted(False, walk.keys), False
 
     def _held(self, row: bytes, value: bytes) -> Counted:
-        """What a register counts; a rotten one nothing, and whoever rebuilds it doubts the tallies."""
+        """Returns a register's usage. A corrupt row counts as nothing; repairing it invalidates the counters."""
         try:
             entries = rows.decode_register(row, value).entries
             if entries and entries[0].epoch not in self._catalog.in_doubt.get(row[1:], ()):
@@ -159,7 +158,7 @@ class UsageCounters:
         return NOTHING
 
     def _finish(self, walk: _Recount) -> int:
-        """-> how many buckets were tallied wrongly, if they were tallied at all."""
+        """Adopts the recount's totals and returns how many buckets had known but wrong counters."""
         self._recount = None
         buckets = self._tallies.keys() | walk.found.keys()
         wrong = {b for b in buckets if self._tallies.get(b, _NONE) != walk.found.get(b, _NONE)}
@@ -171,7 +170,7 @@ class UsageCounters:
 
 
 def usage_of(register: Register) -> Counted:
-    """What a register counts: only its oldest entry can be decided."""
+    """Returns a register's usage. Only its oldest entry can be committed."""
     if not register.entries or not register.entries[0].decided:
         return NOTHING
     return rec.counted_of(register.entries[0].payload.record)

@@ -1,15 +1,12 @@
-"""How far drives had come: what this one remembers of others, and whether they vouch for this one.
+"""The drive's part of the rollback check: stores other drives' watermarks and validates its own.
 
-Theory of operation (node.cluster.rollback_check; checked in tests/model/watermark_model.py). RocksDB numbers the writes
-of a catalog. The number of the last one that a drive acknowledged is its watermark, and the other nodes of its set
-remember it. A catalog whose log is damaged, or that was put back from an older copy, opens without an error and
-knows less. So a drive that a new process of its node opens answers no question about keys until the node has heard
-the others.
+A drive's watermark is the RocksDB sequence number of its last acknowledged write, and the other nodes of its set
+store it. A catalog with a damaged log, or one restored from a backup, opens without error but lacks writes. So
+after a node starts, its drives serve no keys until the other nodes have responded (tests/model/watermark_model.py).
 
-Numbers go on after such an opening, so a watermark names the opening that it belongs to. The drive keeps a list of
-its openings, and how much it knew at the end of each. It has forgotten something where the others remember an
-opening that is not in the list, or a higher number than its end. Then that is written down, and the drive never
-answers again.
+Sequence numbers continue after a rollback, so each watermark names a drive incarnation. The drive lists its
+incarnations with the last number of each. If another node reports an unknown incarnation or a higher number, the
+drive has rolled back. It records that durably and stops serving.
 """
 
 from __future__ import annotations
@@ -28,7 +25,7 @@ from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.faults import DriveError
 
-DRIVE_INCARNATIONS_KEPT = 1000  # of each drive: what others remember of earlier ones says nothing
+DRIVE_INCARNATIONS_KEPT = 1000  # watermarks of older incarnations are ignored
 ROW_INCARNATIONS = rows.META + b"openings"
 ROW_WATERMARKS = rows.META + b"watermarks"
 
@@ -40,19 +37,20 @@ _watermarks = msgspec.msgpack.Decoder(tuple[Watermark, ...])
 
 
 class WatermarkStore:
-    """Of one open drive. Only the serving thread calls in here."""
+    """The incarnations of one open drive and the watermarks that it stores. Used by the serving thread only."""
 
     def __init__(
         self, catalog: Catalog, drive_id: bytes, ack_record: AckRecord, found: int
     ) -> None:
-        """`found`: number of the last write before this process wrote anything."""
+        """`found` is the catalog's sequence number before this process wrote anything."""
         self._catalog = catalog
         self._drive_id = drive_id
         self._ack_record = ack_record
         self._known = Watermarks(self._stored())
         row = catalog.get(ROW_INCARNATIONS)
         before = () if row is None else _incarnations.decode(rows.unseal(ROW_INCARNATIONS, row))
-        if ack_record.rollback_checked and before:  # the same opening goes on, in another process
+        # A restarted drive process continues the incarnation.
+        if ack_record.rollback_checked and before:
             self.incarnation = before[-1][0]
             self._ends = dict(before[:-1])
             return
@@ -76,10 +74,10 @@ class WatermarkStore:
         try:
             return _watermarks.decode(rows.unseal(ROW_WATERMARKS, row))
         except (DriveError, msgspec.MsgspecError):
-            return ()  # the other drives have theirs
+            return ()  # other drives also store them
 
     def remember(self, op: drive_ops.Remember) -> tuple[drive_ops.Reply, bool]:
-        """DriveError(FORGETFUL) where this drive had come further than it knows."""
+        """Handles Remember. Raises DriveError(ROLLED_BACK) if a watermark is ahead of this drive."""
         others = [mark for mark in op.watermarks if mark.drive != self._drive_id]
         for mark in op.watermarks:
             if mark.drive == self._drive_id:
@@ -100,17 +98,17 @@ class WatermarkStore:
             return
         knew = self._ends.get(mark.incarnation)
         if knew is None and len(self._ends) >= DRIVE_INCARNATIONS_KEPT - 1:
-            return  # from before all that the list has
+            return  # older than every listed incarnation
         if knew is not None and mark.number <= knew:
             return
         engine.write({rows.ROW_ROLLED_BACK: rows.seal(rows.ROW_ROLLED_BACK, b"")}, {})
         engine.flush()
-        lost = "all since its last start" if knew is None else f"{mark.number - knew} writes"
+        lost = "all writes since its last start" if knew is None else f"{mark.number - knew} writes"
         raise rolled_back_error(lost, condemns=True)
 
 
 def accept_rollback(engine: Engine, marks: Iterable[Watermark]) -> None:
-    """Somebody has decided that the catalog is as good as it gets: what these say is missing counts as known."""
+    """Accepts the data loss by raising the recorded ends to `marks` and clearing the rollback flag."""
     row = engine.get(ROW_INCARNATIONS)
     openings = () if row is None else _incarnations.decode(rows.unseal(ROW_INCARNATIONS, row))
     ends = dict(openings[:-1]) | {name: engine.sequence() for name, _ in openings[-1:]}
@@ -118,7 +116,7 @@ def accept_rollback(engine: Engine, marks: Iterable[Watermark]) -> None:
         ends[mark.incarnation] = max(mark.number, ends.get(mark.incarnation, 0))
     kept = [*ends.items(), (_NO_INCARNATION, 0)][
         -DRIVE_INCARNATIONS_KEPT:
-    ]  # the last one has not ended
+    ]  # the last entry is the open incarnation
     engine.write(
         {
             rows.ROW_ROLLED_BACK: None,
@@ -130,10 +128,11 @@ def accept_rollback(engine: Engine, marks: Iterable[Watermark]) -> None:
 
 
 def rolled_back_error(lost: str = "writes", *, condemns: bool = False) -> DriveError:
-    """Of a drive that has lost what it acknowledged: its next answer could contradict an earlier one."""
+    """Returns the error for a drive that lost acknowledged writes and could contradict its earlier replies."""
     return DriveError(
         DriveFault.ROLLED_BACK,
-        f"it has forgotten what it had acknowledged ({lost}): its log is damaged, an older copy lies there, or the "
-        "device loses what it reports as synced. It is made a new drive as soon as the others of its set can fill it",
+        f"it lost acknowledged writes ({lost}): its log is damaged, it was restored from an "
+        "older copy, or the device loses synced data. It will be rebuilt as soon as the "
+        "other drives of its erasure set allow it",
         condemns=condemns,
     )

@@ -1,1 +1,1 @@
-"""A drive's shard files: writing, reading and verifying them, and letting them go."""
+"""A drive's shard files: writing, reading, verifying and deleting them."""

@@ -1,10 +1,8 @@
-"""Shard files whose last record went: kept for a while, for whoever is reading them.
+"""Delays the deletion of unreferenced shard files, so that reads in progress can finish.
 
-Theory of operation. A file may go once the change that let it go is durable, and DRIVE_UNLINK_AFTER_S later: a
-GET that began before an overwrite goes on reading the old version. One that takes longer has its files named now
-and then (node.shards.active_reads), and they stay for as long from then on. Before a file goes the catalog is asked
-again, since a repair may have brought it back meanwhile. All but the callback that tells of the flush runs on the
-serving thread.
+A file is deleted DRIVE_UNLINK_AFTER_S after the change that released it became durable. A longer GET extends that
+time with ShardKeep. The catalog is checked again before deletion, because a repair may have restored the reference.
+Everything except the flush callback runs on the serving thread.
 """
 
 from __future__ import annotations
@@ -18,11 +16,11 @@ from dataclasses import dataclass
 @dataclass(slots=True)
 class _Batch:
     data_ids: Sequence[bytes]
-    durable_at: float | None = None  # None: not flushed yet
+    durable_at: float | None = None  # None until flushed
 
 
 class DeferredUnlinks:
-    """`owned(data_id)`: whether a record or a staged file has this id again."""
+    """A queue of files awaiting deletion. `owned(data_id)` returns whether a file is referenced or staged again."""
 
     def __init__(
         self,
@@ -34,10 +32,10 @@ class DeferredUnlinks:
         self._keep_s = keep_s
         self._monotonic = monotonic
         self.batches: deque[_Batch] = deque()
-        self._read_at: dict[bytes, float] = {}  # by data id, the oldest first
+        self._read_at: dict[bytes, float] = {}  # by data id, oldest first
 
     def add(self, data_ids: Sequence[bytes]) -> Callable[[], None]:
-        """-> what is to be called, on any thread, once the change is durable."""
+        """Queues files, and returns a callback to call, on any thread, once the change is durable."""
         batch = _Batch(data_ids)
         self.batches.append(batch)
 
@@ -58,7 +56,7 @@ class DeferredUnlinks:
             del self._read_at[first]
 
     def due(self, *, all_of_them: bool = False) -> list[bytes]:
-        """Takes out the files that may go now; `all_of_them`: every one that is durable, however young."""
+        """Removes and returns the files that may be deleted now. `all_of_them` ignores the delay and readers."""
         found: list[bytes] = []
         before = self._monotonic() - self._keep_s
         self._forget_readers(before)
@@ -77,7 +75,7 @@ class DeferredUnlinks:
         return found
 
     def all(self) -> list[bytes]:
-        """Takes out every file, at a tidy end: whatever let them go was flushed by then."""
+        """Removes and returns every file, for a clean shutdown after the final flush."""
         found = [d for batch in self.batches for d in batch.data_ids if not self._owned(d)]
         self.batches.clear()
         return found

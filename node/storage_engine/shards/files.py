@@ -1,13 +1,12 @@
-"""Shard files: shards/<first two hex digits>/<data id in hex>.
+"""Reads and writes shard files, which are stored as shards/<first two hex digits>/<data id in hex>.
 
-Theory of operation. A file is created at its final name and written in place; it means nothing until
-StageSync has synced it, its directory and its stage row. A file that a record already refers to is
-rebuilt beside itself (".new") and swapped in by StageSync. The verbs of one open file run strictly in
-order, each file's on any one of a few threads, so that small verbs do not wait for the device. One of them that fails
-ends the file. Files without an owner after an unclean shutdown are moved to quarantine/, and dropped after a day.
+A file is written in place under its final name, and counts only once StageSync has synced it, its directory and its
+staged row. A referenced file is rebuilt as ".new" and swapped in by StageSync. Operations on one file run in order
+on a thread pool, so that catalog operations do not wait for the device. A failed operation discards the file. After
+an unclean shutdown, orphaned files are quarantined for a day.
 
-While reads or writes of frames are quick, as to and from the page cache, handing one over costs more than doing it:
-then the serving thread does one of each batch by itself. One that was slow gives the next ones to the threads.
+While I/O is fast, as with the page cache, a thread handover costs more than the I/O, so the serving thread does one
+read or write per batch inline. Slow I/O moves the work back to the pool.
 """
 
 from __future__ import annotations
@@ -33,16 +32,16 @@ from node.storage_engine.shards.vectored_io import read_all, write_all
 from node.storage_engine.shards.writeback import start_writing
 from node.storage_engine.worker_handoff import ARENA_SHIFT
 
-INLINE_IO_MAX_S = 0.002  # nor is a read or a write of a shard file
+INLINE_IO_MAX_S = 0.002  # I/O that averages less than this runs on the serving thread
 REBUILD_SUFFIX = ".new"
-_WEIGHT = 1 / 16  # of one frame in the smoothed time
+_WEIGHT = 1 / 16  # weight of one frame in the moving average
 _NO_ARENA = memoryview(b"")
 Finish = Callable[[drive_ops.Reply | DriveError], None]
 Operation = Callable[[], None]
 
 
 class StagedFile:
-    """One shard file being written. `operations` run one after the other."""
+    """A shard file that is being written. Its `operations` run sequentially."""
 
     __slots__ = (
         "broken",
@@ -63,16 +62,16 @@ class StagedFile:
         self.target = target
         self.path = target + REBUILD_SUFFIX if rebuild else target
         self.descriptor = -1
-        self.direct: DirectFile | None = None  # while it is written past the page cache
+        self.direct: DirectFile | None = None  # set while direct I/O is in use
         self.operations: deque[tuple[Callable[[StagedFile], drive_ops.Reply], Finish]] = deque()
         self.running = False
         self.broken: DriveError | None = None
         self.idle_since = time.monotonic()
-        self.started = 0  # bytes that were told to go to the device already
-        self.written = [(0, 0)]  # runs of bytes since it was begun, ascending
+        self.started = 0  # bytes whose writeback has been started
+        self.written = [(0, 0)]  # sorted ranges written since it was opened
 
     def wrote(self, begin: int, end: int) -> None:
-        """Notes a run of bytes. Writers go from the front to the back, so there is hardly ever more than one."""
+        """Records a written range. Writes are normally sequential, so there is rarely more than one."""
         if begin == self.written[-1][1]:
             self.written[-1] = (self.written[-1][0], end)
             return
@@ -86,7 +85,7 @@ class StagedFile:
                 self.written.append(run)
 
     def leave_direct(self) -> None:
-        """What did not fill a block, and all that follows, goes through the page cache. OSError."""
+        """Writes the pending partial block and switches to buffered I/O. Raises OSError."""
         if self.direct is not None:
             write_all(self.descriptor, [memoryview(self.direct.rest)], self.direct.offset)
             self.close_direct()
@@ -98,10 +97,10 @@ class StagedFile:
 
 
 class _Timing:
-    """How long reads or writes of frames take lately."""
+    """A moving average of the time that frame reads or writes take."""
 
     def __init__(self) -> None:
-        self._smoothed_s = 2 * INLINE_IO_MAX_S  # nothing is known yet
+        self._smoothed_s = 2 * INLINE_IO_MAX_S  # start as slow
         self.is_quick = False
 
     def note(self, began: float) -> None:
@@ -110,7 +109,7 @@ class _Timing:
 
 
 class ShardFiles:
-    """The shard files of one drive. Verbs return at once; `finish` is called on any thread."""
+    """The shard files of one drive. Operations report their result to `finish`, on any thread."""
 
     def __init__(
         self,
@@ -121,18 +120,18 @@ class ShardFiles:
         relaxed: bool,
         direct_block_bytes: int = 0,
     ) -> None:
-        """`direct_block_bytes`: of node.storage_engine.shards.direct; 0: all files go through the page cache."""
+        """`direct_block_bytes` is the block size for direct I/O, or 0 to disable it."""
         self._path = path
         self._quarantine = os.path.join(path, layout.QUARANTINE)
         self._arena = memoryview(arena)
-        self.arenas: Mapping[int, memoryview] = {}  # of the node's workers, by their numbers
+        self.arenas: Mapping[int, memoryview] = {}  # the workers' arenas, by number
         self._space = space
         self._relaxed = relaxed
         self._direct_block_bytes = direct_block_bytes
         self._lock = threading.Lock()
         self._stages: dict[bytes, StagedFile] = {}
-        self.seen: set[bytes] | None = None  # ids opened while a sweep runs: not its business
-        self.new_batch = True  # the serving thread has moved no frame in this one
+        self.seen: set[bytes] | None = None  # ids opened during a sweep, which must skip them
+        self.new_batch = True  # no inline I/O has run in this batch yet
         self._reads, self._writes = _Timing(), _Timing()
         self._leaving: set[bytes] = set()
         self._jobs: queue.SimpleQueue[Operation] = queue.SimpleQueue()
@@ -143,7 +142,7 @@ class ShardFiles:
     def open(
         self, op: drive_ops.StageOpen, *, referenced: bool, staged: bool, finish: Finish
     ) -> None:
-        """`referenced`: a record names the file, so it is rebuilt; `staged`: it is whole, only unnamed."""
+        """Opens a file for writing. A `referenced` or `staged` file already exists, so a ".new" copy is written."""
         target = self.path_of(op.data_id)
         with self._lock:
             known = self._stages.get(op.data_id)
@@ -158,7 +157,7 @@ class ShardFiles:
 
     def write(self, op: drive_ops.StageWrite, finish: Finish) -> None:
         known = self._stages.get(op.data_id)
-        # Who starts the write-back may wait for the device.
+        # Starting writeback may block on the device, so it never runs inline.
         is_quick = self._writes.is_quick and known is not None and not self._is_behind(known, op)
         self._on_stage(op.data_id, lambda stage: self._write(stage, op), finish, is_quick)
 
@@ -168,11 +167,11 @@ class ShardFiles:
         return cached and gathered >= limits.DRIVE_WRITE_BEHIND_BYTES
 
     def sync(self, op: drive_ops.StageSync, whole: Callable[[], None], finish: Finish) -> None:
-        """`whole` is called on the file thread once the file and its directory are durable."""
+        """Syncs a file, and calls `whole` on the file thread once it and its directory are durable."""
         self._on_stage(op.data_id, lambda stage: self._sync(stage, op.size, whole), finish)
 
     def drop(self, data_id: bytes, finish: Finish) -> bool:
-        """Ends a file being written and removes it; False when it is not being written."""
+        """Discards a file that is being written. Returns False if there is none."""
         with self._lock:
             stage = self._stages.get(data_id)
         if stage is None:
@@ -181,7 +180,7 @@ class ShardFiles:
         return True
 
     def idle(self, idle_s: float) -> list[bytes]:
-        """Files being written that nobody has written to for so long."""
+        """Returns the open files that have not been written to for `idle_s`."""
         now = time.monotonic()
         with self._lock:
             return [d for d, s in self._stages.items() if now - s.idle_since > idle_s]
@@ -202,28 +201,28 @@ class ShardFiles:
         self._job(lambda: self._check(op), finish)
 
     def salvage(self, op: drive_ops.ShardCheck, whole: Callable[[], None], finish: Finish) -> None:
-        """Takes back a file that lay here before the drive was made a new one, if every block of it is right."""
+        """Restores a file from the retired directory if all its blocks are intact."""
         self._job(lambda: self._salvage(op, whole), finish)
 
     def run(self, work: Callable[[], drive_ops.Reply], finish: Finish) -> None:
-        """Some other work on a file, on one of the threads."""
+        """Runs other file work on the thread pool."""
         self._job(work, finish)
 
     def scan(self, op: drive_ops.ShardScan, finish: Finish) -> None:
         self._job(lambda: self._scan(op), finish)
 
     def unlink(self, data_id: bytes) -> None:
-        """Removes a file that nothing refers to; called after that is durable. Never fails: a sweep finds it."""
+        """Queues the removal of a file whose last reference is durably gone. A sweep catches failures."""
         if not self.being_written(data_id):
             self._leaving.add(data_id)
             self._jobs.put(lambda: self._leave(data_id))
 
     def leaving(self) -> tuple[bytes, ...]:
-        """Those whose removal is still in the queue behind other work."""
+        """Returns the files whose removal is still queued."""
         return tuple(self._leaving)
 
     def remove(self, data_id: bytes) -> None:
-        """The same here and now."""
+        """Removes a file synchronously."""
         self._remove(self.path_of(data_id))
 
     def path_of(self, data_id: bytes) -> str:
@@ -293,14 +292,14 @@ class ShardFiles:
                 result: drive_ops.Reply | DriveError = work(stage)
             except DriveError as error:
                 stage.broken = result = error
-                if not error.condemns:  # else the next start sweeps
-                    self._drop(stage)  # who wrote it leaves this drive out, and drops nothing
+                if not error.condemns:  # otherwise the next start sweeps it
+                    self._drop(stage)  # the writer skips this drive and sends no StageDrop
             finish(result)
 
     # ---- on a file thread ------------------------------------------------------------------------
     def _open(self, stage: StagedFile, header: bytes) -> drive_ops.Reply:
         self._space.need(len(header))
-        with self._lock:  # an open that overtook the end of a drop takes its place again
+        with self._lock:  # re-register if a preceding drop has just removed it
             self._stages.setdefault(stage.data_id, stage)
         try:
             if stage.descriptor < 0:
@@ -319,7 +318,7 @@ class ShardFiles:
         return drive_ops.Done()
 
     def _direct(self, path: str, header: bytes) -> DirectFile | None:
-        """For a file that is long by its header, where the file system agrees."""
+        """Returns a DirectFile if the header announces a large file and the file system supports it."""
         if self._direct_block_bytes and len(header) == HEADER_BYTES:
             with contextlib.suppress(ShardHeaderError, OSError):
                 size = ShardHeader.decode(header).layout.shard_file_bytes
@@ -354,10 +353,11 @@ class ShardFiles:
         if stage.broken is not None or stage.descriptor < 0:
             raise stage.broken or DriveError(DriveFault.NOT_FOUND, "the file was dropped")
         if stage.written != [(0, size)]:
-            # Two nodes may repair one object, and the later one has begun the file anew: it goes on with it.
+            # Two nodes may be repairing one object, and the later one has restarted the file. Let it continue.
             there = ", ".join(f"{begin} to {end}" for begin, end in stage.written)
             return drive_ops.Failed(
-                DriveFault.BAD_REQUEST, f"the file has bytes {there}, not the {size} announced"
+                DriveFault.BAD_REQUEST,
+                f"the file has bytes {there}, but {size} bytes were expected",
             )
         try:
             stage.leave_direct()
@@ -387,7 +387,7 @@ class ShardFiles:
             if self._stages.get(stage.data_id) is stage:
                 del self._stages[stage.data_id]
         if descriptor >= 0:
-            with contextlib.suppress(OSError):  # synced or given up: nothing hangs on the close
+            with contextlib.suppress(OSError):  # already synced or discarded
                 os.close(descriptor)
 
     def _read(self, op: drive_ops.ShardRead) -> drive_ops.Reply:
@@ -414,7 +414,7 @@ class ShardFiles:
             detail = f"{op.data_id.hex()} is not stored here"
             raise DriveError(DriveFault.NOT_FOUND, detail) from error
         try:
-            if not self._relaxed:  # nobody knows whether it ever was
+            if not self._relaxed:  # it may never have been synced
                 os.fsync(descriptor)
         except OSError as error:
             raise of_os_error(error, "syncing a shard file", writing=True) from error
@@ -426,7 +426,7 @@ class ShardFiles:
             if not self._relaxed:
                 layout.sync_directory(os.path.dirname(target))
         except OSError as error:
-            raise of_os_error(error, "taking back a shard file", writing=True) from error
+            raise of_os_error(error, "salvaging a shard file", writing=True) from error
         whole()
         return found
 
@@ -468,9 +468,9 @@ class ShardFiles:
         return drive_ops.ShardScanned(following, read)
 
     def _set_aside(self, target: str) -> None:
-        """The file that a rebuilt one replaces goes to quarantine, not away, unless room is short."""
+        """Keeps a file that is about to be replaced in quarantine, unless space is low."""
         aside = os.path.join(self._quarantine, os.path.basename(target))
-        with contextlib.suppress(OSError):  # there is none, or no links here: the rebuild goes on
+        with contextlib.suppress(OSError):  # no such file, or no hard links; the rebuild continues
             if self._space.tight():
                 return
             with contextlib.suppress(FileNotFoundError):
@@ -484,7 +484,7 @@ class ShardFiles:
             arena = self.arenas.get(offset >> ARENA_SHIFT, _NO_ARENA)
             offset &= (1 << ARENA_SHIFT) - 1
         if offset < 0 or length < 0 or offset + length > len(arena):
-            raise DriveError(DriveFault.BAD_REQUEST, "outside of the arena")
+            raise DriveError(DriveFault.BAD_REQUEST, "range is outside the arena")
         return arena[offset : offset + length]
 
     def _leave(self, data_id: bytes) -> None:
@@ -492,5 +492,5 @@ class ShardFiles:
         self._leaving.discard(data_id)
 
     def _remove(self, path: str) -> None:
-        with contextlib.suppress(OSError):  # what stays is found by the sweep
+        with contextlib.suppress(OSError):  # the sweep finds leftovers
             os.unlink(path)

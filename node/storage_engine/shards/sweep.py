@@ -1,7 +1,6 @@
-"""What an unclean shutdown leaves: shard files that no row of the catalog knows go to quarantine.
+"""Quarantines shard files that the catalog does not know, after an unclean shutdown.
 
-Nothing is deleted on suspicion: a file stays in quarantine/ for DRIVE_QUARANTINE_KEEP_S first. Only
-unfinished rebuilds (".new"), copies by nature, are removed at once.
+They are kept for DRIVE_QUARANTINE_KEEP_S. Only unfinished rebuilds (".new") are deleted immediately.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ DRIVE_QUARANTINE_KEEP_S = 24 * 3600.0
 
 
 def sweep(path: str, owned: Callable[[bytes], bool], rebuilding: Callable[[bytes], bool]) -> int:
-    """Moves every shard file whose data id is not `owned` into quarantine; -> how many were moved."""
+    """Quarantines every shard file that is not `owned`, and returns how many were moved."""
     moved = 0
     root = os.path.join(path, layout.SHARDS)
     for directory in sorted(os.listdir(root)):
@@ -44,7 +43,7 @@ def _sweep_file(
     try:
         data_id = bytes.fromhex(stem)
     except ValueError:
-        return 0  # not a name of ours: left alone
+        return 0  # not a shard file name
     file = os.path.join(directory, name)
     with contextlib.suppress(OSError):
         if stem != name:
@@ -58,14 +57,14 @@ def _sweep_file(
 
 
 def purge_quarantine(path: str, now_s: float, keep_s: float = DRIVE_QUARANTINE_KEEP_S) -> int:
-    """Deletes what has been in quarantine for longer than `keep_s` (by mtime); -> how many files."""
+    """Deletes quarantined entries whose mtime is older than `keep_s`, and returns how many."""
     removed = 0
     with contextlib.suppress(OSError), os.scandir(os.path.join(path, layout.QUARANTINE)) as entries:
         for entry in list(entries):
             with contextlib.suppress(OSError):
                 found = entry.stat(follow_symlinks=False)
                 if now_s - found.st_mtime > keep_s:
-                    if stat.S_ISDIR(found.st_mode):  # of a drive that was made a new one
+                    if stat.S_ISDIR(found.st_mode):  # the retired contents of a rebuilt drive
                         shutil.rmtree(entry.path, ignore_errors=True)
                     else:
                         os.unlink(entry.path)

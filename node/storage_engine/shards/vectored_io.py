@@ -1,4 +1,4 @@
-"""Reading and writing several buffers with one system call, which may do a part of it only."""
+"""Vectored reads and writes that continue after a partial system call."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import os
 
 
 def read_all(descriptor: int, views: list[memoryview], offset: int) -> int:
-    """-> the bytes read: fewer than there is room for only at the end of the file."""
+    """Fills the buffers and returns the bytes read, which are fewer only at the end of the file."""
     done = 0
     while views and (count := os.preadv(descriptor, views, offset + done)):
         views, done = _behind(views, count), done + count

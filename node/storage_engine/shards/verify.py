@@ -1,4 +1,4 @@
-"""Reads a shard file and holds every block against its checksum, at once or a piece at a time."""
+"""Verifies the block checksums of a shard file, in full or in chunks."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from node.storage_engine.faults import DriveError
 
 
 def check_blocks(descriptor: int, data_id: bytes) -> None:
-    """DriveError(CORRUPT) unless the header and each frame are what `data_id` says. Reads a frame at a time."""
+    """Verifies the header and every frame. Raises DriveError(CORRUPT)."""
     block, _ = scan_blocks(descriptor, data_id, 0, 1 << 62)
     assert block == 0
 
 
 def scan_blocks(descriptor: int, data_id: bytes, block: int, max_bytes: int) -> tuple[int, int]:
-    """Verifies from `block` on, `max_bytes` or one block; -> (the next block, 0 at the end; bytes read)."""
+    """Verifies `max_bytes`, or at least one block, from `block`. Returns (next block or 0, bytes read)."""
     header = _header(descriptor, data_id)
     layout = header.layout
     full = header.block_bytes + frame.CHECKSUM_BYTES
@@ -36,7 +36,7 @@ def scan_blocks(descriptor: int, data_id: bytes, block: int, max_bytes: int) -> 
         block += 1
         if offset - begin >= max_bytes:
             break
-    with contextlib.suppress(OSError):  # what nobody asked for is not kept in the page cache
+    with contextlib.suppress(OSError):  # keep scrubbed data out of the page cache
         os.posix_fadvise(descriptor, begin, offset - begin, os.POSIX_FADV_DONTNEED)
     return (0 if block >= layout.stripes else block), offset - begin
 
@@ -47,5 +47,5 @@ def _header(descriptor: int, data_id: bytes) -> frame.ShardHeader:
     except ErasureError as error:
         raise DriveError(DriveFault.CORRUPT, f"{data_id.hex()}: {error}") from error
     if header.data_id != data_id:
-        raise DriveError(DriveFault.CORRUPT, f"{data_id.hex()}: another file's header")
+        raise DriveError(DriveFault.CORRUPT, f"{data_id.hex()}: the header belongs to another file")
     return header
