@@ -354,7 +354,7 @@ class Membership:
             self._strangers[beat.node] = self._clock.monotonic()
         if beat.node not in self._peers or (sender is not None and beat.node != sender):
             raise self._refuse(PeerRefused(UNKNOWN_NODE, f"{beat.node} is not in the volume list"))
-        if not self._roster.heard(beat.node, beat.incarnation):
+        if not self._roster.observe(beat.node, beat.incarnation):
             raise self._refuse(
                 PeerRefused(STALE_INCARNATION, f"{beat.node}: heartbeat from a stale incarnation")
             )

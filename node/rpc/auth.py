@@ -209,7 +209,7 @@ class IncarnationTable:
         """Returns the node's highest known incarnation, or 0."""
         return self._highest.get(node, 0)
 
-    def heard(self, node: str, incarnation: int) -> bool:
+    def observe(self, node: str, incarnation: int) -> bool:
         """Records an authenticated incarnation. Returns False if it is stale."""
         highest = self._highest.get(node, 0)
         if incarnation < highest:
