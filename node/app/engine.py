@@ -153,7 +153,7 @@ class Engine:
             Method.PREPARE: storage.prepare,
             Method.COMMIT: storage.commit,
             Method.FINISH: storage.finish,
-            Method.DRIVE_OPS: storage.drive_ops,
+            Method.DRIVE_OPS: storage.run_ops,
             Method.LOCK: storage.lock,
             Method.IDENTITY: self._on_identity,
             Method.INFO: node.facts.on_info,

@@ -1,10 +1,9 @@
-"""What clients see of a bucket that migrates: as if all of it were here (node.objects.store.ObjectStore).
+"""The clients' view of a migrating bucket: a version that has not been copied yet is fetched on demand.
 
-Theory of operation. Everything is first asked of this cluster. Where it has no such key or version, and the bucket
-migrates, the version is copied from the source and the question is asked again; a large one is passed on to who asks
-while it is copied. So other buckets, and what is here already, cost nothing more. What clients write or delete here
-counts at once and for good: deletes leave a note where the version might be copied again. Listings show both sides
-until all has been copied (node.migration.merged_listing).
+Every request goes to this cluster first, so other buckets and copied objects cost nothing extra. If the key or
+version is missing, it is copied from the source and the request is retried; a large one is streamed from the source
+meanwhile. Clients' writes and deletes are immediate and final: a delete is recorded if the version could be copied
+again. Listings merge both sides until everything is copied (node.migration.merged_listing).
 """
 
 from __future__ import annotations
@@ -55,7 +54,8 @@ from node.objects.store import ObjectStore
 from node.protocol import record as records
 from node.protocol.record import Part, Record
 
-MIGRATION_PASSED_BYTES = 16 * MIB  # larger ones are passed on to who asks while they come
+# Larger objects are streamed from the source while they are copied.
+MIGRATION_PASSED_BYTES = 16 * MIB
 T = TypeVar("T")
 PassOn = Callable[[FetchRequest], Awaitable[T]]
 
@@ -102,7 +102,7 @@ class ReadThrough(ObjectStore):
         deadline: float,
         pass_on: PassOn[T] | None = None,
     ) -> T:
-        """`ask`, and once more where what it misses could be copied. `pass_on`: from there, if that is large."""
+        """Calls `attempt`, and again after fetching a missing version. `stream` serves a large one from the source."""
         try:
             return await ask()
         except (NoSuchKey, NoSuchVersion) as error:
@@ -120,9 +120,7 @@ class ReadThrough(ObjectStore):
             if await self._fetcher.missing(bucket, key, version, deadline=deadline):
                 raise Unavailable(f"{key} changed at the source while it was being copied")
         try:
-            return (
-                await ask()
-            )  # nothing is missing now, but it may have arrived since the last attempt
+            return await ask()
         except Deleted:
             if await self._has_versions(bucket, deadline):
                 raise
@@ -372,7 +370,7 @@ class ReadThrough(ObjectStore):
 
         return await self._asked(bucket, key, version, protect, deadline)
 
-    # ---- describing and deleting ----------------------------------------------------------------
+    # ---- revising and deleting ------------------------------------------------------------------
     async def revise(
         self,
         bucket: str,
@@ -382,7 +380,7 @@ class ReadThrough(ObjectStore):
         version: str = "",
         deadline: float,
     ) -> Record:
-        """What a client has described is not overwritten by what changes there."""
+        """Marks the record as changed by a client, so that later changes at the source do not overwrite it."""
 
         def changed(there: Record) -> Record:
             record = change(there)
@@ -431,7 +429,7 @@ class ReadThrough(ObjectStore):
         if not version:
             return await delete()
         wanted = await self._fetcher.missing(bucket, key, version, deleting=True, deadline=deadline)
-        if wanted is not None:  # it may be retained, which has to be known here
+        if wanted is not None:  # it may be locked, which only its copy can show
             await self._fetcher.fetch(bucket, wanted, deadline=deadline)
         there = await self.cases.reads.version(bucket, key, version, deadline=deadline)
         if there is not None:
@@ -466,6 +464,6 @@ class ReadThrough(ObjectStore):
         if await self._migrates(bucket, deadline):
             raise CodedError(
                 "OperationAborted",
-                f"The bucket is being migrated. `holdfast migrate finish {bucket}` ends that.",
+                f"The bucket is being migrated. Run `holdfast migrate finish {bucket}` first.",
             )
         await super().delete_bucket(bucket, deadline=deadline)

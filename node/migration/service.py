@@ -1,4 +1,4 @@
-"""What a node needs for buckets that migrate, put together."""
+"""Builds the components that a node needs for bucket migrations."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from node.remote_s3.client import Endpoints
 
 
 class MigrationService:
-    """`worker` is the job, `store` what clients see of buckets and objects."""
+    """Holds the background job (`worker`) and the object store that clients use (`store`)."""
 
     def __init__(
         self,

@@ -1,0 +1,1 @@
+"""The object layer: buckets, objects, versions, multipart uploads and object lock. Start with `store`."""

@@ -1,4 +1,4 @@
-"""The data of an object that lies at another endpoint, read as if it were here, and verified block by block."""
+"""Reads an object's data from cold storage and verifies each block."""
 
 from __future__ import annotations
 
@@ -17,18 +17,17 @@ _SUM_BYTES = 8
 
 
 class ColdData(Protocol):
-    """Bytes [start, end) of what lies at a place. Unavailable where they cannot be had now."""
+    """Fetches bytes [start, end) from a cold storage location, or raises Unavailable."""
 
     async def __call__(self, place: ColdLocation, start: int, end: int) -> bytes: ...
 
 
 class ColdReading:
-    """node.model.objects.ObjectReader of it."""
+    """Implements `ObjectReader` for data in cold storage. `record` must include the original parts."""
 
     def __init__(
         self, read: ColdData, record: Record, place: ColdLocation, start: int, end: int
     ) -> None:
-        """`record`: with its parts."""
         self.record = record
         self.start = start
         self.end = end
@@ -54,7 +53,7 @@ class ColdReading:
             data = await self._read(self._place, first, past)
             if len(data) == past - first and xxhash.xxh3_64_digest(data) == expected:
                 return data
-        raise DataCorrupt(f"{self._place.target} returned other data than was written there")
+        raise DataCorrupt(f"{self._place.target} returned data that differs from what was written")
 
     async def close(self) -> None:
-        """Nothing is held there."""
+        """Does nothing, because no remote resource is held."""

@@ -1,4 +1,4 @@
-"""A record for a key of a bucket, as the bucket is: with versions or without, and under its newest generation."""
+"""Commits an object's record according to the bucket's versioning state and current generation."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from node.quorum.sets import SetView
 
 
 class Commits:
-    """What every write of an object ends with."""
+    """The last step of every object write and delete."""
 
     def __init__(self, buckets: BucketRegistry, writer: Coordinator, versions: Versions) -> None:
         self._buckets = buckets
@@ -36,9 +36,7 @@ class Commits:
         skip_absent: bool = False,
         deadline: float,
     ) -> Record | None:
-        """See Writer.write. `make` gives records of the generation in `info`, which may be old: when the drives refuse
-        that, the bucket is read anew.
-        """
+        """Commits like `Coordinator.write`. If the drives reject an old bucket generation, reloads it and retries."""
         left = RENEWALS
         while True:
             try:

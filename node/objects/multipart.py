@@ -1,9 +1,8 @@
-"""Multipart uploads: an upload is a system record, a part is a system record whose shards lie in the set of the key.
+"""Creates, completes and aborts multipart uploads. Uploads and parts are system records in the key's erasure set.
 
-Complete writes one record that refers to the parts' shard files, and lets part records go only after that
-commit; a drive unlinks a file when no record of its own names it, so neither the order of the clean-up
-nor an Abort that races with Complete can take data from a committed object. Repeating Complete gives the same
-result: the object says which upload it came from.
+Completion commits one record that references the parts' shard files, and only then deletes the part records. A
+drive unlinks a file only when none of its records references it, so neither the cleanup order nor a concurrent
+abort can remove a committed object's data. Completion is idempotent, because the object stores its upload id.
 """
 
 from __future__ import annotations
@@ -56,13 +55,11 @@ from node.runtime.ports import Rng
 from node.shards.body_writer import BodyWriter
 
 Write = Callable[[SetView, Callable[[bytes, bytes], Record], float], Awaitable[Record]]
-_OF_UPLOADS = frozenset(
-    {"generation", "checksum_algorithm"}
-)  # annotations that end with the upload
+_OF_UPLOADS = frozenset({"generation", "checksum_algorithm"})  # not kept by the object
 
 
 def check_size(size: int, expected: int | None) -> None:
-    """Whether parts of `size` bytes are what the client means to complete."""
+    """Raises CodedError if the total size of the parts differs from the size that the client declared."""
     if expected is not None and size != expected:
         raise CodedError(
             "InvalidRequest",
@@ -72,8 +69,6 @@ def check_size(size: int, expected: int | None) -> None:
 
 
 class Multipart:
-    """The multipart use cases."""
-
     def __init__(
         self,
         cluster: Cluster,
@@ -105,12 +100,12 @@ class Multipart:
         if algorithm and not self._cluster.supports(ALGORITHMS[algorithm].level):
             raise CodedError(
                 "NotImplemented",
-                f"{algorithm} needs feature level {ALGORITHMS[algorithm].level} on every node",
+                f"{algorithm} requires feature level {ALGORITHMS[algorithm].level} on every node",
             )
         view = self._cluster.view(info.name, key)
         self._body_writer.check_writable(view, view.system_geometry)
         now_ns = int(self._clock.now() * 1e9)
-        # So the uploads of a key are listed as they began.
+        # The time prefix makes a key's uploads list in the order of their creation.
         upload_id = (now_ns.to_bytes(8, "big") + self._rng.bytes(ID_BYTES - 8)).hex()
         system = {
             **new.system,
@@ -222,7 +217,7 @@ class Multipart:
             encryption=object_key.system if object_key is not None else {},
         )
 
-    # ---- the end of an upload -------------------------------------------------------------------
+    # ---- completion -----------------------------------------------------------------------------
     async def complete(
         self,
         info: BucketInfo,
@@ -255,7 +250,7 @@ class Multipart:
             await self._carry_home(view, info.name, key, upload_id, parts, there, deadline)
             found = self._chosen(parts, there, least_bytes)
         except InvalidPart:
-            # A repetition may meet its own clean-up half done, or one that a power-off cut short.
+            # A repeated request may find the cleanup in progress, or interrupted by a power failure.
             with suppress(NoSuchUpload):
                 done = await self._completed_before(view, info.name, key, upload_id, deadline)
                 await self._uploads.end(view, info.name, key, upload_id, deadline)
@@ -317,7 +312,7 @@ class Multipart:
                 deadline=deadline,
             )
         except PreconditionFailed:
-            # What a repetition finds in its way may be the object that it made itself.
+            # The conflicting object may be the result of an earlier attempt of this request.
             with suppress(NoSuchUpload):
                 written = await self._completed_before(view, info.name, key, upload_id, deadline)
                 await self._uploads.end(view, info.name, key, upload_id, deadline)
@@ -336,7 +331,9 @@ class Multipart:
         there: dict[int, Record],
         deadline: float,
     ) -> None:
-        """Parts that were uploaded before the key's home changed are copied to it; `there` has them then."""
+        """Moves parts from the key's previous erasure set to its owning set, and updates their records in
+        `existing`.
+        """
         former = view.previous_placement(bucket, key)
         if former is None:
             return
@@ -397,7 +394,7 @@ class Multipart:
                     raise InvalidPart(part=str(wanted.number))
             if record.size:
                 found += record.parts
-            else:  # an empty part has no shard files that the object could name
+            else:  # an empty part has no shard files to reference
                 found.append(Part(wanted.number, 0, b"", 1, record.etag, record.checksums))
         for part in found[:-1]:
             if part.size < least_bytes:

@@ -1,16 +1,15 @@
-"""Object lock: versions that nobody deletes before their date, or while a legal hold is on them.
+"""Object lock: protects a version from deletion until its retention date, or while it has a legal hold.
 
-    lock/<bucket>/<key> NUL <version>      what was said of a version's protection after it was written
+    lock/<bucket>/<key> NUL <version>      protection that was set after the version was written
 
-Theory of operation. What a version was written with stands in its record and never changes, so every copy of it says
-the same. What is said later is a document of its own, which counts from then on. Two registers are one promise by the
-order in which they are used:
+The initial protection is part of the version's record and never changes, so all copies agree. Later changes go to a
+separate document, which takes precedence. The order of operations keeps the two registers consistent:
 
-    protect     write the document, then touch the version: the same data under a new record
-    delete      read the version, read the document, delete on the condition that the version was not touched
+    protect     write the document, then touch the version (a new record for the same data)
+    delete      read the version, read the document, delete only if the version was not touched
 
-So either the delete comes first, and who protects is told that there is no such version; or the touch does, and the
-delete begins again and meets the document. A document whose version is gone says nothing to anybody.
+If the delete commits first, the protect request gets NoSuchVersion. If the touch commits first, the delete restarts
+and finds the document. A document whose version no longer exists has no effect.
 """
 
 from __future__ import annotations
@@ -31,12 +30,12 @@ _PREFIX = "lock/"
 
 
 def document_name(bucket: str, key: str, record: Record) -> str:
-    """A null version has no id; its time tells it from another that the key had or will have."""
+    """Returns the name of the version's lock document. A null version has no id, so its time identifies it."""
     return f"{_PREFIX}{bucket}/{key}\0{record.version_id or record.mtime_ns}"
 
 
 class ObjectLock:
-    """What protects each version."""
+    """Reads, changes and enforces the retention and legal hold of versions."""
 
     def __init__(self, clock: Clock, documents: Documents) -> None:
         self._clock = clock
@@ -53,7 +52,7 @@ class ObjectLock:
     async def said_later(
         self, lister: Lister, bucket: str, versions: Sequence[ListedVersion], *, deadline: float
     ) -> list[ListedVersion]:
-        """Those of some versions, in the order of their keys, that have a document. One scan instead of many reads."""
+        """Returns those of `versions` (sorted by key) that have a lock document, using one scan."""
         if not versions:
             return []
         root = f"{_PREFIX}{bucket}/"
@@ -77,10 +76,7 @@ class ObjectLock:
         *,
         deadline: float,
     ) -> Protection:
-        """`find` the version, and `touch` it once the new protection is written.
-
-        NoSuchVersion, or what `change` raises.
-        """
+        """Writes the new protection, then touches the version. Raises NoSuchVersion or the error of `change`."""
         for _attempt in range(COMMIT_ATTEMPTS):
             record = await find()
             name = document_name(bucket, key, record)
@@ -106,19 +102,19 @@ class ObjectLock:
                 await self._documents.delete(name, expected=written.version, deadline=deadline)
                 raise
             return changed
-        raise LockContended("the version's protection is changed by others too fast")
+        raise LockContended("too many concurrent changes of the version's retention or legal hold")
 
     async def check_delete(
         self, bucket: str, key: str, record: Record, *, bypass: bool, deadline: float
     ) -> None:
-        """Protected where the version must stay. To be called between reading it and deleting it."""
+        """Raises Protected if the version is locked. Call it after reading the version and before deleting it."""
         if record.kind == Kind.MARKER:
             return
         protection = await self.read(bucket, key, record, deadline=deadline)
         protection.check_delete(int(self._clock.now() * 1e9), bypass=bypass)
 
     async def forget(self, bucket: str, key: str, record: Record, *, deadline: float) -> None:
-        """The version is gone, and nobody waits for this."""
+        """Deletes the lock document of a deleted version."""
         await self._documents.delete(
             document_name(bucket, key, record), expected=None, deadline=deadline
         )

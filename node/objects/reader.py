@@ -1,4 +1,4 @@
-"""Finding and opening what a client asks for: the version, its range, and its bytes as they were written."""
+"""Looks up an object version and opens a byte range of it for reading."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from node.shards.streams import ShardSources
 
 
 class ReadObserver(Protocol):
-    """What is counted about reads."""
+    """Metrics about reads."""
 
     def shard_replaced(self, reason: str) -> None: ...
 
@@ -43,7 +43,7 @@ class ReadObserver(Protocol):
 
 
 class Reader:
-    """Reads objects."""
+    """Reads objects from inline shards, shard files or cold storage, and queues repairs for bad shards."""
 
     def __init__(
         self,
@@ -69,7 +69,7 @@ class Reader:
     async def find(
         self, bucket: str, key: str, version: str = "", *, inline: bool, deadline: float
     ) -> LookupResult:
-        """The current version, or the one with this id. NoSuchKey, NoSuchVersion, IsDeleteMarker."""
+        """Returns the current or the given version. Raises NoSuchKey, NoSuchVersion or IsDeleteMarker."""
         view = self._cluster.view(bucket, key)
         if version:
             return await self._find_version(Home(view, bucket, key), version, inline, deadline)
@@ -83,7 +83,7 @@ class Reader:
         if record is not None and record.kind == Kind.MARKER:
             raise Deleted(key, shown_id(record))
         if record is None or record.kind != Kind.OBJECT:
-            await self._buckets.get(bucket, deadline=deadline)  # or NoSuchBucket
+            await self._buckets.get(bucket, deadline=deadline)  # raises NoSuchBucket
             raise NoSuchKey(key=key)
         return found
 
@@ -92,7 +92,7 @@ class Reader:
     ) -> LookupResult:
         found = await self._versions.find(home, version, inline=inline, deadline=deadline)
         if found is None or found.record is None:
-            await self._buckets.get(home.bucket, deadline=deadline)  # or NoSuchBucket
+            await self._buckets.get(home.bucket, deadline=deadline)  # raises NoSuchBucket
             raise NoSuchVersion(key=home.key, VersionId=version)
         if found.record.kind == Kind.MARKER:
             raise IsDeleteMarker(version)
@@ -101,7 +101,7 @@ class Reader:
     async def open(
         self, found: LookupResult, start: int, end: int, customer_key: bytes, *, deadline: float
     ) -> ObjectReader:
-        """The bytes [start, end) of what was found, as the client wrote them."""
+        """Opens bytes [start, end) of the version, decrypted."""
         record = found.record
         assert record is not None
         try:
@@ -121,7 +121,7 @@ class Reader:
     async def stored(
         self, found: LookupResult, start: int, end: int, *, deadline: float
     ) -> ObjectReader:
-        """The same as it is stored: what is encrypted stays so."""
+        """Opens bytes [start, end) of the version without decrypting them."""
         try:
             reading = await self._stored(found, start, end, deadline)
         except DataCorrupt as error:
@@ -151,7 +151,7 @@ class Reader:
         return ObjectReading(self._sources, found, start, end, read_repair)
 
     def _read_repair(self, found: LookupResult, slot: int, reason: str) -> None:
-        """A shard that could not be had: counted; rot and loss become a durable repair entry."""
+        """Counts a shard that could not be read, and queues a durable repair if it is corrupt or missing."""
         self._observer.shard_replaced(reason)
         record = found.record
         assert record is not None
@@ -161,7 +161,7 @@ class Reader:
             place = found.view.slots[slot]
             self._observer.corrupt_block(f"{place.node}{place.path}")
         if slot in found.answers and slot not in found.holders:
-            return  # it never had the version; the writer queued that already
+            return  # the drive never had the version, so the write has already queued a repair
         entry = drive_ops.Enqueue(found.key, record.epoch, (slot,))
         self._cluster.notify_slots(
             found.view,
@@ -174,7 +174,7 @@ class Reader:
 def resolve_range(
     record: Record, byte_range: ByteRange | None, part_number: int | None
 ) -> tuple[int, int]:
-    """-> (start, end exclusive); InvalidRange where it is not satisfiable."""
+    """Returns (start, exclusive end). Raises InvalidRange if the range is not satisfiable."""
     if part_number is not None:
         start = 0
         for part in record.parts:
@@ -187,7 +187,7 @@ def resolve_range(
     if byte_range.first is None:
         if not byte_range.last:
             raise InvalidRange(ActualObjectSize=str(record.size))
-        return max(record.size - byte_range.last, 0), record.size  # an empty object's are none
+        return max(record.size - byte_range.last, 0), record.size  # no bytes if the object is empty
     if byte_range.first >= record.size:
         raise InvalidRange(ActualObjectSize=str(record.size))
     last = record.size - 1 if byte_range.last is None else min(byte_range.last, record.size - 1)

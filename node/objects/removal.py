@@ -1,4 +1,4 @@
-"""One delete of many: what is wanted, and what a group of them has in common."""
+"""Types and checks that the batch delete modules share."""
 
 from __future__ import annotations
 
@@ -12,29 +12,24 @@ from node.quorum.lookup import LookupResult
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Removal:
-    """One delete. `version` "": of the current version, which may be kept behind a delete marker.
+    """One delete in a batch. An empty `version` means the current one, which may be kept behind a delete marker.
 
-    `check(there, current)` raises ClientError where what is there has to stay; None: nothing is there.
-    `alone` does the whole by itself.
+    `check(existing, is_current)` raises ClientError to refuse the delete. `alone` performs it outside the batch.
     """
 
     key: str
     version: str
     check: Callable[[Record | None, bool], None]
     alone: Callable[[], Awaitable[Record | None]]
-    system: Mapping[str, str] = field(
-        default_factory=dict
-    )  # annotations of the marker or tombstone
+    system: Mapping[str, str] = field(default_factory=dict)  # for the marker or tombstone
     bypass_governance: bool = False
 
 
-Group = Mapping[int, Removal]  # by their places in the answer
+Group = Mapping[int, Removal]  # keyed by position in the response
 
 
 def is_settled_base(found: LookupResult) -> bool:
-    """Whether a write on the highest epoch that was found replaces just what was found (as Writer judges a
-    condition).
-    """
+    """Returns whether a write based on the highest epoch found replaces exactly the record found."""
     highest, record = found.highest, found.record
     if highest == (record.epoch if record is not None else ep.ZERO):
         return True

@@ -1,9 +1,9 @@
-"""Many deletes of one bucket: keys of a set go in groups (node.quorum.group_commit), what is unusual one by one.
+"""Deletes many keys of one bucket, with one group commit (node.quorum.group_commit) for keys of the same erasure
+set.
 
-Theory of operation. A group holds the locks of its keys, looks at all of them in one question, and commits all
-tombstones or delete markers at once. Whatever does not fit (a key that moves, an in-doubt write, somebody who was
-faster) is left to the delete of one key, so a group needs no rule of its own. Groups follow each other in the order of
-their keys: clients that delete the same ones meet once, and then go one behind the other.
+A group locks its keys, looks them up in one request and commits all tombstones or delete markers together. Special
+cases (a key being relocated, an in-doubt write, a concurrent write) fall back to the single-key delete. Groups run
+in key order, so two clients that delete the same keys conflict once and then proceed one after the other.
 """
 
 from __future__ import annotations
@@ -27,12 +27,10 @@ from node.quorum.key_locks import resource_of
 from node.quorum.lookup import Lookup
 from node.quorum.sets import Cluster, SetView
 
-GROUPS_AT_ONCE = 2  # of a request: while one is on its way, the other is judged
+GROUPS_AT_ONCE = 2  # per request: one group is checked while the other commits
 
 
 class Removals:
-    """Carries them out."""
-
     def __init__(
         self,
         cluster: Cluster,
@@ -51,12 +49,12 @@ class Removals:
     async def all(
         self, info: BucketInfo, removals: Sequence[Removal], *, deadline: float
     ) -> list[DeleteResult]:
-        """What became of each, in their order."""
+        """Returns the result of each delete, in request order."""
         done: dict[int, DeleteResult] = {}
         groups = self._groups(info, removals)
 
         async def worker() -> None:
-            for view, group in groups:  # one iterator for all: they begin in its order
+            for view, group in groups:  # a shared iterator, so groups start in its order
                 done.update(await self._remove(view, info, group, deadline))
 
         await asyncio.gather(*(worker() for _ in range(GROUPS_AT_ONCE)))
@@ -75,7 +73,7 @@ class Removals:
     def _groups(
         self, info: BucketInfo, removals: Sequence[Removal]
     ) -> Iterator[tuple[SetView, Group]]:
-        """Of one set each, no version named twice, a key's versions from the oldest to the newest."""
+        """Yields groups within one erasure set, without duplicates, with each key's versions oldest first."""
         by_set: dict[int, tuple[SetView, list[int]]] = {}
         seen: set[tuple[str, str]] = set()
         newest_last = sorted(range(len(removals)), key=lambda n: removals[n].version, reverse=True)
@@ -92,7 +90,7 @@ class Removals:
     async def _remove(
         self, view: SetView, info: BucketInfo, group: Group, deadline: float
     ) -> dict[int, DeleteResult]:
-        """Those that are not in the answer are to be deleted alone."""
+        """Deletes a group. Entries that are missing from the result must be deleted individually."""
         versioning = info.settings.get(VERSIONING)
         by_id = {n: one for n, one in group.items() if versioning and one.version}
         current = {
@@ -115,7 +113,7 @@ class Removals:
         view: SetView,
         deadline: float,
     ) -> dict[int, DeleteResult]:
-        """Where somebody else holds a lock for long, the group is halved until only that key has to wait."""
+        """Runs `remove` under the group's locks. On contention, halves the group until only the contended key waits."""
         names = {(info.name, one.key) for one in group.values()}
         resources = set(map(resource_of, names))
         if VERSIONING in info.settings:
@@ -132,17 +130,18 @@ class Removals:
                 part = {number: group[number] for number in some}
                 found |= await self._locked(part, info, remove, view, deadline)
             return found
-        except HoldfastError as error:  # no quorum of lock servers: for none of them
+        except HoldfastError as error:  # no quorum of lock servers, which affects every key
             return dict.fromkeys(group, error)
         try:
             return await remove(view, info, group, deadline)
-        except HoldfastError:  # of what they have in common: alone each learns what becomes of it
+        # A shared step failed; the individual deletes report their own results.
+        except HoldfastError:
             return {}
         finally:
             held.release()
 
     async def _hold(self, resources: Collection[str], deadline: float) -> HeldLock:
-        """Who holds one of them is not waited for as long as lock servers that cannot answer now."""
+        """Takes the locks. Waits GROUP_LOCK_S for another holder, but until the deadline for a lock quorum."""
         until = min(deadline, self._clock.monotonic() + GROUP_LOCK_S)
         try:
             return await self._locks.take_all(resources, until)

@@ -1,8 +1,8 @@
-"""Records over data that is stored already: another description of an object, or a version that is kept.
+"""Commits a new record for data that is already stored, such as changed tags or a noncurrent version.
 
-Drives count who refers to a shard file, so either record may go first. Inline shards have no file to share: they
-come along with the new record. Drives that missed the data cannot take the record; where they are too many, it is
-brought to them (node.repair.parts).
+Drives count references to a shard file, so either record can be deleted first. Inline shards have no file to share
+and are sent with the new record. A drive without the data cannot accept the record; if too many drives are in that
+state, the data is repaired first (node.repair.parts).
 """
 
 from __future__ import annotations
@@ -20,8 +20,6 @@ Commit = Callable[[Shards | None], Awaitable[Record]]
 
 
 class SameData:
-    """Commits such records."""
-
     def __init__(self, lookup: Lookup, mender: PartRepairer) -> None:
         self._lookup = lookup
         self._mender = mender
@@ -29,10 +27,7 @@ class SameData:
     async def commit(
         self, found: LookupResult, key: bytes, commit: Commit, *, deadline: float
     ) -> Record:
-        """`commit(shards)` writes a record of the catalog's `key` in the set of `found`, over the data of that.
-
-        `found` was looked up with its inline shards.
-        """
+        """Calls `commit(shards)` to write `key` with the data of `found`, which must include its inline shards."""
         record, view = found.record, found.view
         assert record is not None
         shards: Shards | None = None

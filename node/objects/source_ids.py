@@ -1,7 +1,7 @@
 """Finds a noncurrent version of a migrated object by the id that it had at the source.
 
-A version is stored under its place: its time, followed by a mark that is derived from the source's id. The id alone
-does not give the time, so the places of the key are listed once and remembered.
+A version is stored under its sort key: its time, followed by a mark that is derived from the source's id. The id
+alone does not give the time, so the sort keys of the object are listed once and cached.
 """
 
 from __future__ import annotations
@@ -15,18 +15,18 @@ _PAGE = 1000
 
 
 class SourceIds:
-    """Maps source ids to places. `prefix` is what the names of one key's noncurrent versions start with."""
+    """Maps source ids to sort keys. `prefix` is the common prefix of one key's noncurrent versions."""
 
     def __init__(self, lister: Lister) -> None:
         self._lister = lister
         self._places: dict[str, dict[str, str]] = {}
 
     def remembered(self, prefix: str, source_id: str) -> str | None:
-        """Returns the place from the last listing. The caller checks that the version is still there."""
+        """Returns the sort key from the last listing. The caller checks that the version still exists."""
         return self._places.get(prefix, {}).get(source_mark(source_id))
 
     async def listed(self, prefix: str, source_id: str, *, deadline: float) -> str | None:
-        """Returns the place, or None if no noncurrent version has this id."""
+        """Returns the sort key, or None if no noncurrent version has this id."""
         places: dict[str, str] = {}
         cursor: bytes | None = b""
         while cursor is not None:

@@ -1,9 +1,9 @@
-"""The records of multipart uploads and of their parts: found, listed, cleared away.
+"""Finds, lists and deletes the records of multipart uploads and their parts.
 
     multipart/<bucket>/<key> NUL <upload id>      the upload: headers, metadata, checksum algorithm
-    part/<upload id>/<number, five digits>        a part; written again, the newer one counts
+    part/<upload id>/<number, five digits>        a part; uploading it again replaces it
 
-Both are system records in the set of the key.
+Both are system records in the key's erasure set.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from node.quorum.group_commit import GroupCommitter
 from node.quorum.lookup import Lookup
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 
-SWEEP_AT_ONCE = 8  # clean-up writes beside each other
+SWEEP_AT_ONCE = 8  # concurrent cleanup writes
 SWEEP_DEADLINE_S = 30.0
 
 UPLOAD_PREFIX, PART_PREFIX = "multipart/", "part/"
@@ -33,7 +33,7 @@ ID_BYTES = 24
 
 
 class UploadRecords:
-    """Finds, revises and removes these records. node.objects.multipart creates them."""
+    """Manages the records that node.objects.multipart creates."""
 
     def __init__(
         self,
@@ -51,7 +51,7 @@ class UploadRecords:
         self._lister = lister
 
     async def find(self, bucket: str, key: str, upload_id: str, deadline: float) -> Record:
-        """NoSuchUpload."""
+        """Returns the upload's record, or raises NoSuchUpload."""
         if not _valid_id(upload_id):
             raise NoSuchUpload(upload=upload_id)
         view = self._cluster.view(bucket, key)
@@ -75,7 +75,7 @@ class UploadRecords:
         *,
         deadline: float,
     ) -> None:
-        """Rewrites the record of an open upload. Raises Overtaken if it was completed or aborted meanwhile."""
+        """Rewrites the record of an open upload. Raises ConcurrentWrite if it was completed or aborted meanwhile."""
         read = await self.find(bucket, key, upload_id, deadline)
         view = self._cluster.view(bucket, key)
         revised = records.replace(change(read), k=view.system_geometry.k, n=view.system_geometry.n)
@@ -92,7 +92,7 @@ class UploadRecords:
     async def parts(
         self, upload_id: str, deadline: float, *, after: int = 0, limit: int = MAX_PARTS
     ) -> dict[int, Record]:
-        """By their numbers, those behind `after`."""
+        """Returns the part records with numbers above `after`, keyed by number."""
         found: dict[int, Record] = {}
         prefix = f"part/{upload_id}/".encode()
         cursor = part_name(upload_id, after).encode() if after else b""
@@ -112,11 +112,11 @@ class UploadRecords:
             cursor = end
         return found
 
-    # ---- clearing away ---------------------------------------------------------------------------
+    # ---- cleanup --------------------------------------------------------------------------------
     async def end(
         self, view: SetView, bucket: str, key: str, upload_id: str, deadline: float
     ) -> None:
-        """The upload is in no list any more when this returns; its parts go behind the client's answer."""
+        """Deletes the upload's record before returning, and its part records in the background."""
         former = view.previous_placement(bucket, key)
         try:
             await self.forget(view, former, upload_name(bucket, key, upload_id), deadline)
@@ -126,14 +126,14 @@ class UploadRecords:
         self._cluster.spawn(self.clean_up_parts(view, former, upload_id))
 
     async def clean_up(self, view: SetView, bucket: str, key: str, upload_id: str) -> None:
-        """Part records, then the upload's; what a power-off leaves is found by node.objects.upload_sweep."""
+        """Deletes the part records, then the upload's. node.objects.upload_sweep finishes an interrupted cleanup."""
         former = view.previous_placement(bucket, key)
         if await self.clean_up_parts(view, former, upload_id):
             name = upload_name(bucket, key, upload_id)
             await self.forget(view, former, name, self._clock.monotonic() + SWEEP_DEADLINE_S)
 
     async def clean_up_parts(self, view: SetView, former: SetView | None, upload_id: str) -> bool:
-        """-> whether all that are there are gone."""
+        """Returns whether all part records were deleted."""
         limit = asyncio.Semaphore(SWEEP_AT_ONCE)
 
         async def forget(name: str) -> None:
@@ -169,7 +169,7 @@ class UploadRecords:
         )
 
     async def sweep_bucket(self, bucket: str, generation: int) -> None:
-        """Aborts what was under way in a bucket that is gone, but not what began in a newer one of that name."""
+        """Aborts the uploads of a deleted bucket, but not those of a newer bucket with the same name."""
         cursor = b""
         prefix = f"multipart/{bucket}/".encode()
         while True:
@@ -235,7 +235,7 @@ class UploadRecords:
         root = f"multipart/{bucket}/"
         cursor = b""
         if after_key:
-            # Without an upload id: behind every upload of that key.
+            # Without an upload id, continue after all uploads of that key.
             behind = after_upload_id or "\x7f"
             cursor = f"{root}{after_key}\0{behind}".encode()
         uploads: list[UploadInfo] = []
@@ -290,7 +290,7 @@ def upload_name(bucket: str, key: str, upload_id: str) -> str:
 
 
 def split_upload(bucket: str, name: bytes) -> tuple[str, str]:
-    """-> (key, upload id)."""
+    """Returns (key, upload id)."""
     key, _, upload_id = name.decode().removeprefix(f"multipart/{bucket}/").rpartition("\0")
     return key, upload_id
 

@@ -1,15 +1,14 @@
-"""What ended uploads leave behind: the records of parts that keep their shard files alive.
+"""A background job that deletes the leftover records of finished uploads, which would keep shard files allocated.
 
-Theory of operation. Complete, Abort and DeleteBucket answer first and clear away afterwards, so a power-off in
-between leaves records that nobody will ever ask for. One node at a time (the first of those alive) walks all
-uploads, every UPLOAD_SWEEP_S:
+CompleteMultipartUpload, AbortMultipartUpload and DeleteBucket respond before they clean up, so a power failure can
+leave records behind. The first online node scans all uploads every UPLOAD_SWEEP_S and cleans up in three cases:
 
-    the object says that it came from this upload        Complete was committed: clear all of it away
-    the bucket is gone                                   as DeleteBucket would have
-    parts without an upload                              it was aborted, or its last record went first
+    the object stores this upload id      the upload was completed
+    the bucket does not exist             the bucket was deleted
+    parts exist without an upload         the upload was aborted, or its record was deleted first
 
-Upload ids that have parts are noted before the uploads are walked. A part is written only to an upload that is
-there, so a noted id that the walk does not meet has ended for good.
+The ids that have parts are collected before the uploads are scanned. A part is written only to an existing upload,
+so a collected id that the scan does not find has ended permanently.
 """
 
 from __future__ import annotations
@@ -27,8 +26,6 @@ _PAGE = 1000
 
 
 class UploadSweep:
-    """Clears ended uploads away."""
-
     def __init__(
         self,
         cluster: Cluster,
@@ -42,12 +39,12 @@ class UploadSweep:
         self._lister = lister
         self._buckets = buckets
         self._records = uploads
-        self._parts_after = b""  # the walk over parts goes on here in the next round
-        self._after = b""  # the walk over uploads goes on here, where a round had no time left
-        self._orphans: set[str] = set()  # noted when it began, and not met yet
+        self._parts_after = b""  # cursor of the scan of parts
+        self._after = b""  # cursor of the scan of uploads, if a run timed out
+        self._orphans: set[str] = set()  # ids with parts that the scan has not found yet
 
     async def round(self, *, deadline: float) -> int:
-        """-> how many ended uploads were cleared away. Unavailable: the next round goes on from there."""
+        """Returns the number of uploads cleaned up. After Unavailable, the next run resumes at the cursor."""
         if not self._cluster.is_leader():
             self._after = b""
             return 0
@@ -73,7 +70,7 @@ class UploadSweep:
                         view = self._cluster.view(bucket, key)
                         await self._records.clean_up(view, bucket, key, upload_id)
                         cleared += 1
-                except HoldfastError as error:  # of one key, which must not keep the others
+                except HoldfastError as error:  # one key must not block the others
                     if self._cluster.clock.monotonic() >= deadline:
                         raise
                     problem = error
@@ -88,7 +85,7 @@ class UploadSweep:
         return cleared
 
     async def _with_parts(self, deadline: float) -> set[str]:
-        """Ids of uploads that have parts, a page of them."""
+        """Returns the next page of ids of uploads that have parts."""
         found, end = await self._lister.entries(
             SYSTEM_BUCKET,
             prefix=PART_PREFIX.encode(),

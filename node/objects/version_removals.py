@@ -1,7 +1,7 @@
-"""Many deletes in a bucket with versions: new delete markers, and versions that go by their ids.
+"""Batch deletes in a versioned bucket: adds delete markers and removes versions by id.
 
-The steps are those of node.objects.versions, each for a whole group. What takes more than these (a null version that
-was kept and has to go, a protection that was set later) is left to the delete of one.
+The steps are those of node.objects.versions, applied to a whole group. Special cases (a noncurrent null version
+that must be replaced, protection that was set later) fall back to the single-key delete.
 """
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ from node.quorum.group_commit import GroupCommitter, Outcome, PlannedWrite, tomb
 from node.quorum.lookup import Lookup, LookupResult
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 
-DELETED_TOGETHER_BYTES = 4 * MIB  # of inline shards that a drive copies to older versions for them
-_PAGES = 4  # of older versions that are looked through for a group
+DELETED_TOGETHER_BYTES = 4 * MIB  # inline shard bytes that a drive copies for one group
+_PAGES = 4  # pages of noncurrent versions scanned for one group
 
 
 @dataclass(frozen=True, slots=True)
 class _Version:
-    """A version that is to go."""
+    """A version to delete."""
 
     found: LookupResult
     record: Record
@@ -52,7 +52,7 @@ class _Version:
 
 
 class VersionRemovals:
-    """What node.objects.removals does with the groups of such a bucket. The locks of the keys are held."""
+    """Deletes one group of versions. The caller holds the locks of their keys."""
 
     def __init__(
         self,
@@ -73,7 +73,7 @@ class VersionRemovals:
     async def behind_markers(
         self, view: SetView, info: BucketInfo, group: Group, deadline: float
     ) -> dict[int, DeleteResult]:
-        """Keeps the current versions, then puts a delete marker in the place of each."""
+        """Keeps each current version as a noncurrent one, then writes a delete marker over it."""
         keys = {n: records.catalog_key(info.name, one.key) for n, one in group.items()}
         there = await self._lookup.find_many(
             view, list(keys.values()), whole=True, deadline=deadline
@@ -112,7 +112,7 @@ class VersionRemovals:
     async def _without_null(
         self, bucket: str, staying: Mapping[bytes, LookupResult], deadline: float
     ) -> dict[bytes, LookupResult]:
-        """Those beside which no null version is kept: a new one would have to take its place."""
+        """Returns the keys without a noncurrent null version, which a new null version would have to replace."""
         names = {records.split_catalog_key(key)[1]: key for key in staying}
         older = await self._older(bucket, names, deadline)
         return {
@@ -122,7 +122,7 @@ class VersionRemovals:
         }
 
     def _copied_together(self, there: Mapping[bytes, LookupResult]) -> dict[bytes, LookupResult]:
-        """As many as a drive may copy the inline shards of in one step."""
+        """Returns as many entries as fit the limit on inline shards that a drive copies in one step."""
         if not self._cluster.supports(feature_levels.COPIES):
             return {}
         room = DELETED_TOGETHER_BYTES
@@ -135,13 +135,13 @@ class VersionRemovals:
                 chosen[key] = found
         return chosen
 
-    # ---- by their ids -----------------------------------------------------------------------------
+    # ---- by version id --------------------------------------------------------------------------
     async def by_id(
         self, view: SetView, info: BucketInfo, group: Group, deadline: float
     ) -> dict[int, DeleteResult]:
-        """Older versions first: then the current one has nothing to make way for, where all of a key's go."""
+        """Deletes noncurrent versions first, so that none is promoted when all versions of a key are deleted."""
         versions, absent = await self._find(view, info.name, group, deadline)
-        if absent:  # one may have gone from one place to the other meanwhile
+        if absent:  # look again, because a version may have moved between current and noncurrent
             _, still_absent = await self._find(
                 view, info.name, {n: group[n] for n in absent}, deadline
             )
@@ -149,7 +149,7 @@ class VersionRemovals:
         done: dict[int, DeleteResult] = {}
         for number in absent:
             done[number] = _checked(group[number], None, False)
-        # Read after the versions: who protects one later finds it gone, or touches it in time.
+        # Read after the versions, so that a concurrent protect finds the version deleted or touches it in time.
         info = await self._buckets.get(info.name, fresh=True, deadline=deadline)
         if OBJECT_LOCK in info.settings:
             said = await self._said_later(info.name, group, versions, deadline)
@@ -197,7 +197,7 @@ class VersionRemovals:
         leaving: Mapping[int, tuple[LookupResult, str]],
         deadline: float,
     ) -> dict[int, Outcome]:
-        """Puts the newest older version, kept under the name that is given, in the place of each current one."""
+        """Replaces each current version with the newest noncurrent one, whose record name is given."""
         keys = {n: records.catalog_key(SYSTEM_BUCKET, name) for n, (_, name) in leaving.items()}
         there = await self._lookup.find_many(
             view, list(keys.values()), whole=True, deadline=deadline
@@ -239,7 +239,7 @@ class VersionRemovals:
     async def _find(
         self, view: SetView, bucket: str, group: Group, deadline: float
     ) -> tuple[dict[int, _Version], set[int]]:
-        """The versions that can go like this, and the numbers of those that are in neither place."""
+        """Returns the versions that the group can delete, and the positions of those that do not exist."""
         keys = {n: records.catalog_key(bucket, one.key) for n, one in group.items()}
         kept = {
             n: records.catalog_key(SYSTEM_BUCKET, kept_name(bucket, one.key, one.version))
@@ -259,7 +259,7 @@ class VersionRemovals:
             elif is_version(older.record):
                 if CLAIMED not in older.record.system and is_settled_base(older):
                     versions[number] = _Version(older, older.record, False)
-            elif is_own_id(one.version):  # "null" and the ids of a source do not give the place
+            elif is_own_id(one.version):  # "null" and source ids do not give the sort key
                 absent.add(number)
         return versions, absent
 
@@ -273,7 +273,7 @@ class VersionRemovals:
     async def _said_later(
         self, bucket: str, group: Group, versions: Mapping[int, _Version], deadline: float
     ) -> set[int]:
-        """Those of which a document says how they are protected, or may say so."""
+        """Returns the positions of the versions that have, or may have, a lock document."""
         by_set: dict[int, tuple[SetView, dict[int, bytes]]] = {}
         said = set(versions)
         for number, one in versions.items():
@@ -290,7 +290,7 @@ class VersionRemovals:
     async def _older(
         self, bucket: str, keys: Collection[str], deadline: float
     ) -> dict[str, list[str] | None]:
-        """The places of the older versions of each key, the newest first; None where there was too much to look at."""
+        """Returns each key's noncurrent sort keys, newest first, or None for a key that the scan did not reach."""
         found: dict[str, list[str] | None] = {key: [] for key in keys}
         if not keys:
             return found
@@ -315,20 +315,20 @@ class VersionRemovals:
 
 
 def _stays(info: BucketInfo, there: Record | None) -> bool:
-    """Whether the current version is kept when another takes its place: a null one only while versioning is on."""
+    """Returns whether a replaced version is kept. A null version is kept only while versioning is enabled."""
     enabled = info.settings.get(VERSIONING) == ENABLED
     return is_version(there) and (enabled or bool(there.version_id))
 
 
 def _again(version: Record, **changes: Any) -> RecordFactory:
-    """Another record over the data of a version."""
+    """Returns a factory for a new record with the same data."""
     return lambda epoch, base: records.replace(version, epoch=epoch, base=base, **changes)
 
 
 def _copy(bucket: str, key: str, found: LookupResult, version: Record) -> PlannedWrite:
-    """A record of its own for the current version."""
+    """Plans the write that keeps the current version as a noncurrent one."""
     floor = max(state.floor for state in found.answers.values())
-    # Nothing was ever written there, or the drives refuse it (as in node.quorum.epoch_cache).
+    # Assume that the name was never written; otherwise the drives refuse (see node.quorum.epoch_cache).
     base = ep.make(ep.number(floor) + 1, bytes(ep.ATTEMPT_BYTES)) if floor != ep.ZERO else floor
     name = SYSTEM_BUCKET, kept_name(bucket, key, sort_key_of(version))
     return PlannedWrite(

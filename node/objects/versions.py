@@ -1,19 +1,19 @@
-"""Versions of objects: the current one is the key's own record, each older one a record beside it in the same set.
+"""Object versioning. The current version is the key's record; each noncurrent one is a system record in the same
+set.
 
-    version/<bucket>/<key> NUL <place>      an older version; places sort the newest first
+    version/<bucket>/<key> NUL <sort key>      a noncurrent version; the newest sorts first
 
-Theory of operation. A key has one register, so its current version is as linearizable as that of any key. A write to a
-versioned bucket first keeps what is there as a record of its own over the same data, then commits on the condition
-that this is still the current version; who is overtaken begins again. So a version lies in both places for a moment,
-or after a power-off in between, and never in none: readers look at the key, then beside it, then at the key again,
-and listings name it once. To delete the current version makes the newest kept one current, by the same condition. That
-one is claimed first: who changes or deletes a claimed version writes the current one anew before, which ends the claim.
+A key has one register, so its current version is linearizable. A write first saves the current version as a
+noncurrent record for the same data. It then commits on the condition that the current version is unchanged, and
+otherwise retries. A version can therefore exist under both names, briefly or after a power failure, but never under
+neither: readers check the key, the noncurrent record and the key again, and listings show it once. Deleting the
+current version promotes the newest noncurrent one under the same condition. That version is claimed first; a
+request that changes or deletes a claimed version first rewrites the current one, which cancels the promotion.
 
-A version's id says where it stands among the others: it begins with the time it was written at, in microseconds, or
-with the next number above the version before it where a clock is behind. So versions that come from another cluster,
-with the ids they have there, find their place: one that is older than the current version is kept beside it at once,
-and two clusters that replicate to each other end with the same order (decision 0022). The null version, of a bucket
-whose versioning is not or no longer on, has no id; there is at most one of a key.
+A version id defines the order. It starts with the write time in microseconds, or with the previous version's time
+plus one if the clock is behind. Replicas keep their ids, so one that is older than the current version becomes
+noncurrent immediately, and two clusters that replicate to each other reach the same order (decision 0022). A key
+has at most one null version, which has no id and is written while versioning is not enabled.
 """
 
 from __future__ import annotations
@@ -53,8 +53,8 @@ from node.quorum.lookup import Lookup, LookupResult
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 from node.repair.relocate import Relocator
 
-CLAIMED = "claimed"  # in a kept version's annotations: somebody is making it the current one
-# (the version, whether it is the current one): raises ClientError where it must not be deleted.
+CLAIMED = "claimed"  # annotates a noncurrent version that is being promoted
+# Takes (version, is_current) and raises ClientError if the version must not be deleted.
 Judge = Callable[[Record, bool], Awaitable[None]]
 
 
@@ -69,7 +69,7 @@ def successor(
     there: Record | None,
     replica: Replica | None = None,
 ) -> RecordFactory:
-    """What `make` gives as the version behind `there`, the current one; a tombstone becomes a delete marker."""
+    """Wraps `make` to build the version that follows `existing`. A tombstone becomes a delete marker."""
     enabled = info.settings.get(VERSIONING) == ENABLED
 
     def made(epoch: bytes, base: bytes) -> Record:
@@ -96,7 +96,7 @@ def kept_name(bucket: str, key: str, place: str) -> str:
 
 
 def split_kept(name: str) -> tuple[str, str, str]:
-    """(bucket, key, place) of a kept version's name."""
+    """Splits the name of a noncurrent version into (bucket, key, sort key)."""
     path, _, place = name.removeprefix(VERSION_PREFIX).rpartition("\0")
     bucket, _, key = path.partition("/")
     return bucket, key, place
@@ -104,7 +104,7 @@ def split_kept(name: str) -> tuple[str, str, str]:
 
 @dataclass(frozen=True, slots=True)
 class Home:
-    """A key and its set."""
+    """A key with its owning erasure set."""
 
     view: SetView
     bucket: str
@@ -120,7 +120,7 @@ class Home:
 
 
 class Versions:
-    """What is different in buckets whose versioning is, or was, on."""
+    """Writes, deletes and finds versions in buckets whose versioning is enabled or suspended."""
 
     def __init__(
         self,
@@ -152,12 +152,9 @@ class Versions:
         condition: Condition | None = None,
         deadline: float,
     ) -> Record:
-        """Commits a new current version and keeps the one before; a tombstone becomes a delete marker.
-
-        See Writer.write.
-        """
+        """Commits a new current version and keeps the previous one. The arguments are those of `Coordinator.write`."""
         replica = replica_of(make(ep.ZERO, ep.ZERO))
-        # What moves in has its own place, also where versioning is suspended by now.
+        # A replica has its own version id, even if versioning has been suspended since.
         enabled = info.settings.get(VERSIONING) == ENABLED or replica is not None
         async with self._in_queue(home, deadline):
             if replica is not None:
@@ -193,7 +190,7 @@ class Versions:
                     await self._forget_null(home, deadline)
                 assert written is not None
                 return written
-        raise LockContended("the key is written by others too fast")
+        raise LockContended("too many concurrent writes to the key")
 
     async def _keep_older(
         self,
@@ -204,7 +201,7 @@ class Versions:
         staged: Collection[int] | None,
         deadline: float,
     ) -> Record:
-        """A replica that is older than the current version takes its place beside it."""
+        """Stores a replica that is older than the current version as a noncurrent version."""
         written = await self._writer.write(
             home.view,
             records.split_catalog_key(_kept_key(home, replica.version_id)),
@@ -260,9 +257,9 @@ class Versions:
     async def delete(
         self, home: Home, info: BucketInfo, version_id: str, judge: Judge, *, deadline: float
     ) -> Record | None:
-        """Deletes one version for good; -> it, or None where there was none.
+        """Permanently deletes a version and returns it, or None if it does not exist.
 
-        Each copy of it goes on the condition that it is still the one that `judge` was asked about.
+        Each of its records is deleted only if it is still the one that `check` accepted.
         """
         looked_again = False
         async with self._in_queue(home, deadline):
@@ -274,7 +271,7 @@ class Versions:
                 if version is None and looked_again:
                     return None
                 if version is None:
-                    looked_again = True  # it may have become the current one
+                    looked_again = True  # it may have been promoted meanwhile
                     continue
                 await judge(version, current)
                 try:
@@ -287,13 +284,13 @@ class Versions:
                 except ConcurrentWrite:
                     continue
                 return version
-        raise LockContended("the key is written by others too fast")
+        raise LockContended("too many concurrent writes to the key")
 
     @asynccontextmanager
     async def _in_queue(self, home: Home, deadline: float) -> AsyncIterator[None]:
-        """Who changes a key's versions does it in several steps, so one stands behind the other.
+        """Serializes the multi-step changes of a key's versions.
 
-        Nothing is lost without the lock; a version that is deleted while others overwrite it may then come back.
+        Without the lock no data is lost, but a version that is deleted during an overwrite could reappear.
         """
         resource = f"versions:{home.bucket}/{home.key}"
         held = await self._writer.locks.wait_in_queue(resource, "object", deadline=deadline)
@@ -303,7 +300,7 @@ class Versions:
             held.release()
 
     async def _promote(self, home: Home, info: BucketInfo, there: Record, deadline: float) -> None:
-        """The newest kept version takes the place of `there`, or nothing does. Overtaken."""
+        """Replaces `existing` with the newest noncurrent version or a tombstone. Raises ConcurrentWrite."""
         name = (home.bucket, home.key)
         older = await self._newest_kept(home, deadline)
         if older is None:
@@ -332,11 +329,11 @@ class Versions:
             system=system,
             bucket_generation=info.generation,
         )
-        with suppress(ConcurrentWrite):  # a newer write has kept it there again
+        with suppress(ConcurrentWrite):  # a newer write has made it noncurrent again
             await self._forget(home, older.key, deadline, unchanged(kept))
 
     async def stay(self, home: Home, kept: Record, *, deadline: float) -> None:
-        """Before a kept version is changed or deleted: nobody makes it the current one as it was. Overtaken."""
+        """Cancels a promotion of a noncurrent version before it is changed or deleted. Raises ConcurrentWrite."""
         if CLAIMED not in kept.system:
             return
         found = await self._at_home(home, deadline)
@@ -364,7 +361,7 @@ class Versions:
         bucket_generation: int = 0,
         system: dict[str, str] | None = None,
     ) -> Record:
-        """Writes the version that was found under `key`, over the same data."""
+        """Writes a record for the same data as `found` under `key`."""
         record = found.record
         assert record is not None
         annotations = record.system if system is None else system
@@ -393,7 +390,7 @@ class Versions:
     async def _at_home(
         self, home: Home, deadline: float, name: tuple[str, str] | None = None
     ) -> LookupResult:
-        """The current version, or the record of a kept one, with its inline shards, where the key belongs."""
+        """Returns the key's record, or the record `name`, with inline shards, after moving it to the owning set."""
         name = name or (home.bucket, home.key)
         key, former = records.catalog_key(*name), home.former
         found = await self._lookup.locate(home.view, key, former, inline=True, deadline=deadline)
@@ -404,7 +401,7 @@ class Versions:
         return await self._lookup.find(home.view, key, inline=True, deadline=deadline)
 
     async def _keep(self, home: Home, found: LookupResult, deadline: float) -> None:
-        """A record of its own for what is current now. Twice is as good as once."""
+        """Saves the current version as a noncurrent record. Idempotent."""
         assert found.record is not None
         await self._again(home, found, _kept_key(home, sort_key_of(found.record)), None, deadline)
 
@@ -423,7 +420,7 @@ class Versions:
         )
 
     async def _forget_null(self, home: Home, deadline: float) -> None:
-        """A new null version takes the place of the one that was kept."""
+        """Deletes the noncurrent null version, which a new null version replaces."""
         key = await self._null_key(home, deadline)
         if key is not None:
             await self._forget(home, key, deadline)
@@ -432,7 +429,7 @@ class Versions:
     async def find(
         self, home: Home, version_id: str, *, inline: bool, deadline: float
     ) -> LookupResult | None:
-        """One version, wherever it lies; None: there is none with this id."""
+        """Returns the current or noncurrent version with this id, or None."""
         for _look in range(2):
             found = await self._lookup.locate(
                 home.view, home.catalog_key, home.former, inline=inline, deadline=deadline
@@ -443,7 +440,7 @@ class Versions:
             kept = await self._kept(home, version_id, inline=inline, deadline=deadline)
             if kept is not None:
                 return kept
-        return None  # it was in neither place, and did not go from one to the other meanwhile
+        return None  # two passes rule out a move between current and noncurrent
 
     async def _kept(
         self, home: Home, version_id: str, *, inline: bool = False, deadline: float
@@ -490,7 +487,7 @@ class Versions:
     async def kept(
         self, home: Home, *, deadline: float, page: int = 1000
     ) -> AsyncIterator[tuple[str, Record]]:
-        """(name, record) of the older versions of a key, the newest first."""
+        """Yields (name, record) for each noncurrent version of a key, newest first."""
         prefix = kept_name(home.bucket, home.key, "").encode()
         cursor: bytes | None = b""
         while cursor is not None:

@@ -1,4 +1,4 @@
-"""What a node is made of, as far as it tells of itself; node.app.compose.Node and node.app.engine.Engine have it."""
+"""Protocols for the parts of a node that status reports read. The classes in node.app implement them."""
 
 from __future__ import annotations
 
@@ -45,13 +45,13 @@ from node.runtime.shutdown import ShutdownRequest
 
 
 class Trust(Protocol):
-    """Of node.app.certificate."""
+    """Certificate problems, by node."""
 
     faults: dict[str, str]
 
 
 class Engine(Protocol):
-    """What there is once the node knows its cluster."""
+    """The components that exist after cluster bootstrap."""
 
     started: bool
     topology: Topology
@@ -82,7 +82,7 @@ class Engine(Protocol):
 
 
 class Node(Protocol):
-    """What there is from the start."""
+    """The components that exist from the start of the process."""
 
     settings: Settings
     incarnation: int

@@ -1,4 +1,4 @@
-"""What others are told of a write: notifications and replication."""
+"""Queues bucket notifications and replication work after a write."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from node.quorum.sets import Cluster
 
 @dataclass(frozen=True, slots=True)
 class Announcements:
-    """Events and versions are queued here and go out by node.object_jobs.delivery."""
+    """Adds events and versions to the outboxes. node.object_jobs.delivery sends them."""
 
     cluster: Cluster
     buckets: BucketRegistry
@@ -56,7 +56,7 @@ class Announcements:
                     bucket, fresh=is_old, generation=record.bucket_generation, deadline=deadline
                 )
             except NoSuchBucket:
-                return  # deleted right after the write, and its notifications with it
+                return  # the bucket and its notification settings were deleted after the write
         if NOTIFICATION in info.settings:
             events = events_of(info, key, event, record, origin, self.cluster.clock.now())
             await self.outbox.add(tuple(events))
@@ -64,7 +64,7 @@ class Announcements:
     async def announce_all(
         self, bucket: str, written: Mapping[int, tuple[str, str, Record]], origin: RequestOrigin
     ) -> dict[int, HoldfastError]:
-        """`announce` of many (key, event, record); -> what could not be kept, by its number."""
+        """Queues many (key, event, record) entries. Returns the errors, keyed like `written`."""
         if not written:
             return {}
         deadline = self.cluster.clock.monotonic() + EVENTS_WRITE_S
@@ -103,7 +103,7 @@ class Announcements:
         *,
         deadline: float,
     ) -> None:
-        """Notes in the record of a version or a delete marker how its replication went."""
+        """Stores the replication status in the record of a version or delete marker."""
 
         async def find() -> LookupResult:
             home = Home(self.cluster.view(bucket, key), bucket, key)
@@ -112,5 +112,5 @@ class Announcements:
                 raise NoSuchVersion(key=key, VersionId=version)
             return found
 
-        with suppress(NoSuchVersion):  # deleted since
+        with suppress(NoSuchVersion):  # deleted meanwhile
             await self.revisions.revise_found(bucket, key, find, note, deadline=deadline)

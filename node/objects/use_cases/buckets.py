@@ -1,4 +1,4 @@
-"""Buckets: make, find, configure, delete, list."""
+"""Lists, configures and deletes buckets."""
 
 from __future__ import annotations
 
@@ -19,8 +19,6 @@ from node.quorum.sets import SYSTEM_BUCKET, Cluster
 
 @dataclass(frozen=True, slots=True)
 class BucketCases:
-    """Buckets as such; what is in them is the business of others."""
-
     cluster: Cluster
     lister: Lister
     buckets: BucketRegistry
@@ -67,5 +65,5 @@ class BucketCases:
             return not await self.lister.any_key(bucket, markers=True, only=only, deadline=deadline)
 
         generation = await self.buckets.delete(bucket, is_empty, deadline=deadline)
-        with suppress(HoldfastError):  # node.objects.upload_sweep finds what is left
+        with suppress(HoldfastError):  # node.objects.upload_sweep cleans up the rest
             await self.uploads.sweep_bucket(bucket, generation)

@@ -1,4 +1,4 @@
-"""Data of versions leaves for another endpoint, and comes back: the same version under a new record."""
+"""Rewrites a version's record when its data moves to cold storage, and restores the data."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from node.shards.body_writer import BodyWriter, StoredBody
 
 @dataclass(frozen=True, slots=True)
 class ColdCases:
-    """`version`: an id, "null" for the version without one."""
+    """Cold storage operations on one version. `version` is a version id or "null"."""
 
     cluster: Cluster
     body_writer: BodyWriter
@@ -48,7 +48,7 @@ class ColdCases:
         return found
 
     async def stored(self, bucket: str, key: str, version: str, *, deadline: float) -> ObjectReader:
-        """The data as it is stored: what is encrypted here leaves no other way. Its record is the version's."""
+        """Opens the version's data without decrypting it, so that encrypted data leaves the cluster encrypted."""
         found = await self._find(bucket, key, version, deadline)
         assert found.record is not None
         return await self.reader.stored(found, 0, found.record.size, deadline=deadline)
@@ -63,7 +63,7 @@ class ColdCases:
         deadline: float,
         staged: frozenset[int] | None = None,
     ) -> Record:
-        """`change` gives the new record out of the one that is there, or raises what goes to the caller."""
+        """Replaces the version's record with `change(record)`. Errors of `change` reach the caller."""
         return await self.revisions.revise_found(
             bucket,
             key,
@@ -76,7 +76,7 @@ class ColdCases:
     async def restore(
         self, bucket: str, key: str, version: str, until_s: float, *, deadline: float
     ) -> bool:
-        """A copy of the data is to be here until then; -> whether it is. CodedError where it never left."""
+        """Requests a local copy until `until_s` and returns whether it exists. Raises CodedError for local data."""
         found = await self._find(bucket, key, version, deadline)
         assert found.record is not None
         if cold.location_of(found.record) is None:
@@ -87,9 +87,7 @@ class ColdCases:
         record = await self.reword(
             bucket, key, version, lambda now: cold.with_restore(now, until_s), deadline=deadline
         )
-        if cold.is_remote_only(
-            record
-        ):  # what ends this node is made good by node.object_jobs.cold_storage
+        if cold.is_remote_only(record):
             self.cluster.spawn(self._bring_back_now(bucket, key, version))
         return not cold.is_remote_only(record)
 
@@ -100,7 +98,7 @@ class ColdCases:
             )
 
     async def bring_back(self, bucket: str, key: str, version: str, *, deadline: float) -> None:
-        """Copies the data here where somebody wants it. PreconditionFailed where nobody does, or it is here."""
+        """Copies the data from cold storage. Raises PreconditionFailed unless a restore is pending."""
         found = await self._find(bucket, key, version, deadline)
         assert found.record is not None
         away = found.record
@@ -156,7 +154,7 @@ class ColdCases:
                 staged=frozenset.intersection(*slots) if slots else None,
                 deadline=self.cluster.clock.monotonic() + SYNC_BUDGET_S,
             )
-        except (ClientError, LockContended, QuorumLost, Undecided):  # else a record may name them
+        except (ClientError, LockContended, QuorumLost, Undecided):  # no record references them
             self._abandon(view, stored)
             raise
 

@@ -1,4 +1,4 @@
-"""Delete: as a client asks for it, and as a lifecycle rule does."""
+"""Deletes objects and versions for clients and for lifecycle rules."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from node.quorum.sets import Cluster
 
 
 class Expiry(Protocol):
-    """What a lifecycle rule wants to go: see Deletes.expire."""
+    """A version that a lifecycle rule expires. See `Deletes.expire`."""
 
     @property
     def key(self) -> str: ...
@@ -39,7 +39,7 @@ class Expiry(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Deletes:
-    """Keys get a delete marker or a tombstone; versions go by their id."""
+    """Writes a delete marker or tombstone for a key, or removes a version by its id."""
 
     cluster: Cluster
     buckets: BucketRegistry
@@ -99,7 +99,7 @@ class Deletes:
         *,
         deadline: float,
     ) -> bool:
-        """Deletes as a client would, but only what is `still(record, current)` to go. PreconditionFailed."""
+        """Deletes a version if `still(record, is_current)` is true. Otherwise raises PreconditionFailed."""
         info = await self.buckets.get(bucket, deadline=deadline)
         view = self.cluster.view(bucket, key)
         if version:
@@ -132,7 +132,7 @@ class Deletes:
         def removal(one: Deletion) -> Removal:
             def check(there: Record | None, _current: bool) -> None:
                 if there is not None and there.kind != Kind.OBJECT and not one.version:
-                    there = None  # a delete marker is as good as nothing
+                    there = None  # a delete marker counts as no object
                 check_write(there, one.conditions)
 
             return Removal(
@@ -155,7 +155,7 @@ class Deletes:
     async def expire_all(
         self, bucket: str, expiries: Sequence[Expiry], *, deadline: float
     ) -> list[HoldfastError | None]:
-        """`expire` of each; -> why not."""
+        """Expires each version. Returns None or the error for each."""
         info = await self.buckets.get(bucket, deadline=deadline)
 
         def removal(one: Expiry) -> Removal:

@@ -1,4 +1,4 @@
-"""Head, get and listing."""
+"""Reads an object's metadata or data (HeadObject, GetObject)."""
 
 from __future__ import annotations
 
@@ -17,8 +17,6 @@ from node.quorum.sets import Cluster
 
 @dataclass(frozen=True, slots=True)
 class Reads:
-    """Nothing here writes."""
-
     cluster: Cluster
     lookup: Lookup
     versions: Versions
@@ -63,10 +61,7 @@ class Reads:
     async def version(
         self, bucket: str, key: str, version: str, *, deadline: float
     ) -> Record | None:
-        """One version or delete marker by its id, "null" for the one without, "" for the current one.
-
-        None: there is none.
-        """
+        """Returns a version or delete marker by its id ("" for the current one), or None if it does not exist."""
         home = Home(self.cluster.view(bucket, key), bucket, key)
         if not version:
             located = await self.lookup.locate(

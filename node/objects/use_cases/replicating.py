@@ -1,4 +1,4 @@
-"""Versions, and what is said of them later, are queued for other endpoints."""
+"""Queues new versions and metadata changes for replication to remote targets."""
 
 from __future__ import annotations
 
@@ -16,19 +16,14 @@ from node.quorum.sets import Cluster
 
 @dataclass(frozen=True, slots=True)
 class ReplicationQueue:
-    """The record of a version says for whom it is; the outbox only says where to look first."""
+    """Writes replication outbox entries. They are only hints: a version's record lists its pending destinations."""
 
     cluster: Cluster
     replication: Outbox
-    not_enqueued: set[str] = field(
-        default_factory=set
-    )  # buckets with versions that the outbox refused
+    not_enqueued: set[str] = field(default_factory=set)  # buckets with a failed outbox write
 
     async def replicate(self, bucket: str, key: str, record: Record, *, late: bool = False) -> None:
-        """Lines a version up for the destinations that it waits for: durable when it returns. Unavailable.
-
-        `late`: newer versions may be there already.
-        """
+        """Durably queues a version, or raises Unavailable. `late` means that newer versions may have been sent."""
         if State.PENDING not in states(record).values():
             return
         now_s, count = self.cluster.clock.now(), changes_of(record).count
@@ -43,7 +38,7 @@ class ReplicationQueue:
         )
 
     async def enqueue(self, bucket: str, key: str, record: Record) -> None:
-        """The same for a client, whose write is done: what the outbox refuses now is found later."""
+        """Queues a version without failing the client's finished write. A later scan finds what was not queued."""
         try:
             await self.replicate(bucket, key, record)
         except Unavailable:

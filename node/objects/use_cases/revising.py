@@ -1,4 +1,4 @@
-"""The same data under a new record: tags, ACL, retention."""
+"""Changes an object's tags, ACL or retention by writing a new record for the same data."""
 
 from __future__ import annotations
 
@@ -30,8 +30,6 @@ from node.repair.relocate import Relocator
 
 @dataclass(frozen=True, slots=True)
 class Revisions:
-    """Records change, data stays."""
-
     cluster: Cluster
     writer: Coordinator
     buckets: BucketRegistry
@@ -62,7 +60,7 @@ class Revisions:
         version: str,
         deadline: float,
     ) -> Record:
-        """A client's change. `aspects`: what of it the record does not show."""
+        """Applies and replicates a client's change. `aspects` lists changes that the record does not show."""
         info = await self.buckets.get(bucket, deadline=deadline)
 
         async def find() -> LookupResult:
@@ -86,16 +84,16 @@ class Revisions:
         staged: Collection[int] | None = None,
         deadline: float,
     ) -> Record:
-        """`revise` of what `find` gives, and of nobody else's business than that record's.
+        """Rewrites the record that `find` returns, without queueing replication.
 
-        `staged`: the slots that have the shard files which the new record names, where these are new, too.
+        If the new record references new shard files, `staged` lists the slots that hold them.
         """
         info = await self.buckets.get(bucket, deadline=deadline)
         view = self.cluster.view(bucket, key)
         for _attempt in range(COMMIT_ATTEMPTS):
             found = await find()
             name = records.split_catalog_key(found.key)
-            if found.view.index != view.index:  # its data has to come along
+            if found.view.index != view.index:  # relocate the data first
                 await self.relocator.migrate(
                     name, view, found.view, (bucket, key), deadline=deadline
                 )
@@ -104,7 +102,7 @@ class Revisions:
                 return await self._revised(info, name, found, change, staged, deadline)
             except ConcurrentWrite:
                 continue
-        raise LockContended("the key is written by others too fast")
+        raise LockContended("too many concurrent writes to the key")
 
     async def _revised(
         self,
@@ -115,7 +113,7 @@ class Revisions:
         staged: Collection[int] | None,
         deadline: float,
     ) -> Record:
-        """`name`: of the record; an older version has one of its own."""
+        """Commits the changed record under `name`, which is a system key for a noncurrent version."""
         view, read = found.view, found.record
         assert read is not None
         revised = change(read)

@@ -1,4 +1,4 @@
-"""Multipart uploads."""
+"""Multipart upload operations: applies bucket settings and quotas, then calls node.objects.multipart."""
 
 from __future__ import annotations
 
@@ -24,8 +24,6 @@ from node.shards.bodies import ReadingBody
 
 @dataclass(frozen=True, slots=True)
 class Uploads:
-    """Parts come in any order; completing writes the object."""
-
     buckets: BucketRegistry
     multipart: Multipart
     uploads: UploadRecords
@@ -117,7 +115,7 @@ class Uploads:
         wanted = write_condition(conditions)
 
         def once(there: Record | None) -> None:
-            """A repetition makes no second version."""
+            """Prevents a repeated request from creating a second version."""
             if there is not None and there.system.get("upload_id") == upload_id:
                 raise PreconditionFailed()
             if wanted is not None:
@@ -126,7 +124,7 @@ class Uploads:
         async def write(
             view: SetView, make: Callable[[bytes, bytes], Record], deadline: float
         ) -> Record:
-            counts = make(ep.ZERO, ep.ZERO).size  # parts count in the bucket from now on
+            counts = make(ep.ZERO, ep.ZERO).size  # parts count towards the quota from now on
             await self.quotas.admit(info, counts, deadline=deadline)
             written = await self.commits.commit(
                 view,

@@ -1,4 +1,4 @@
-"""Put and copy: a body is stored, then committed."""
+"""PutObject and CopyObject: stores the body, then commits its record."""
 
 from __future__ import annotations
 
@@ -33,13 +33,11 @@ from node.shards.bodies import BytesBody, ReadingBody
 from node.shards.body_writer import BodyWriter
 
 PLAIN_TEXT = NewObject(headers={"content-type": "text/plain"})
-_USUAL = frozenset({DEFAULT})  # checksums that every node knows
+_USUAL = frozenset({DEFAULT})  # checksums that every node supports
 
 
 @dataclass(frozen=True, slots=True)
 class Writes:
-    """Whole objects come into being."""
-
     cluster: Cluster
     body_writer: BodyWriter
     buckets: BucketRegistry
@@ -132,7 +130,7 @@ class Writes:
         return await self.put(bucket, key, BytesBody(data), new, known=info, deadline=deadline)
 
     def _keepable(self, algorithm: str) -> str:
-        """The checksum that an object gets: the chosen one ("": none is), unless a node could not copy it then."""
+        """Returns the requested checksum algorithm, or the default if none was requested or not every node has it."""
         known = bool(algorithm) and self.cluster.supports(ALGORITHMS[algorithm].level)
         return algorithm if known else DEFAULT
 
@@ -202,14 +200,14 @@ class Writes:
                 shards=stored.shards,
                 staged=stored.staged,
                 condition=None if conditions is NO_CONDITIONS else write_condition(conditions),
-                # The body took its own time; what is left to do has the whole budget again.
+                # Receiving the body does not count against the commit's time budget.
                 deadline=self.cluster.clock.monotonic() + budget_s,
             )
         except (ClientError, LockContended, QuorumLost, Undecided):
-            # Nothing was sent, or every attempt was proved dead. After OutcomeUnknown it must stay.
+            # No attempt can still commit. After OutcomeUnknown one can, so the shards must be kept.
             body_writer.abandon(view, stored)
             raise
         assert written is not None
-        if stored.part not in written.parts:  # a replica that was there already
+        if stored.part not in written.parts:  # the replica already existed
             body_writer.abandon(view, stored)
         return written
