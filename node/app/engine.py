@@ -326,7 +326,7 @@ class Engine:
 
     def gauge(self) -> None:
         metrics = self._node.metrics
-        self._node.membership.publish(DRIVES_REBUILDING, self._node.gate.filling())
+        self._node.membership.publish(DRIVES_REBUILDING, self._node.gate.rebuilding())
         self._node.membership.publish(VIEW, self.cluster.node_view_number)
         self._node.membership.publish(CLIENTS, self.clients.tick())
         for name, revision in self.mover.publish().items():

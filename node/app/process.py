@@ -34,7 +34,7 @@ async def run(settings: Settings, ending: ShutdownRequest, nursery: Nursery | No
 
     def give_up() -> None:
         log.warning("the node did not stop in time: it ends as it is")
-        exit_process(0, anew=ending.anew)
+        exit_process(0, restart=ending.restart)
 
     ending.late = give_up
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -95,7 +95,7 @@ def serve(settings: Settings, nursery: Nursery | None = None) -> None:
         if nursery is not None:
             nursery.close()
         await wait_for_drive_processes()
-        exit_process(status, anew=ending.anew)
+        exit_process(status, restart=ending.restart)
 
     sys.setswitchinterval(0.0005)  # the event loop waits no longer for threads that code or hash
     uvloop.run(to_the_end())

@@ -65,7 +65,7 @@ def serve(settings: Settings, letter: bytes, descriptors: list[int]) -> None:
         ]
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         if ends[0].done():
-            exit_process(0, anew=False)
+            exit_process(0, restart=False)
         if ends[1].done():
             ends[1].result()
         async with asyncio.timeout(DRAIN_S + 1.0):
@@ -80,7 +80,7 @@ def serve(settings: Settings, letter: bytes, descriptors: list[int]) -> None:
             get_logger("holdfast.worker").warning("a worker ends", reason=str(error))
         except Exception:
             traceback.print_exc()
-        exit_process(status, anew=False)  # without a look at threads, as in node.app.process
+        exit_process(status, restart=False)  # without a look at threads, as in node.app.process
 
     uvloop.run(to_the_end())
 

@@ -141,7 +141,7 @@ class Recounter:
                 self._log.warning("usage recount interrupted", drive=drive.path, error=str(error))
 
     def _is_due(self, drive: LocalDrive) -> bool:
-        if drive.state is not DriveState.ONLINE or drive.usage is None or drive.usage.filling:
+        if drive.state is not DriveState.ONLINE or drive.usage is None or drive.usage.rebuilding:
             return False
         # A clock that was set back must not postpone the next recount indefinitely.
         return not 0 <= self._clock.now() - drive.usage.counted_s < RECOUNT_EVERY_S

@@ -386,7 +386,7 @@ class Cluster:
             if member.node == self.me:
                 self.member.finish(ask, deadline=deadline)
             else:
-                self.peers.tell(member.node, Method.FINISH, messages.encode(ask))
+                self.peers.notify(member.node, Method.FINISH, messages.encode(ask))
 
     def notify_slots(
         self, view: SetView, slots: Collection[int], *ops: drive_ops.DriveOp, deadline: float

@@ -105,7 +105,7 @@ class DriveRebuilder:
         return (
             drive.state is DriveState.ONLINE
             and drive.usage is not None
-            and drive.usage.filling
+            and drive.usage.rebuilding
             and drive.drive_id not in self._filled
         )
 

@@ -99,7 +99,7 @@ class Scrubber:
             if drive.state is not DriveState.ONLINE or view is None or usage is None:
                 self.states.pop(drive.drive_id, None)  # it may return with a different saved cursor
                 continue
-            if usage.filling:
+            if usage.rebuilding:
                 self.states.pop(drive.drive_id, None)
                 continue
             state = self.states.setdefault(drive.drive_id, usage.scrub)

@@ -55,7 +55,7 @@ async def test_a_replaced_drive_is_silent_about_what_it_lacks_until_it_is_filled
 
         await world.crash()  # what it lacks is not forgotten with the process
         usage = await world.ask(drive_ops.Check())
-        assert isinstance(usage, drive_ops.Usage) and usage.filling
+        assert isinstance(usage, drive_ops.Usage) and usage.rebuilding
         assert fault(await world.ask(drive_ops.Read(NEW))) == DriveFault.REBUILDING
 
         assert await world.ask(drive_ops.Filled()) == drive_ops.Done()
@@ -161,7 +161,7 @@ async def test_a_new_drive_in_an_emptied_directory_takes_the_place_of_the_open_o
         assert fresh != FORMED
         assert await world.ask(drive_ops.FormatWrite(fresh), NO_DRIVE) == drive_ops.Done()
         usage = await world.ask(drive_ops.Check(), other)
-        assert isinstance(usage, drive_ops.Usage) and usage.filling
+        assert isinstance(usage, drive_ops.Usage) and usage.rebuilding
         assert fault(await world.ask(drive_ops.Check())) == DriveFault.WRONG_DRIVE
         await world.crash()
         assert isinstance(await world.ask(drive_ops.Check(), other), drive_ops.Usage)

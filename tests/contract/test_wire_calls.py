@@ -166,7 +166,7 @@ async def test_a_tell_arrives_and_wants_nothing_back() -> None:
         listening(Callee(handlers={Method.FINISH: hear})) as callee,
         caller(callee.name) as peers,
     ):
-        peers.tell(callee.name, Method.FINISH, b"news")
+        peers.notify(callee.name, Method.FINISH, b"news")
         await until(lambda: told == [b"news"])
 
 

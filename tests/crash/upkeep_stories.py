@@ -160,7 +160,7 @@ async def _fill(world: CrashWorld) -> None:
     node = world.node(COORDINATOR)
     for _ in range(15):  # a turn that fails is followed by another one
         await world.on(COORDINATOR, lambda o, d: node.engine.rebuilder.run_once())
-        if not node.drives[1].catalog.filling:
+        if not node.drives[1].catalog.rebuilding:
             return
         await asyncio.sleep(3.0)
     raise AssertionError(f"the drive is not filled: {node.engine.rebuilder.walks}")

@@ -235,7 +235,7 @@ class CrashWorld(ClusterWorld):
         await self.mend()
 
     def filling(self) -> bool:
-        return any(drive.catalog.filling for node in self.up() for drive in node.drives)
+        return any(drive.catalog.rebuilding for node in self.up() for drive in node.drives)
 
     def age(self) -> None:
         """What is kept for a time only is due now."""

@@ -223,7 +223,7 @@ class FakePeers:
             deadline=deadline,
         )
 
-    def tell(self, peer: str, method: Method, payload: bytes) -> None:
+    def notify(self, peer: str, method: Method, payload: bytes) -> None:
         target = self._node.guard.target("peer", peer, "fast")
         now = asyncio.get_running_loop().time()
         if not target.breaker.would_refuse(now):

@@ -56,7 +56,7 @@ def _fence_in_words(self: Store, op: object) -> tuple[drive_ops.Reply, bool] | N
     return drive_ops.State(max(state.highest, op.epoch), state.floor, state.entries), waits
 
 
-_rules_small = Store.small
+_rules_small = Store.run_catalog_op
 
 
 def _collect_without_floor(
@@ -111,7 +111,7 @@ _everything = property(lambda _: 0)
 
 _TARGETS: dict[str, tuple[tuple[Any, str, Any], ...]] = {
     "base check": ((registers, "commit", _commit_unchecked),),
-    "fence": ((Store, "small", _fence_in_words),),
+    "fence": ((Store, "run_catalog_op", _fence_in_words),),
     "sync before ack": ((SimSyncer, "answer", _answer_unsynced),),
     "decided check": ((lookup, "evaluate_responses", _newest_is_the_version),),
     "refusal": ((lookup, "evaluate_responses", _older_will_do),),

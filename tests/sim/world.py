@@ -116,9 +116,9 @@ class SimEnding(ShutdownRequest):
         super().__init__()
         self._begin = begin
 
-    def ask(self, *, anew: bool = False) -> None:
+    def ask(self, *, restart: bool = False) -> None:
         first = not self.asked
-        super().ask(anew=anew)
+        super().ask(restart=restart)
         if first:
             self._begin()
 
@@ -355,7 +355,7 @@ class World:
         async def end() -> None:
             assert box.node is not None
             await box.node.stop()
-            self.life.soon(self.kill, box.number, 0.5 if ending.anew else None)
+            self.life.soon(self.kill, box.number, 0.5 if ending.restart else None)
 
         ending = SimEnding(lambda: life.spawn(end()))
         return ending
@@ -458,7 +458,7 @@ class World:
             found.append(f"{drive.path}: {len(catalog.in_doubt)} undecided")
         if catalog.queue_depth:
             found.append(f"{drive.path}: {catalog.queue_depth} to repair")
-        if catalog.filling:
+        if catalog.rebuilding:
             found.append(f"{drive.path}: is filling")
         return found
 

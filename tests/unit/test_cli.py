@@ -172,7 +172,7 @@ async def run(settings, ending, *_):
     starts = Path({str(starts)!r})
     before = starts.read_text() if starts.exists() else ""
     starts.write_text(f"{{before}}{{os.getpid()}} {{sys.argv[1:]}} {{os.environ['OF_NODE']}}\\n")
-    ending.ask(anew=not before)
+    ending.ask(restart=not before)
     return 0
 
 process.run = run
@@ -188,12 +188,12 @@ async def test_who_wants_a_node_to_stay_away_is_obeyed() -> None:
     for words in ((True, False), (False, True), (True, False, True)):
         ending = ShutdownRequest()
         for anew in words:
-            ending.ask(anew=anew)
-        assert ending.asked and not ending.anew
+            ending.ask(restart=anew)
+        assert ending.asked and not ending.restart
     ending = ShutdownRequest()
-    ending.ask(anew=True)
-    ending.ask(anew=True)
-    assert ending.anew
+    ending.ask(restart=True)
+    ending.ask(restart=True)
+    assert ending.restart
 
 
 def test_a_node_that_does_not_get_to_its_end_is_ended() -> None:

@@ -119,7 +119,7 @@ def filled() -> MemoryEngine:
 def test_a_catalog_of_format_1_opens_with_everything_in_it() -> None:
     catalog = Catalog(filled(), DATA, lambda: 0.0)  # type: ignore[arg-type]
     assert (catalog.floor, catalog.view, catalog.queue_depth) == (OLD, 4, 1)
-    assert catalog.generations == {b"bucket": 9} and not catalog.was_clean and not catalog.filling
+    assert catalog.generations == {b"bucket": 9} and not catalog.was_clean and not catalog.rebuilding
     assert catalog.in_doubt == {b"bucket\0key": {NEW: 1_700_000_000.25}}
     register = catalog.load(b"bucket\0key")
     assert register.highest == NEW

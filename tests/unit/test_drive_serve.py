@@ -553,8 +553,8 @@ def test_relaxed_durability_remembers_no_more_the_longer_it_runs(tmp_path: Path)
     assert store is not None
     sizes = set()
     for number in range(50):
-        store.small(commit(b"bucket\0%d" % number, 1))
-        store.small(drive_ops.Decided(b"bucket\0%d" % number, epoch(1)))
+        store.run_catalog_op(commit(b"bucket\0%d" % number, 1))
+        store.run_catalog_op(drive_ops.Decided(b"bucket\0%d" % number, epoch(1)))
         store.end_batch([], [])
         sizes.add(remembered(store.catalog))
     assert len(sizes) == 1

@@ -104,7 +104,7 @@ def test_rows_that_do_not_fit_together_are_errors_at_start(
 
 @pytest.mark.parametrize(
     ("changes", "complaint"),
-    [({"attempt_s": 60.0}, "outlives the request"), ({"most": 0}, "bounds")],
+    [({"attempt_s": 60.0}, "outlives the request"), ({"max_running": 0}, "bounds")],
 )
 def test_a_call_is_bounded_by_less_than_the_request_that_it_serves(
     monkeypatch: pytest.MonkeyPatch, changes: dict[str, float], complaint: str

@@ -197,7 +197,7 @@ def test_calls_beyond_the_queue_are_shed_and_those_given_up_make_room() -> None:
             call.cancel()
         kept = link.submit(Method.DRIVE_OPS, b"", deadline, "")
         assert not kept.done()
-        link.tell(Method.FINISH, b"", deadline, "")  # kept for the next session
+        link.notify(Method.FINISH, b"", deadline, "")  # kept for the next session
         await link.stop()
         results = await asyncio.gather(*calls, kept, return_exceptions=True)
         assert all(isinstance(each, TargetFailed | asyncio.CancelledError) for each in results)

@@ -36,7 +36,7 @@ async def fill(world: ClusterWorld, turns: int = 1) -> None:
 
 
 def filling(world: ClusterWorld) -> bool:
-    return world.node(NODE).drives[DRIVE].catalog.filling
+    return world.node(NODE).drives[DRIVE].catalog.rebuilding
 
 
 def registers(disk: Disk) -> dict[bytes, bytes]:

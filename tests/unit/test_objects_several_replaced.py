@@ -41,7 +41,7 @@ async def fill(world: ClusterWorld, turns: int = 2) -> None:
 
 
 def filling(world: ClusterWorld) -> int:
-    return sum(drive.catalog.filling for node in world.up() for drive in node.drives)
+    return sum(drive.catalog.rebuilding for node in world.up() for drive in node.drives)
 
 
 @pytest.mark.parametrize("count", [2, 7])

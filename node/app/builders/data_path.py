@@ -75,7 +75,7 @@ def build_cluster(node: Host, topology: Topology, locks: LockServer) -> Cluster:
 
     local = LocalState(
         online_drives=node.gate.online,
-        rebuilding_drives=node.gate.filling,
+        rebuilding_drives=node.gate.rebuilding,
         avoided_drives=avoided_drives,
         avoided_for_reads=partial(node.metrics.condition.peers_from, Step.AVOIDED_FOR_READS),
         avoided_for_writes=partial(node.metrics.condition.peers_from, Step.AVOIDED_FOR_WRITES),

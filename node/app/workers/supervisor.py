@@ -156,7 +156,7 @@ class Crew:
             except OSError as error:
                 self._log.error("no worker can be started", worker=hand.place, reason=str(error))
                 if isinstance(error, BrokenPipeError | ConnectionError):  # nor ever will be
-                    self._node.ending.ask(anew=True)
+                    self._node.ending.ask(restart=True)
                     return
             if self._stopping:
                 return
