@@ -104,7 +104,7 @@ class Engine:
             node, path, self.vault_keys or own_keys, endpoints
         )
         self.usages = objects.cases.buckets.usages
-        self.walks = objects.cases.announcements.walks
+        self.walks = objects.cases.events.walks
 
         self.cold, self.lifecycle = build_lifecycle(node, path, objects, endpoints, throttle)
         self.inventories = build_inventories(node, path, objects, throttle)

@@ -10,11 +10,11 @@ from node.cluster.drive_access import ClusterDriveAccess
 from node.quorum.epoch_cache import EpochCache
 from node.runtime.arena import Arena
 from node.runtime.ports import Rng
-from node.status import parts
+from node.status import ports
 from node.status.reports import StatusExchange
 
 
-class Host(parts.Node, Protocol):
+class Host(ports.Node, Protocol):
     """What the engine is built on: node.app.compose.Node."""
 
     machine: Machine

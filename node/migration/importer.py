@@ -30,9 +30,9 @@ from node.model.versions import (
     is_source_id,
     sort_key_of,
 )
-from node.objects.commits import Commits
+from node.objects.commits import ObjectCommitter
 from node.objects.store import ObjectStore, UseCases
-from node.objects.versions import Home
+from node.objects.versions import PlacedKey
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
@@ -130,7 +130,7 @@ def _with_etag(record: Record) -> Record:
     return records.replace(record, etag=system.pop(ETAG), system=system)
 
 
-class _Commits(Commits):
+class _Commits(ObjectCommitter):
     """Commits copies of versions."""
 
     async def commit(
@@ -164,7 +164,7 @@ class _Commits(Commits):
         )
 
 
-class _Rewrites(Commits):
+class _Rewrites(ObjectCommitter):
     """Commits new data for the copy `old`, which keeps its id, time, tags, access list and protection."""
 
     def __init__(self, cases: UseCases, old: Record) -> None:
@@ -193,7 +193,7 @@ class _Rewrites(Commits):
             )
 
         return await self._versions.rewrite(
-            Home(view, info.name, key),
+            PlacedKey(view, info.name, key),
             self._old,
             rewritten,
             shards=how.get("shards"),
@@ -210,7 +210,7 @@ class _NoQuotas(Quotas):
 class Importer(ObjectStore):
     """The write operations of the object layer, adapted for copied versions."""
 
-    def __init__(self, cases: UseCases, commits: Commits | None = None) -> None:
+    def __init__(self, cases: UseCases, commits: ObjectCommitter | None = None) -> None:
         self._local = cases
         commits = commits or _Commits(
             cases.revisions.buckets, cases.revisions.writer, cases.revisions.versions

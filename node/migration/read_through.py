@@ -55,9 +55,9 @@ from node.protocol import record as records
 from node.protocol.record import Part, Record
 
 # Larger objects are streamed from the source while they are copied.
-MIGRATION_PASSED_BYTES = 16 * MIB
+STREAM_ABOVE_BYTES = 16 * MIB
 T = TypeVar("T")
-PassOn = Callable[[FetchRequest], Awaitable[T]]
+StreamFromSource = Callable[[FetchRequest], Awaitable[T]]
 
 
 class ReadThrough(ObjectStore):
@@ -87,24 +87,26 @@ class ReadThrough(ObjectStore):
         info = await self._buckets.get(bucket, deadline=deadline)
         return VERSIONING in info.settings
 
-    async def _copy_for(self, bucket: str, key: str, conditions: Conditions, d: float) -> None:
-        if conditions and await self._migrates(bucket, d):
-            wanted = await self._fetcher.missing(bucket, key, "", deadline=d)
+    async def _fetch_for_conditions(
+        self, bucket: str, key: str, conditions: Conditions, deadline: float
+    ) -> None:
+        if conditions and await self._migrates(bucket, deadline):
+            wanted = await self._fetcher.missing(bucket, key, "", deadline=deadline)
             if wanted is not None:
-                await self._fetcher.fetch(bucket, wanted, deadline=d)
+                await self._fetcher.fetch(bucket, wanted, deadline=deadline)
 
-    async def _asked(
+    async def _with_fetch(
         self,
         bucket: str,
         key: str,
         version: str,
-        ask: Callable[[], Awaitable[T]],
+        attempt: Callable[[], Awaitable[T]],
         deadline: float,
-        pass_on: PassOn[T] | None = None,
+        stream: StreamFromSource[T] | None = None,
     ) -> T:
         """Calls `attempt`, and again after fetching a missing version. `stream` serves a large one from the source."""
         try:
-            return await ask()
+            return await attempt()
         except (NoSuchKey, NoSuchVersion) as error:
             if not await self._migrates(bucket, deadline):
                 raise
@@ -112,24 +114,24 @@ class ReadThrough(ObjectStore):
         if not is_deleted and (
             wanted := await self._fetcher.missing(bucket, key, version, deadline=deadline)
         ):
-            if pass_on is not None and wanted.one.size > MIGRATION_PASSED_BYTES:
-                return await pass_on(wanted)
+            if stream is not None and wanted.one.size > STREAM_ABOVE_BYTES:
+                return await stream(wanted)
             await self._fetcher.fetch(bucket, wanted, deadline=deadline)
             with suppress(NoSuchKey, NoSuchVersion):
-                return await ask()
+                return await attempt()
             if await self._fetcher.missing(bucket, key, version, deadline=deadline):
                 raise Unavailable(f"{key} changed at the source while it was being copied")
         try:
-            return await ask()
+            return await attempt()
         except Deleted:
             if await self._has_versions(bucket, deadline):
                 raise
             raise NoSuchKey(key=key) from None  # see Importer.hide
 
-    def _as_copied(self, wanted: FetchRequest, there: Record) -> Record:
+    def _as_copied(self, wanted: FetchRequest, existing: Record) -> Record:
         """Returns a version at the source as clients will see its copy."""
-        system = there.system | self._importer.identity(wanted.one)
-        return records.replace(there, headers=kept_headers(there), system=system)
+        system = existing.system | self._importer.identity(wanted.one)
+        return records.replace(existing, headers=kept_headers(existing), system=system)
 
     # ---- reading --------------------------------------------------------------------------------
     async def head(
@@ -151,7 +153,7 @@ class ReadThrough(ObjectStore):
             check_read(record, conditions)
             return record
 
-        return await self._asked(bucket, key, version, ask, deadline, pass_on)
+        return await self._with_fetch(bucket, key, version, attempt, deadline, stream)
 
     async def get(
         self,
@@ -165,7 +167,7 @@ class ReadThrough(ObjectStore):
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> ObjectReader:
-        ask = partial(
+        attempt = partial(
             self.cases.reads.get,
             bucket,
             key,
@@ -188,7 +190,7 @@ class ReadThrough(ObjectStore):
                 reading.record = records.replace(reading.record, parts=parts)
             return reading.part(*resolve_range(reading.record, byte_range, part_number))
 
-        return await self._asked(bucket, key, version, ask, deadline, pass_on)
+        return await self._with_fetch(bucket, key, version, attempt, deadline, stream)
 
     async def list_objects(
         self,
@@ -252,7 +254,7 @@ class ReadThrough(ObjectStore):
         conditions: Conditions,
         deadline: float,
     ) -> Record:
-        await self._copy_for(bucket, key, conditions, deadline)
+        await self._fetch_for_conditions(bucket, key, conditions, deadline)
         return await self.cases.writes.put(
             bucket, key, body, new, known=known, conditions=conditions, deadline=deadline
         )
@@ -272,7 +274,7 @@ class ReadThrough(ObjectStore):
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
-        await self._copy_for(bucket, key, conditions, deadline)
+        await self._fetch_for_conditions(bucket, key, conditions, deadline)
 
         def copy() -> Awaitable[Record]:
             return self.cases.writes.copy(
@@ -289,7 +291,7 @@ class ReadThrough(ObjectStore):
                 deadline=deadline,
             )
 
-        return await self._asked(source_bucket, source_key, source_version, copy, deadline)
+        return await self._with_fetch(source_bucket, source_key, source_version, copy, deadline)
 
     async def copy_part(
         self,
@@ -323,7 +325,7 @@ class ReadThrough(ObjectStore):
                 deadline=deadline,
             )
 
-        return await self._asked(source_bucket, source_key, source_version, copy, deadline)
+        return await self._with_fetch(source_bucket, source_key, source_version, copy, deadline)
 
     async def complete_upload(
         self,
@@ -339,7 +341,7 @@ class ReadThrough(ObjectStore):
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
-        await self._copy_for(bucket, key, conditions, deadline)
+        await self._fetch_for_conditions(bucket, key, conditions, deadline)
         return await self.cases.uploads.complete_upload(
             bucket,
             key,
@@ -368,7 +370,7 @@ class ReadThrough(ObjectStore):
                 bucket, key, change, aspect=aspect, version=version, deadline=deadline
             )
 
-        return await self._asked(bucket, key, version, protect, deadline)
+        return await self._with_fetch(bucket, key, version, protect, deadline)
 
     # ---- revising and deleting ------------------------------------------------------------------
     async def revise(
@@ -382,12 +384,12 @@ class ReadThrough(ObjectStore):
     ) -> Record:
         """Marks the record as changed by a client, so that later changes at the source do not overwrite it."""
 
-        def changed(there: Record) -> Record:
-            record = change(there)
+        def changed(existing: Record) -> Record:
+            record = change(existing)
             return records.replace(record, system=by_client(record.system))
 
         own = changed if await self._migrates(bucket, deadline) else change
-        return await self._asked(
+        return await self._with_fetch(
             bucket,
             key,
             version,
@@ -421,7 +423,7 @@ class ReadThrough(ObjectStore):
 
         if not await self._migrates(bucket, deadline):
             return await delete()
-        await self._copy_for(bucket, key, conditions, deadline)
+        await self._fetch_for_conditions(bucket, key, conditions, deadline)
         if not await self._has_versions(bucket, deadline):
             if version not in ("", NULL):  # no such version exists, and the key must stay
                 return await delete()
@@ -431,9 +433,9 @@ class ReadThrough(ObjectStore):
         wanted = await self._fetcher.missing(bucket, key, version, deleting=True, deadline=deadline)
         if wanted is not None:  # it may be locked, which only its copy can show
             await self._fetcher.fetch(bucket, wanted, deadline=deadline)
-        there = await self.cases.reads.version(bucket, key, version, deadline=deadline)
-        if there is not None:
-            for mark in marks_of(there):
+        existing = await self.cases.reads.version(bucket, key, version, deadline=deadline)
+        if existing is not None:
+            for mark in marks_of(existing):
                 await self._job_store.note_deleted(bucket, key, mark, deadline=deadline)
         return await delete()
 

@@ -178,7 +178,9 @@ class ColdStorage:
                 raise PreconditionFailed()  # overwritten, or too close to being swept
             return cold.transitioned(now, storage_class, place)
 
-        await self._objects.cold.reword(bucket, key, version, leave, deadline=self._deadline())
+        await self._objects.cold.rewrite_record(
+            bucket, key, version, leave, deadline=self._deadline()
+        )
         self._has_moved = True
         self._next_run_at = min(self._next_run_at, self._clock.monotonic() + JOB_RETRY_INTERVAL_S)
         return True
@@ -301,7 +303,7 @@ class ColdStorage:
             return now
 
         with suppress(NoSuchVersion, NoSuchBucket):  # a delete supersedes it too
-            await self._objects.cold.reword(
+            await self._objects.cold.rewrite_record(
                 there.bucket, there.key, there.version, same, deadline=self._deadline()
             )
 
@@ -331,11 +333,11 @@ class ColdStorage:
 
         with suppress(PreconditionFailed, NoSuchVersion, NoSuchBucket):  # it changed since
             if until_s > self._clock.now():
-                await self._objects.cold.bring_back(*name, deadline=self._deadline())
+                await self._objects.cold.restore_data(*name, deadline=self._deadline())
                 return
             if any(_data_of(record)):
                 await self._ensure_intact(there, place, record)
-            await self._objects.cold.reword(*name, expire, deadline=self._deadline())
+            await self._objects.cold.rewrite_record(*name, expire, deadline=self._deadline())
 
     async def _ensure_intact(self, there: _ColdObject, place: ColdLocation, record: Record) -> None:
         """Verifies the remote object. If it is corrupt or missing, uploads the restored copy again."""

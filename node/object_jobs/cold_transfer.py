@@ -17,7 +17,7 @@ from node.errors import CodedError, DataCorrupt, TargetFailed
 from node.limits import COLD_BLOCK_BYTES, MIB
 from node.model.cold import ColdLocation
 from node.model.objects import ObjectReader
-from node.objects.cold import ColdReading
+from node.objects.cold_reader import ColdObjectReader
 from node.protocol.record import Record
 from node.remote_s3.client import Endpoints, RemoteBucket, refusal
 
@@ -125,7 +125,7 @@ class ColdTransfer:
 
     async def verify(self, record: Record, place: ColdLocation) -> None:
         """Reads the whole object from the target. Raises DataCorrupt or Missing."""
-        async for _ in ColdReading(self._read, record, place, 0, record.size).chunks():
+        async for _ in ColdObjectReader(self._read, record, place, 0, record.size).chunks():
             pass
 
 

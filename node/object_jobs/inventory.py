@@ -392,7 +392,7 @@ class InventoryJob:
             )
             return (one.key, one.version_id), protection
 
-        changed = await self._object_lock.said_later(
+        changed = await self._object_lock.with_lock_documents(
             self._lister, bucket, versions, deadline=self._deadline()
         )
         found = await self._throttle.each(

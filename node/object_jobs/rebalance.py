@@ -33,7 +33,7 @@ from node.limits import (
 )
 from node.model.versions import NULL_SORT_KEY, VERSION_PREFIX, is_version, sort_key_of
 from node.objects.upload_records import PART_PREFIX, UPLOAD_PREFIX, split_upload
-from node.objects.versions import kept_name, split_kept
+from node.objects.versions import noncurrent_name, split_noncurrent_name
 from node.observe.log import Log
 from node.protocol import drive_ops
 from node.protocol import record as records
@@ -359,7 +359,7 @@ class Rebalancer:
         left = await self._lookup.freeze(former, records.catalog_key(*name), deadline=deadline)
         if not is_version(left.record) or sort_key_of(left.record) == sort_key_of(current):
             return
-        key = records.catalog_key(SYSTEM_BUCKET, kept_name(*name, sort_key_of(left.record)))
+        key = records.catalog_key(SYSTEM_BUCKET, noncurrent_name(*name, sort_key_of(left.record)))
         found = await self._lookup.find(home, key, inline=True, everywhere=True, deadline=deadline)
         if found.record is not None:  # else a client has deleted it
             await verify_shards(self._cluster, found, name[0])
@@ -393,7 +393,7 @@ class Rebalancer:
         if key.startswith(PART_PREFIX):
             return self._uploads.get(key.split("/")[1])
         if key.startswith(VERSION_PREFIX):
-            return split_kept(key)[:2]
+            return split_noncurrent_name(key)[:2]
         return name
 
     async def _learn_uploads(self) -> None:

@@ -131,7 +131,7 @@ class Rewrapper:
                 raise ConcurrentWrite()
             return records.replace(record, system={**record.system, WRAPPED: wrapped})
 
-        revise = self._uploads.revise if at.is_upload else self._objects.cold.reword
+        revise = self._uploads.revise if at.is_upload else self._objects.cold.rewrite_record
         await revise(at.bucket, at.key, at.id, change, deadline=deadline)
 
     async def _page(self, after: Position, deadline: float) -> tuple[list[_Entry], Position | None]:

@@ -9,13 +9,13 @@ from node.errors import NoSuchBucket
 from node.model.buckets import BucketInfo
 from node.model.conditions import Condition
 from node.model.versions import VERSIONING
-from node.objects.versions import Home, Versions
+from node.objects.versions import PlacedKey, Versions
 from node.protocol.record import Record
 from node.quorum.coordinator import Coordinator, RecordFactory
 from node.quorum.sets import SetView
 
 
-class Commits:
+class ObjectCommitter:
     """The last step of every object write and delete."""
 
     def __init__(self, buckets: BucketRegistry, writer: Coordinator, versions: Versions) -> None:
@@ -42,7 +42,7 @@ class Commits:
             try:
                 if VERSIONING in info.settings:
                     return await self._versions.replace(
-                        Home(view, info.name, key),
+                        PlacedKey(view, info.name, key),
                         info,
                         make,
                         shards=shards,

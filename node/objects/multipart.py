@@ -55,7 +55,7 @@ from node.runtime.ports import Rng
 from node.shards.body_writer import BodyWriter
 
 Write = Callable[[SetView, Callable[[bytes, bytes], Record], float], Awaitable[Record]]
-_OF_UPLOADS = frozenset({"generation", "checksum_algorithm"})  # not kept by the object
+_UPLOAD_ONLY = frozenset({"generation", "checksum_algorithm"})  # not kept by the object
 
 
 def check_size(size: int, expected: int | None) -> None:
@@ -77,7 +77,7 @@ class Multipart:
         body_writer: BodyWriter,
         uploads: UploadRecords,
         rng: Rng,
-        mender: PartRepairer,
+        part_repairer: PartRepairer,
         relocator: Relocator,
         encrypter: Encrypter,
     ) -> None:
@@ -88,7 +88,7 @@ class Multipart:
         self._body_writer = body_writer
         self._uploads = uploads
         self._rng = rng
-        self._mender = mender
+        self._part_repairer = part_repairer
         self._relocator = relocator
         self._encrypter = encrypter
 
@@ -245,10 +245,10 @@ class Multipart:
         # A migration keeps the parts that the source has, and some servers accept smaller ones than S3.
         least_bytes = 0 if ORIGIN in upload.system else MIN_PART_BYTES
         try:
-            there = await self._uploads.parts(upload_id, deadline)
-            self._chosen(parts, there, least_bytes)
-            await self._carry_home(view, info.name, key, upload_id, parts, there, deadline)
-            found = self._chosen(parts, there, least_bytes)
+            existing = await self._uploads.parts(upload_id, deadline)
+            self._chosen(parts, existing, least_bytes)
+            await self._relocate_parts(view, info.name, key, upload_id, parts, existing, deadline)
+            found = self._chosen(parts, existing, least_bytes)
         except InvalidPart:
             # A repeated request may find the cleanup in progress, or interrupted by a power failure.
             with suppress(NoSuchUpload):
@@ -258,7 +258,7 @@ class Multipart:
             raise
         check_size(sum(part.size for part in found), size)
         encrypted = await self._encrypter.renewed(
-            completed(upload, (there[part.number] for part in parts))
+            completed(upload, (existing[part.number] for part in parts))
         )
         combined = upload.checksums or combine(algorithm, made_for, found, checksums)
         kept = tuple(
@@ -292,7 +292,7 @@ class Multipart:
                 owner=upload.owner or info.owner,
                 checksums=combined,
                 system={
-                    **{n: value for n, value in upload.system.items() if n not in _OF_UPLOADS},
+                    **{n: value for n, value in upload.system.items() if n not in _UPLOAD_ONLY},
                     "upload_id": upload_id,
                     "checksum_type": made_for,
                     **encrypted,
@@ -300,7 +300,7 @@ class Multipart:
             )
 
         try:
-            written = await self._mender.commit(
+            written = await self._part_repairer.commit(
                 view,
                 records.catalog_key(info.name, key),
                 geometry.k,
@@ -321,14 +321,14 @@ class Multipart:
         await self._uploads.end(view, info.name, key, upload_id, deadline)
         return written
 
-    async def _carry_home(
+    async def _relocate_parts(
         self,
         view: SetView,
         bucket: str,
         key: str,
         upload_id: str,
         parts: tuple[CompletedPart, ...],
-        there: dict[int, Record],
+        existing: dict[int, Record],
         deadline: float,
     ) -> None:
         """Moves parts from the key's previous erasure set to its owning set, and updates their records in
@@ -346,7 +346,7 @@ class Multipart:
                 found = await self._lookup.find(view, records.catalog_key(*name), deadline=deadline)
                 if found.record is None or found.record.kind != Kind.OBJECT:
                     raise InvalidPart(part=str(number))
-                there[number] = found.record
+                existing[number] = found.record
 
         outcomes = await asyncio.gather(
             *(migrate(part.number) for part in parts), return_exceptions=True
@@ -375,7 +375,7 @@ class Multipart:
 
     @staticmethod
     def _chosen(
-        parts: tuple[CompletedPart, ...], there: dict[int, Record], least_bytes: int
+        parts: tuple[CompletedPart, ...], existing: dict[int, Record], least_bytes: int
     ) -> list[Part]:
         if not parts:
             raise InvalidPart()
@@ -384,7 +384,7 @@ class Multipart:
             raise InvalidPartOrder()
         found: list[Part] = []
         for wanted in parts:
-            record = there.get(wanted.number)
+            record = existing.get(wanted.number)
             if record is None or record.etag != wanted.etag.strip('"'):
                 raise InvalidPart(part=str(wanted.number))
             for algorithm, value in wanted.checksums.items():

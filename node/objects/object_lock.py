@@ -49,7 +49,7 @@ class ObjectLock:
             else parse_protection(document.data.decode())
         )
 
-    async def said_later(
+    async def with_lock_documents(
         self, lister: Lister, bucket: str, versions: Sequence[ListedVersion], *, deadline: float
     ) -> list[ListedVersion]:
         """Returns those of `versions` (sorted by key) that have a lock document, using one scan."""
@@ -81,12 +81,12 @@ class ObjectLock:
             record = await find()
             name = document_name(bucket, key, record)
             document = await self._documents.read(name, deadline=deadline)
-            there = (
+            existing = (
                 initial_protection(record)
                 if document is None
                 else parse_protection(document.data.decode())
             )
-            changed = change(there)
+            changed = change(existing)
             try:
                 written = await self._documents.write(
                     name,

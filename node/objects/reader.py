@@ -21,8 +21,8 @@ from node.model import cold
 from node.model.encryption import METHOD
 from node.model.objects import ByteRange, ObjectReader
 from node.model.versions import shown_id
-from node.objects.cold import ColdData, ColdReading
-from node.objects.versions import Home, Versions
+from node.objects.cold_reader import ColdData, ColdObjectReader
+from node.objects.versions import PlacedKey, Versions
 from node.protocol import drive_ops
 from node.protocol.record import Kind, Record, catalog_key
 from node.quorum.lookup import Lookup, LookupResult
@@ -72,7 +72,7 @@ class Reader:
         """Returns the current or the given version. Raises NoSuchKey, NoSuchVersion or IsDeleteMarker."""
         view = self._cluster.view(bucket, key)
         if version:
-            return await self._find_version(Home(view, bucket, key), version, inline, deadline)
+            return await self._find_version(PlacedKey(view, bucket, key), version, inline, deadline)
         name = catalog_key(bucket, key)
         if not view.moving:
             found = await self._lookup.find(view, name, inline=inline, deadline=deadline)
@@ -88,12 +88,12 @@ class Reader:
         return found
 
     async def _find_version(
-        self, home: Home, version: str, inline: bool, deadline: float
+        self, placed: PlacedKey, version: str, inline: bool, deadline: float
     ) -> LookupResult:
-        found = await self._versions.find(home, version, inline=inline, deadline=deadline)
+        found = await self._versions.find(placed, version, inline=inline, deadline=deadline)
         if found is None or found.record is None:
-            await self._buckets.get(home.bucket, deadline=deadline)  # raises NoSuchBucket
-            raise NoSuchVersion(key=home.key, VersionId=version)
+            await self._buckets.get(placed.bucket, deadline=deadline)  # raises NoSuchBucket
+            raise NoSuchVersion(key=placed.key, VersionId=version)
         if found.record.kind == Kind.MARKER:
             raise IsDeleteMarker(version)
         return found
@@ -145,9 +145,11 @@ class Reader:
         if record.inline:
             data = await inline_bytes(self._lookup, found, read_repair, deadline=deadline)
             return MemoryReading(record, data, start, end)
-        place = None if record.parts else cold.location_of(record)
-        if place is not None:
-            return ColdReading(self._cold_data, cold.with_original_parts(record), place, start, end)
+        location = None if record.parts else cold.location_of(record)
+        if location is not None:
+            return ColdObjectReader(
+                self._cold_data, cold.with_original_parts(record), location, start, end
+            )
         return ObjectReading(self._sources, found, start, end, read_repair)
 
     def _read_repair(self, found: LookupResult, slot: int, reason: str) -> None:
@@ -158,8 +160,8 @@ class Reader:
         if reason not in ("rotten", "missing"):
             return
         if reason == "rotten":
-            place = found.view.slots[slot]
-            self._observer.corrupt_block(f"{place.node}{place.path}")
+            location = found.view.slots[slot]
+            self._observer.corrupt_block(f"{location.node}{location.path}")
         if slot in found.answers and slot not in found.holders:
             return  # the drive never had the version, so the write has already queued a repair
         entry = drive_ops.Enqueue(found.key, record.epoch, (slot,))

@@ -10,7 +10,7 @@ from node.buckets.listing import Lister
 from node.model.versions import mark_in, source_mark
 from node.quorum.sets import SYSTEM_BUCKET
 
-_KEYS_REMEMBERED = 8  # so that visiting every version of a key does not list the key each time
+_CACHED_KEYS = 8  # so that visiting every version of a key does not list the key each time
 _PAGE = 1000
 
 
@@ -19,15 +19,15 @@ class SourceIds:
 
     def __init__(self, lister: Lister) -> None:
         self._lister = lister
-        self._places: dict[str, dict[str, str]] = {}
+        self._sort_keys: dict[str, dict[str, str]] = {}
 
     def remembered(self, prefix: str, source_id: str) -> str | None:
         """Returns the sort key from the last listing. The caller checks that the version still exists."""
-        return self._places.get(prefix, {}).get(source_mark(source_id))
+        return self._sort_keys.get(prefix, {}).get(source_mark(source_id))
 
     async def listed(self, prefix: str, source_id: str, *, deadline: float) -> str | None:
         """Returns the sort key, or None if no noncurrent version has this id."""
-        places: dict[str, str] = {}
+        sort_keys: dict[str, str] = {}
         cursor: bytes | None = b""
         while cursor is not None:
             entries, cursor = await self._lister.entries(
@@ -39,10 +39,10 @@ class SourceIds:
                 deadline=deadline,
             )
             for entry in entries:
-                place = entry.key.decode().removeprefix(prefix)
-                places[mark_in(place)] = place
-        self._places.pop(prefix, None)
-        self._places[prefix] = places
-        if len(self._places) > _KEYS_REMEMBERED:
-            del self._places[next(iter(self._places))]
-        return places.get(source_mark(source_id))
+                sort_key = entry.key.decode().removeprefix(prefix)
+                sort_keys[mark_in(sort_key)] = sort_key
+        self._sort_keys.pop(prefix, None)
+        self._sort_keys[prefix] = sort_keys
+        if len(self._sort_keys) > _CACHED_KEYS:
+            del self._sort_keys[next(iter(self._sort_keys))]
+        return sort_keys.get(source_mark(source_id))

@@ -37,13 +37,13 @@ from node.model.objects import (
 )
 from node.model.protection import Protection
 from node.model.replication import ResyncScan
-from node.objects.use_cases.announcing import Announcements
-from node.objects.use_cases.buckets import BucketCases
-from node.objects.use_cases.cold import ColdCases
+from node.objects.use_cases.buckets import BucketOperations
+from node.objects.use_cases.cold_storage import ColdStorageOperations
 from node.objects.use_cases.deleting import Deletes, Expiry
+from node.objects.use_cases.events import EventQueue
+from node.objects.use_cases.metadata import MetadataUpdates
+from node.objects.use_cases.multipart_uploads import Uploads
 from node.objects.use_cases.reading import Reads
-from node.objects.use_cases.revising import Revisions
-from node.objects.use_cases.uploading import Uploads
 from node.objects.use_cases.writing import Writes
 from node.protocol.record import Record
 
@@ -52,16 +52,16 @@ from node.protocol.record import Record
 class UseCases:
     """The implementations of the store's operations."""
 
-    buckets: BucketCases
+    buckets: BucketOperations
     lister: Lister
     version_lister: VersionLister
     reads: Reads
     writes: Writes
     uploads: Uploads
     deletes: Deletes
-    revisions: Revisions
-    cold: ColdCases
-    announcements: Announcements
+    revisions: MetadataUpdates
+    cold: ColdStorageOperations
+    events: EventQueue
     access_log: AccessLog
 
 
@@ -76,7 +76,7 @@ class ObjectStore:
     def __init__(self, cases: UseCases) -> None:
         self.cases = cases
         self.cold = cases.cold
-        self.not_enqueued = cases.announcements.queue.not_enqueued
+        self.not_enqueued = cases.events.queue.not_enqueued
         self._buckets = cases.buckets.buckets
 
     async def require(self, level: int, *, deadline: float) -> None:
@@ -368,12 +368,12 @@ class ObjectStore:
         *,
         known: BucketInfo | None = None,
     ) -> None:
-        await self.cases.announcements.announce(bucket, key, event, record, origin, known=known)
+        await self.cases.events.announce(bucket, key, event, record, origin, known=known)
 
     async def announce_all(
         self, bucket: str, written: Mapping[int, tuple[str, str, Record]], origin: RequestOrigin
     ) -> dict[int, HoldfastError]:
-        return await self.cases.announcements.announce_all(bucket, written, origin)
+        return await self.cases.events.announce_all(bucket, written, origin)
 
     async def replicated(
         self,
@@ -384,17 +384,15 @@ class ObjectStore:
         *,
         deadline: float,
     ) -> None:
-        await self.cases.announcements.replicated(bucket, key, version, note, deadline=deadline)
+        await self.cases.events.replicated(bucket, key, version, note, deadline=deadline)
 
     async def replicate(self, bucket: str, key: str, record: Record, *, late: bool = False) -> None:
-        await self.cases.announcements.queue.replicate(bucket, key, record, late=late)
+        await self.cases.events.queue.replicate(bucket, key, record, late=late)
 
     async def resync(self, bucket: str, *, deadline: float) -> ResyncScan:
         """Starts replicating all versions that match the bucket's rules and are missing at their destinations."""
         await self._buckets.get(bucket, fresh=True, deadline=deadline)
-        return await self.cases.announcements.walks.begin(
-            bucket, everything=True, deadline=deadline
-        )
+        return await self.cases.events.walks.begin(bucket, everything=True, deadline=deadline)
 
     # ---- multipart uploads ----------------------------------------------------------------------
     async def create_upload(

@@ -25,7 +25,7 @@ from node.quorum.group_commit import GroupCommitter
 from node.quorum.lookup import Lookup
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 
-SWEEP_AT_ONCE = 8  # concurrent cleanup writes
+SWEEP_CONCURRENCY = 8  # concurrent cleanup writes
 SWEEP_DEADLINE_S = 30.0
 
 UPLOAD_PREFIX, PART_PREFIX = "multipart/", "part/"
@@ -41,9 +41,9 @@ class UploadRecords:
         lookup: Lookup,
         writer: Coordinator,
         lister: Lister,
-        together: GroupCommitter,
+        group_committer: GroupCommitter,
     ) -> None:
-        self._together = together
+        self._group_committer = group_committer
         self._cluster = cluster
         self._clock = cluster.clock
         self._lookup = lookup
@@ -134,16 +134,16 @@ class UploadRecords:
 
     async def clean_up_parts(self, view: SetView, former: SetView | None, upload_id: str) -> bool:
         """Returns whether all part records were deleted."""
-        limit = asyncio.Semaphore(SWEEP_AT_ONCE)
+        limit = asyncio.Semaphore(SWEEP_CONCURRENCY)
 
         async def forget(name: str) -> None:
             async with limit:
                 await self.forget(view, former, name, self._clock.monotonic() + SWEEP_DEADLINE_S)
 
-        there = await self.parts(upload_id, self._clock.monotonic() + SWEEP_DEADLINE_S)
-        names = [part_name(upload_id, number) for number in there]
-        if former is None and len(names) > SWEEP_AT_ONCE:
-            left = await self._together.forget(
+        existing = await self.parts(upload_id, self._clock.monotonic() + SWEEP_DEADLINE_S)
+        names = [part_name(upload_id, number) for number in existing]
+        if former is None and len(names) > SWEEP_CONCURRENCY:
+            left = await self._group_committer.forget(
                 view,
                 [(SYSTEM_BUCKET, name) for name in names],
                 deadline=self._clock.monotonic() + SWEEP_DEADLINE_S,
@@ -203,18 +203,18 @@ class UploadRecords:
         deadline: float,
     ) -> PartListing:
         upload = await self.find(bucket, key, upload_id, deadline)
-        there = await self.parts(upload_id, deadline, after=after, limit=limit + 1)
-        numbers = sorted(there)
+        existing = await self.parts(upload_id, deadline, after=after, limit=limit + 1)
+        numbers = sorted(existing)
         shown = numbers[:limit]
         return PartListing(
             upload=upload_info(key, upload_id, upload),
             parts=tuple(
                 PartInfo(
                     number=number,
-                    size=there[number].size,
-                    etag=there[number].etag,
-                    mtime_ns=there[number].mtime_ns,
-                    checksums=chosen(there[number].checksums),
+                    size=existing[number].size,
+                    etag=existing[number].etag,
+                    mtime_ns=existing[number].mtime_ns,
+                    checksums=chosen(existing[number].checksums),
                 )
                 for number in shown
             ),

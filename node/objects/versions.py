@@ -43,7 +43,7 @@ from node.model.versions import (
     public_id,
     sort_key_of,
 )
-from node.objects.same_data import SameData, Shards
+from node.objects.shared_data import Shards, SharedDataWriter
 from node.objects.source_ids import SourceIds
 from node.protocol import epoch as ep
 from node.protocol import record as records
@@ -55,18 +55,18 @@ from node.repair.relocate import Relocator
 
 CLAIMED = "claimed"  # annotates a noncurrent version that is being promoted
 # Takes (version, is_current) and raises ClientError if the version must not be deleted.
-Judge = Callable[[Record, bool], Awaitable[None]]
+DeleteCheck = Callable[[Record, bool], Awaitable[None]]
 
 
-def is_null_place(place: str) -> bool:
-    return place.endswith(NULL_SUFFIX)
+def is_null_sort_key(sort_key: str) -> bool:
+    return sort_key.endswith(NULL_SUFFIX)
 
 
 def successor(
     make: RecordFactory,
     info: BucketInfo,
     key: str,
-    there: Record | None,
+    existing: Record | None,
     replica: Replica | None = None,
 ) -> RecordFactory:
     """Wraps `make` to build the version that follows `existing`. A tombstone becomes a delete marker."""
@@ -76,12 +76,12 @@ def successor(
         record = make(epoch, base)
         if replica is None or not replica.exact:
             record = with_default(record, info.settings)
-        place = next_id(epoch, record.mtime_ns, there)
+        sort_key = next_id(epoch, record.mtime_ns, existing)
         record = records.replace(
             record,
             kind=Kind.MARKER if record.kind == Kind.TOMBSTONE else record.kind,
-            version_id=place if enabled else "",
-            system=record.system if enabled else {**record.system, NULL_SORT_KEY: place},
+            version_id=sort_key if enabled else "",
+            system=record.system if enabled else {**record.system, NULL_SORT_KEY: sort_key},
             bucket_generation=info.generation,
         )
         if replica is not None:
@@ -91,19 +91,19 @@ def successor(
     return made
 
 
-def kept_name(bucket: str, key: str, place: str) -> str:
-    return f"{VERSION_PREFIX}{bucket}/{key}\0{place}"
+def noncurrent_name(bucket: str, key: str, sort_key: str) -> str:
+    return f"{VERSION_PREFIX}{bucket}/{key}\0{sort_key}"
 
 
-def split_kept(name: str) -> tuple[str, str, str]:
+def split_noncurrent_name(name: str) -> tuple[str, str, str]:
     """Splits the name of a noncurrent version into (bucket, key, sort key)."""
-    path, _, place = name.removeprefix(VERSION_PREFIX).rpartition("\0")
+    path, _, sort_key = name.removeprefix(VERSION_PREFIX).rpartition("\0")
     bucket, _, key = path.partition("/")
-    return bucket, key, place
+    return bucket, key, sort_key
 
 
 @dataclass(frozen=True, slots=True)
-class Home:
+class PlacedKey:
     """A key with its owning erasure set."""
 
     view: SetView
@@ -128,7 +128,7 @@ class Versions:
         lookup: Lookup,
         writer: Coordinator,
         lister: Lister,
-        same_data: SameData,
+        shared_data: SharedDataWriter,
         relocator: Relocator,
     ) -> None:
         self._cluster = cluster
@@ -136,14 +136,14 @@ class Versions:
         self._lookup = lookup
         self._writer = writer
         self._lister = lister
-        self._same_data = same_data
+        self._shared_data = shared_data
         self._relocator = relocator
         self._source_ids = SourceIds(lister)
 
     # ---- writing --------------------------------------------------------------------------------
     async def replace(
         self,
-        home: Home,
+        placed: PlacedKey,
         info: BucketInfo,
         make: RecordFactory,
         *,
@@ -156,45 +156,47 @@ class Versions:
         replica = replica_of(make(ep.ZERO, ep.ZERO))
         # A replica has its own version id, even if versioning has been suspended since.
         enabled = info.settings.get(VERSIONING) == ENABLED or replica is not None
-        async with self._in_queue(home, deadline):
+        async with self._locked(placed, deadline):
             if replica is not None:
-                known = await self.find(home, replica.public_id, inline=False, deadline=deadline)
+                known = await self.find(placed, replica.public_id, inline=False, deadline=deadline)
                 if known is not None and known.record is not None:
                     return known.record
             for _attempt in range(COMMIT_ATTEMPTS):
-                found = await self._at_home(home, deadline)
-                there = found.record
-                if there is not None and not is_version(there):
-                    there = None
+                found = await self._find_in_owning_set(placed, deadline)
+                existing = found.record
+                if existing is not None and not is_version(existing):
+                    existing = None
                 if condition is not None:
-                    condition(there)
-                made = successor(make, info, home.key, there, replica)
-                if replica is not None and there and sort_key_of(there) < replica.version_id:
-                    return await self._keep_older(home, made, replica, shards, staged, deadline)
-                if there is not None and (enabled or there.version_id):
-                    await self._keep(home, found, deadline)
+                    condition(existing)
+                made = successor(make, info, placed.key, existing, replica)
+                if replica is not None and existing and sort_key_of(existing) < replica.version_id:
+                    return await self._store_older_replica(
+                        placed, made, replica, shards, staged, deadline
+                    )
+                if existing is not None and (enabled or existing.version_id):
+                    await self._save_noncurrent(placed, found, deadline)
                 try:
                     written = await self._writer.write(
-                        home.view,
-                        (home.bucket, home.key),
+                        placed.view,
+                        (placed.bucket, placed.key),
                         made,
                         shards=shards,
                         staged=staged,
-                        condition=unchanged(there),
-                        former=home.former,
+                        condition=unchanged(existing),
+                        former=placed.former,
                         deadline=deadline,
                     )
                 except ConcurrentWrite:
                     continue
-                if not enabled and there is not None and there.version_id:
-                    await self._forget_null(home, deadline)
+                if not enabled and existing is not None and existing.version_id:
+                    await self._delete_null(placed, deadline)
                 assert written is not None
                 return written
         raise LockContended("too many concurrent writes to the key")
 
-    async def _keep_older(
+    async def _store_older_replica(
         self,
-        home: Home,
+        placed: PlacedKey,
         made: RecordFactory,
         replica: Replica,
         shards: Mapping[int, bytes] | None,
@@ -203,12 +205,12 @@ class Versions:
     ) -> Record:
         """Stores a replica that is older than the current version as a noncurrent version."""
         written = await self._writer.write(
-            home.view,
-            records.split_catalog_key(_kept_key(home, replica.version_id)),
+            placed.view,
+            records.split_catalog_key(_noncurrent_key(placed, replica.version_id)),
             lambda epoch, base: records.replace(made(epoch, base), bucket_generation=0),
             shards=shards,
             staged=staged,
-            former=home.former,
+            former=placed.former,
             deadline=deadline,
         )
         assert written is not None
@@ -216,7 +218,7 @@ class Versions:
 
     async def rewrite(
         self,
-        home: Home,
+        placed: PlacedKey,
         old: Record,
         make: Callable[[bytes, bytes, Record], Record],
         *,
@@ -228,25 +230,25 @@ class Versions:
 
         The version exists throughout. Raises PreconditionFailed if it was deleted or overwritten meanwhile.
         """
-        async with self._in_queue(home, deadline):
-            found = await self._at_home(home, deadline)
+        async with self._locked(placed, deadline):
+            found = await self._find_in_owning_set(placed, deadline)
             if not is_version(found.record) or public_id(found.record) != public_id(old):
-                name = SYSTEM_BUCKET, kept_name(home.bucket, home.key, sort_key_of(old))
-                found = await self._at_home(home, deadline, name)
+                name = SYSTEM_BUCKET, noncurrent_name(placed.bucket, placed.key, sort_key_of(old))
+                found = await self._find_in_owning_set(placed, deadline, name)
             stored = found.record
             if not is_version(stored) or (stored.mtime_ns, stored.etag) != (old.mtime_ns, old.etag):
                 raise PreconditionFailed()
             try:
-                if found.key != home.catalog_key:
-                    await self.stay(home, stored, deadline=deadline)
+                if found.key != placed.catalog_key:
+                    await self.cancel_promotion(placed, stored, deadline=deadline)
                 written = await self._writer.write(
-                    home.view,
+                    placed.view,
                     records.split_catalog_key(found.key),
                     lambda epoch, base: make(epoch, base, stored),
                     shards=shards,
                     staged=staged,
                     condition=unchanged(stored),
-                    former=home.former,
+                    former=placed.former,
                     deadline=deadline,
                 )
             except ConcurrentWrite:
@@ -255,104 +257,114 @@ class Versions:
         return written
 
     async def delete(
-        self, home: Home, info: BucketInfo, version_id: str, judge: Judge, *, deadline: float
+        self,
+        placed: PlacedKey,
+        info: BucketInfo,
+        version_id: str,
+        check: DeleteCheck,
+        *,
+        deadline: float,
     ) -> Record | None:
         """Permanently deletes a version and returns it, or None if it does not exist.
 
         Each of its records is deleted only if it is still the one that `check` accepted.
         """
         looked_again = False
-        async with self._in_queue(home, deadline):
+        async with self._locked(placed, deadline):
             for _attempt in range(COMMIT_ATTEMPTS):
-                there = (await self._at_home(home, deadline)).record
-                current = is_version(there) and has_id(there, version_id)
-                kept = await self._kept(home, version_id, deadline=deadline)
-                version = there if current else kept.record if kept is not None else None
+                existing = (await self._find_in_owning_set(placed, deadline)).record
+                current = is_version(existing) and has_id(existing, version_id)
+                kept = await self._find_noncurrent(placed, version_id, deadline=deadline)
+                version = existing if current else kept.record if kept is not None else None
                 if version is None and looked_again:
                     return None
                 if version is None:
                     looked_again = True  # it may have been promoted meanwhile
                     continue
-                await judge(version, current)
+                await check(version, current)
                 try:
                     if not current:
-                        await self.stay(home, version, deadline=deadline)
+                        await self.cancel_promotion(placed, version, deadline=deadline)
                     if kept is not None:
-                        await self._forget(home, kept.key, deadline, unchanged(kept.record))
+                        await self._delete_record(
+                            placed, kept.key, deadline, unchanged(kept.record)
+                        )
                     if current:
-                        await self._promote(home, info, version, deadline)
+                        await self._promote(placed, info, version, deadline)
                 except ConcurrentWrite:
                     continue
                 return version
         raise LockContended("too many concurrent writes to the key")
 
     @asynccontextmanager
-    async def _in_queue(self, home: Home, deadline: float) -> AsyncIterator[None]:
+    async def _locked(self, placed: PlacedKey, deadline: float) -> AsyncIterator[None]:
         """Serializes the multi-step changes of a key's versions.
 
         Without the lock no data is lost, but a version that is deleted during an overwrite could reappear.
         """
-        resource = f"versions:{home.bucket}/{home.key}"
+        resource = f"versions:{placed.bucket}/{placed.key}"
         held = await self._writer.locks.wait_in_queue(resource, "object", deadline=deadline)
         try:
             yield
         finally:
             held.release()
 
-    async def _promote(self, home: Home, info: BucketInfo, there: Record, deadline: float) -> None:
+    async def _promote(
+        self, placed: PlacedKey, info: BucketInfo, existing: Record, deadline: float
+    ) -> None:
         """Replaces `existing` with the newest noncurrent version or a tombstone. Raises ConcurrentWrite."""
-        name = (home.bucket, home.key)
-        older = await self._newest_kept(home, deadline)
+        name = (placed.bucket, placed.key)
+        older = await self._newest_noncurrent(placed, deadline)
         if older is None:
             now_ns = int(self._clock.now() * 1e9)
             await self._writer.write(
-                home.view,
+                placed.view,
                 name,
                 lambda epoch, base: records.tombstone(epoch, base, now_ns, info.generation),
-                condition=unchanged(there),
-                former=home.former,
+                condition=unchanged(existing),
+                former=placed.former,
                 deadline=deadline,
             )
             return
         assert older.record is not None
         claim = {**older.record.system, CLAIMED: ""}
-        kept = await self._again(
-            home, older, older.key, unchanged(older.record), deadline, system=claim
+        kept = await self._write_same_data(
+            placed, older, older.key, unchanged(older.record), deadline, system=claim
         )
         system = {name: text for name, text in claim.items() if name != CLAIMED}
-        await self._again(
-            home,
+        await self._write_same_data(
+            placed,
             older,
-            home.catalog_key,
-            unchanged(there),
+            placed.catalog_key,
+            unchanged(existing),
             deadline,
             system=system,
             bucket_generation=info.generation,
         )
         with suppress(ConcurrentWrite):  # a newer write has made it noncurrent again
-            await self._forget(home, older.key, deadline, unchanged(kept))
+            await self._delete_record(placed, older.key, deadline, unchanged(kept))
 
-    async def stay(self, home: Home, kept: Record, *, deadline: float) -> None:
+    async def cancel_promotion(self, placed: PlacedKey, kept: Record, *, deadline: float) -> None:
         """Cancels a promotion of a noncurrent version before it is changed or deleted. Raises ConcurrentWrite."""
         if CLAIMED not in kept.system:
             return
-        found = await self._at_home(home, deadline)
+        found = await self._find_in_owning_set(placed, deadline)
         if not is_version(found.record):
             return
         if public_id(found.record) == public_id(kept):
             raise ConcurrentWrite()
-        await self._again(
-            home,
+        await self._write_same_data(
+            placed,
             found,
-            home.catalog_key,
+            placed.catalog_key,
             unchanged(found.record),
             deadline,
             bucket_generation=found.record.bucket_generation,
         )
 
-    async def _again(
+    async def _write_same_data(
         self,
-        home: Home,
+        placed: PlacedKey,
         found: LookupResult,
         key: bytes,
         condition: Condition | None,
@@ -368,7 +380,7 @@ class Versions:
 
         async def commit(shards: Shards | None) -> Record:
             written = await self._writer.write(
-                home.view,
+                placed.view,
                 records.split_catalog_key(key),
                 lambda epoch, base: records.replace(
                     record,
@@ -379,116 +391,122 @@ class Versions:
                 ),
                 shards=shards,
                 condition=condition,
-                former=home.former,
+                former=placed.former,
                 deadline=deadline,
             )
             assert written is not None
             return written
 
-        return await self._same_data.commit(found, key, commit, deadline=deadline)
+        return await self._shared_data.commit(found, key, commit, deadline=deadline)
 
-    async def _at_home(
-        self, home: Home, deadline: float, name: tuple[str, str] | None = None
+    async def _find_in_owning_set(
+        self, placed: PlacedKey, deadline: float, name: tuple[str, str] | None = None
     ) -> LookupResult:
         """Returns the key's record, or the record `name`, with inline shards, after moving it to the owning set."""
-        name = name or (home.bucket, home.key)
-        key, former = records.catalog_key(*name), home.former
-        found = await self._lookup.locate(home.view, key, former, inline=True, deadline=deadline)
-        if former is None or found.view.index == home.view.index or not is_version(found.record):
+        name = name or (placed.bucket, placed.key)
+        key, former = records.catalog_key(*name), placed.former
+        found = await self._lookup.locate(placed.view, key, former, inline=True, deadline=deadline)
+        if former is None or found.view.index == placed.view.index or not is_version(found.record):
             return found
-        placed_by = (home.bucket, home.key)
-        await self._relocator.migrate(name, home.view, former, placed_by, deadline=deadline)
-        return await self._lookup.find(home.view, key, inline=True, deadline=deadline)
+        placed_by = (placed.bucket, placed.key)
+        await self._relocator.migrate(name, placed.view, former, placed_by, deadline=deadline)
+        return await self._lookup.find(placed.view, key, inline=True, deadline=deadline)
 
-    async def _keep(self, home: Home, found: LookupResult, deadline: float) -> None:
+    async def _save_noncurrent(
+        self, placed: PlacedKey, found: LookupResult, deadline: float
+    ) -> None:
         """Saves the current version as a noncurrent record. Idempotent."""
         assert found.record is not None
-        await self._again(home, found, _kept_key(home, sort_key_of(found.record)), None, deadline)
+        await self._write_same_data(
+            placed, found, _noncurrent_key(placed, sort_key_of(found.record)), None, deadline
+        )
 
-    async def _forget(
-        self, home: Home, key: bytes, deadline: float, condition: Condition | None = None
+    async def _delete_record(
+        self, placed: PlacedKey, key: bytes, deadline: float, condition: Condition | None = None
     ) -> None:
         now_ns = int(self._clock.now() * 1e9)
         await self._writer.write(
-            home.view,
+            placed.view,
             records.split_catalog_key(key),
             lambda epoch, base: records.tombstone(epoch, base, now_ns, 0),
             condition=condition,
             skip_absent=True,
-            former=home.former,
+            former=placed.former,
             deadline=deadline,
         )
 
-    async def _forget_null(self, home: Home, deadline: float) -> None:
+    async def _delete_null(self, placed: PlacedKey, deadline: float) -> None:
         """Deletes the noncurrent null version, which a new null version replaces."""
-        key = await self._null_key(home, deadline)
+        key = await self._null_key(placed, deadline)
         if key is not None:
-            await self._forget(home, key, deadline)
+            await self._delete_record(placed, key, deadline)
 
     # ---- reading --------------------------------------------------------------------------------
     async def find(
-        self, home: Home, version_id: str, *, inline: bool, deadline: float
+        self, placed: PlacedKey, version_id: str, *, inline: bool, deadline: float
     ) -> LookupResult | None:
         """Returns the current or noncurrent version with this id, or None."""
-        for _look in range(2):
+        for _pass in range(2):
             found = await self._lookup.locate(
-                home.view, home.catalog_key, home.former, inline=inline, deadline=deadline
+                placed.view, placed.catalog_key, placed.former, inline=inline, deadline=deadline
             )
-            there = found.record
-            if is_version(there) and has_id(there, version_id):
+            existing = found.record
+            if is_version(existing) and has_id(existing, version_id):
                 return found
-            kept = await self._kept(home, version_id, inline=inline, deadline=deadline)
+            kept = await self._find_noncurrent(placed, version_id, inline=inline, deadline=deadline)
             if kept is not None:
                 return kept
         return None  # two passes rule out a move between current and noncurrent
 
-    async def _kept(
-        self, home: Home, version_id: str, *, inline: bool = False, deadline: float
+    async def _find_noncurrent(
+        self, placed: PlacedKey, version_id: str, *, inline: bool = False, deadline: float
     ) -> LookupResult | None:
         if is_source_id(version_id):
-            return await self._kept_copy(home, version_id, inline, deadline)
-        key: bytes | None = _kept_key(home, version_id)
+            return await self._find_by_source_id(placed, version_id, inline, deadline)
+        key: bytes | None = _noncurrent_key(placed, version_id)
         if version_id == NULL:
-            key = await self._null_key(home, deadline)
+            key = await self._null_key(placed, deadline)
         if key is None:
             return None
         found = await self._lookup.locate(
-            home.view, key, home.former, inline=inline, deadline=deadline
+            placed.view, key, placed.former, inline=inline, deadline=deadline
         )
         return found if is_version(found.record) else None
 
-    async def _kept_copy(
-        self, home: Home, source_id: str, inline: bool, deadline: float
+    async def _find_by_source_id(
+        self, placed: PlacedKey, source_id: str, inline: bool, deadline: float
     ) -> LookupResult | None:
         """Returns the noncurrent version that had this id at the source of a migration."""
 
-        async def at(place: str | None) -> LookupResult | None:
-            found = place and await self._kept(home, place, inline=inline, deadline=deadline)
+        async def at(sort_key: str | None) -> LookupResult | None:
+            found = sort_key and await self._find_noncurrent(
+                placed, sort_key, inline=inline, deadline=deadline
+            )
             return found if found and found.record and has_id(found.record, source_id) else None
 
-        prefix = kept_name(home.bucket, home.key, "")
+        prefix = noncurrent_name(placed.bucket, placed.key, "")
         return await at(self._source_ids.remembered(prefix, source_id)) or await at(
             await self._source_ids.listed(prefix, source_id, deadline=deadline)
         )
 
-    async def _null_key(self, home: Home, deadline: float) -> bytes | None:
-        async for name, _record in self.kept(home, deadline=deadline):
+    async def _null_key(self, placed: PlacedKey, deadline: float) -> bytes | None:
+        async for name, _record in self.noncurrent(placed, deadline=deadline):
             if name.endswith(NULL_SUFFIX):
                 return records.catalog_key(SYSTEM_BUCKET, name)
         return None
 
-    async def _newest_kept(self, home: Home, deadline: float) -> LookupResult | None:
-        async for name, _record in self.kept(home, deadline=deadline, page=1):
-            found = await self._at_home(home, deadline, (SYSTEM_BUCKET, name))
+    async def _newest_noncurrent(self, placed: PlacedKey, deadline: float) -> LookupResult | None:
+        async for name, _record in self.noncurrent(placed, deadline=deadline, page=1):
+            found = await self._find_in_owning_set(placed, deadline, (SYSTEM_BUCKET, name))
             if is_version(found.record):
                 return found
         return None
 
-    async def kept(
-        self, home: Home, *, deadline: float, page: int = 1000
+    async def noncurrent(
+        self, placed: PlacedKey, *, deadline: float, page: int = 1000
     ) -> AsyncIterator[tuple[str, Record]]:
         """Yields (name, record) for each noncurrent version of a key, newest first."""
-        prefix = kept_name(home.bucket, home.key, "").encode()
+        prefix = noncurrent_name(placed.bucket, placed.key, "").encode()
         cursor: bytes | None = b""
         while cursor is not None:
             entries, cursor = await self._lister.entries(
@@ -504,5 +522,5 @@ class Versions:
                 yield entry.key.decode(), decoded(entry)
 
 
-def _kept_key(home: Home, place: str) -> bytes:
-    return records.catalog_key(SYSTEM_BUCKET, kept_name(home.bucket, home.key, place))
+def _noncurrent_key(placed: PlacedKey, sort_key: str) -> bytes:
+    return records.catalog_key(SYSTEM_BUCKET, noncurrent_name(placed.bucket, placed.key, sort_key))

@@ -12,7 +12,7 @@ from node.model.encryption import VAULT_PREFIX
 from node.object_jobs.rewrap import Position, Rewrapper
 
 if TYPE_CHECKING:
-    from node.status.parts import Engine
+    from node.status.ports import Engine
 
 
 async def vault_keys(engine: Engine) -> models.VaultKeys:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from node.observe.health import SetShape, Snapshot
 
 if TYPE_CHECKING:
-    from node.status.parts import Node
+    from node.status.ports import Node
 
 
 def snapshot(node: Node) -> Snapshot:

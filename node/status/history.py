@@ -20,7 +20,7 @@ from node.status.reports import ReadHistory, StatusExchange
 HISTORY_ASK_S = 1.5  # how long a chart waits for the other nodes
 
 if TYPE_CHECKING:
-    from node.status.parts import Node
+    from node.status.ports import Node
 
 _page = msgspec.msgpack.Decoder(HistoryPage)
 

@@ -16,7 +16,7 @@ from node.quorum.sets import DRIVES_ONLINE, Cluster
 from node.status.reports import DriveReport, NodeReport
 
 if TYPE_CHECKING:
-    from node.status.parts import Node
+    from node.status.ports import Node
 
 _BREAKERS: dict[BreakerState, models.BreakerName] = {
     BreakerState.CLOSED: "closed",

@@ -13,7 +13,7 @@ from node.status.reports import AdminRequest, LogPage, ReadLog, ReadTrace, Statu
 from node.status.support_bundle import GetSupportBundle, SupportBundle
 
 if TYPE_CHECKING:
-    from node.status.parts import Node
+    from node.status.ports import Node
 
 _log = msgspec.msgpack.Decoder(LogPage)
 _trace = msgspec.msgpack.Decoder(TracePage)

@@ -10,7 +10,7 @@ from node.cluster.pools import LISTED
 from node.drives.boot import replacements
 
 if TYPE_CHECKING:
-    from node.status.parts import Node
+    from node.status.ports import Node
 
 
 def notices(

@@ -9,7 +9,7 @@ from node.errors import CodedError
 from node.model.replication import LATE, REPLICATION, rules_of
 
 if TYPE_CHECKING:
-    from node.status.parts import Engine
+    from node.status.ports import Engine
 
 
 async def replication(

@@ -14,7 +14,7 @@ from node.model import cold
 from node.model.lifecycle_rules import rules_of
 from node.model.objects import ByteRange
 from node.object_jobs import cold_storage, cold_transfer
-from node.objects import cold as cold_reading
+from node.objects import cold_reader as cold_reading
 from node.runtime.http import HttpResponse
 from tests.fakes.cluster_world import simulate_with
 from tests.unit.test_objects_everyday import content

@@ -38,7 +38,7 @@ class DataPath:
     cluster: Cluster
     lookup: Lookup
     writer: Coordinator
-    together: GroupCommitter
+    group_committer: GroupCommitter
     sources: ShardSources
     body_writer: BodyWriter
     repairer: KeyRepairer
@@ -117,7 +117,7 @@ def build_data_path(node: Host, cluster: Cluster, lock_service: LockService) -> 
         cluster=cluster,
         lookup=lookup,
         writer=writer,
-        together=GroupCommitter(cluster, lookup, writer),
+        group_committer=GroupCommitter(cluster, lookup, writer),
         sources=sources,
         body_writer=body_writer,
         repairer=repairer,

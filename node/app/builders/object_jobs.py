@@ -81,7 +81,7 @@ def build_notifications(node: Host, path: DataPath) -> Delivery:
 def build_replication(
     node: Host, path: DataPath, objects: ObjectStore, replicator: Replicator, pace: Throttle
 ) -> tuple[Delivery, Resync]:
-    log, walks = get_logger("holdfast.replication"), objects.cases.announcements.walks
+    log, walks = get_logger("holdfast.replication"), objects.cases.events.walks
     replication = Delivery(
         path.cluster,
         path.documents,

@@ -16,24 +16,24 @@ from node.identity.kms.client import TransitClient
 from node.identity.kms.keys import VaultKeys
 from node.identity.kms.token import TokenRenewer
 from node.object_jobs.cold_transfer import ColdReads
-from node.objects.commits import Commits
+from node.objects.batch_delete import BatchDeleter
+from node.objects.batch_delete_versions import VersionBatchDeleter
+from node.objects.commits import ObjectCommitter
 from node.objects.multipart import Multipart
 from node.objects.object_lock import ObjectLock
 from node.objects.reader import Reader
-from node.objects.removals import Removals
-from node.objects.same_data import SameData
+from node.objects.shared_data import SharedDataWriter
 from node.objects.store import ObjectStore, UseCases
 from node.objects.upload_records import UploadRecords
-from node.objects.use_cases.announcing import Announcements
-from node.objects.use_cases.buckets import BucketCases
-from node.objects.use_cases.cold import ColdCases
+from node.objects.use_cases.buckets import BucketOperations
+from node.objects.use_cases.cold_storage import ColdStorageOperations
 from node.objects.use_cases.deleting import Deletes
+from node.objects.use_cases.events import EventQueue
+from node.objects.use_cases.metadata import MetadataUpdates
+from node.objects.use_cases.multipart_uploads import Uploads
 from node.objects.use_cases.reading import Reads
-from node.objects.use_cases.replicating import ReplicationQueue
-from node.objects.use_cases.revising import Revisions
-from node.objects.use_cases.uploading import Uploads
+from node.objects.use_cases.replication import ReplicationQueue
 from node.objects.use_cases.writing import Writes
-from node.objects.version_removals import VersionRemovals
 from node.objects.versions import Versions
 from node.observe.log import get_logger
 from node.quorum.sets import Cluster
@@ -73,9 +73,9 @@ def build_object_store(
 ) -> ObjectStore:
     cluster, buckets = path.cluster, path.buckets
     encrypter = Encrypter(keys, node.rng)
-    mender = PartRepairer(cluster, path.lookup, path.repairer)
-    same_data = SameData(path.lookup, mender)
-    uploads = UploadRecords(cluster, path.lookup, path.writer, path.lister, path.together)
+    part_repairer = PartRepairer(cluster, path.lookup, path.repairer)
+    shared_data = SharedDataWriter(path.lookup, part_repairer)
+    uploads = UploadRecords(cluster, path.lookup, path.writer, path.lister, path.group_committer)
     multipart = Multipart(
         cluster,
         path.lookup,
@@ -83,17 +83,17 @@ def build_object_store(
         path.body_writer,
         uploads,
         node.rng,
-        mender,
+        part_repairer,
         path.relocator,
         encrypter,
     )
-    versions = Versions(cluster, path.lookup, path.writer, path.lister, same_data, path.relocator)
-    removals = Removals(
+    versions = Versions(cluster, path.lookup, path.writer, path.lister, shared_data, path.relocator)
+    removals = BatchDeleter(
         cluster,
         path.lookup,
         path.writer,
-        path.together,
-        VersionRemovals(cluster, path.lookup, path.lister, buckets, path.together),
+        path.group_committer,
+        VersionBatchDeleter(cluster, path.lookup, path.lister, buckets, path.group_committer),
     )
     reader = Reader(
         cluster,
@@ -106,17 +106,17 @@ def build_object_store(
         node.metrics.integrity,
     )
     object_lock = ObjectLock(node.clock, path.documents)
-    commits = Commits(buckets, path.writer, versions)
+    commits = ObjectCommitter(buckets, path.writer, versions)
     usages = UsageReader(cluster)
     quotas = Quotas(usages, node.clock)
     events = Outbox(cluster, path.documents, node.rng)
     queue = ReplicationQueue(cluster, Outbox(cluster, path.documents, node.rng, outbox.REPLICATION))
     writes = Writes(cluster, path.body_writer, buckets, encrypter, commits, reader, quotas)
-    revisions = Revisions(
+    revisions = MetadataUpdates(
         cluster,
         path.writer,
         buckets,
-        same_data,
+        shared_data,
         path.relocator,
         versions,
         object_lock,
@@ -127,7 +127,7 @@ def build_object_store(
     log = get_logger("holdfast.access_log")
     return ObjectStore(
         UseCases(
-            buckets=BucketCases(cluster, path.lister, buckets, uploads, usages),
+            buckets=BucketOperations(cluster, path.lister, buckets, uploads, usages),
             lister=path.lister,
             version_lister=VersionLister(path.lister),
             reads=Reads(cluster, path.lookup, versions, reader),
@@ -135,10 +135,8 @@ def build_object_store(
             uploads=Uploads(buckets, multipart, uploads, commits, reader, quotas),
             deletes=Deletes(cluster, buckets, removals, versions, commits, object_lock),
             revisions=revisions,
-            cold=ColdCases(cluster, path.body_writer, versions, reader, revisions),
-            announcements=Announcements(
-                cluster, buckets, versions, events, scans, queue, revisions
-            ),
+            cold=ColdStorageOperations(cluster, path.body_writer, versions, reader, revisions),
+            events=EventQueue(cluster, buckets, versions, events, scans, queue, revisions),
             access_log=AccessLog(writes.deliver, node.clock, node.rng, node.metrics.buckets, log),
         )
     )

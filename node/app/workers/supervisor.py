@@ -42,7 +42,7 @@ from node.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.memory import shared_bytes
 from node.runtime.scheduling import aligned_delay
 from node.s3.app import S3App
-from node.status import parts
+from node.status import ports
 from node.storage_engine.worker_handoff import MAX_CALLERS
 
 WORKER_TICK_S = 0.1  # how often a node with workers tells them what it heard,
@@ -54,14 +54,14 @@ _LONG_PAUSE_S = 1.0  # longer than clients should wait for the next worker of a 
 _NEWS_S = BUCKET_NOTIFY_TIMEOUT_S - 1.0  # for workers to hear what the one who asks waits for
 
 
-class Engine(parts.Engine, Protocol):
+class Engine(ports.Engine, Protocol):
     """node.app.engine.Engine."""
 
     data_path: DataPath
     throttle: Throttle
 
 
-class Host(parts.Node, Protocol):
+class Host(ports.Node, Protocol):
     """node.app.compose.Node."""
 
     s3: S3App

@@ -18,7 +18,7 @@ from node.quorum.sets import SYSTEM_BUCKET, Cluster
 
 
 @dataclass(frozen=True, slots=True)
-class BucketCases:
+class BucketOperations:
     cluster: Cluster
     lister: Lister
     buckets: BucketRegistry

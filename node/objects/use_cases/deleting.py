@@ -14,11 +14,11 @@ from node.model.objects import NO_CONDITIONS, Conditions, DeleteResult, Deletion
 from node.model.protection import OBJECT_LOCK
 from node.model.replication import LOCAL_ONLY
 from node.model.versions import NULL, VERSIONING
-from node.objects.commits import Commits
+from node.objects.batch_delete import BatchDeleter
+from node.objects.batch_entry import BatchEntry
+from node.objects.commits import ObjectCommitter
 from node.objects.object_lock import ObjectLock
-from node.objects.removal import Removal
-from node.objects.removals import Removals
-from node.objects.versions import Home, Versions
+from node.objects.versions import PlacedKey, Versions
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
 from node.quorum.sets import Cluster
@@ -43,9 +43,9 @@ class Deletes:
 
     cluster: Cluster
     buckets: BucketRegistry
-    removals: Removals
+    removals: BatchDeleter
     versions: Versions
-    commits: Commits
+    commits: ObjectCommitter
     object_lock: ObjectLock
 
     async def delete(
@@ -62,14 +62,14 @@ class Deletes:
         info = await self.buckets.get(bucket, deadline=deadline)
         view = self.cluster.view(bucket, key)
         if version and (VERSIONING in info.settings or version != NULL):
-            home = Home(view, bucket, key)
+            placed = PlacedKey(view, bucket, key)
 
             def still(record: Record, current: bool) -> bool:
                 check_write(record, conditions)
                 return True
 
             gone = await self._delete_version(
-                home, info, version, bypass_governance, deadline, still
+                placed, info, version, bypass_governance, deadline, still
             )
             if gone is None:
                 check_write(None, conditions)
@@ -103,13 +103,13 @@ class Deletes:
         info = await self.buckets.get(bucket, deadline=deadline)
         view = self.cluster.view(bucket, key)
         if version:
-            home = Home(view, bucket, key)
-            gone = await self._delete_version(home, info, version, False, deadline, still)
+            placed = PlacedKey(view, bucket, key)
+            gone = await self._delete_version(placed, info, version, False, deadline, still)
             return gone is not None
         now_ns = int(self.cluster.clock.now() * 1e9)
 
-        def condition(there: Record | None) -> None:
-            if there is None or not still(there, True):
+        def condition(existing: Record | None) -> None:
+            if existing is None or not still(existing, True):
                 raise PreconditionFailed()
 
         await self.commits.commit(
@@ -129,13 +129,13 @@ class Deletes:
     ) -> list[DeleteResult]:
         info = await self.buckets.get(bucket, deadline=deadline)
 
-        def removal(one: Deletion) -> Removal:
-            def check(there: Record | None, _current: bool) -> None:
-                if there is not None and there.kind != Kind.OBJECT and not one.version:
-                    there = None  # a delete marker counts as no object
-                check_write(there, one.conditions)
+        def removal(one: Deletion) -> BatchEntry:
+            def check(existing: Record | None, _current: bool) -> None:
+                if existing is not None and existing.kind != Kind.OBJECT and not one.version:
+                    existing = None  # a delete marker counts as no object
+                check_write(existing, one.conditions)
 
-            return Removal(
+            return BatchEntry(
                 key=one.key,
                 version=one.version,
                 check=check,
@@ -158,9 +158,9 @@ class Deletes:
         """Expires each version. Returns None or the error for each."""
         info = await self.buckets.get(bucket, deadline=deadline)
 
-        def removal(one: Expiry) -> Removal:
-            def check(there: Record | None, current: bool) -> None:
-                if there is None or not one.still(there, current):
+        def removal(one: Expiry) -> BatchEntry:
+            def check(existing: Record | None, current: bool) -> None:
+                if existing is None or not one.still(existing, current):
                     raise PreconditionFailed()
 
             async def alone() -> Record | None:
@@ -170,7 +170,7 @@ class Deletes:
                     raise PreconditionFailed()
                 return None
 
-            return Removal(
+            return BatchEntry(
                 key=one.key, version=one.version, check=check, alone=alone, system=LOCAL_ONLY
             )
 
@@ -181,7 +181,7 @@ class Deletes:
 
     async def _delete_version(
         self,
-        home: Home,
+        placed: PlacedKey,
         info: BucketInfo,
         version: str,
         bypass: bool,
@@ -193,14 +193,16 @@ class Deletes:
         async def judge(record: Record, current: bool) -> None:
             if not still(record, current):
                 raise PreconditionFailed()
-            await lock.check_delete(home.bucket, home.key, record, bypass=bypass, deadline=deadline)
+            await lock.check_delete(
+                placed.bucket, placed.key, record, bypass=bypass, deadline=deadline
+            )
 
         gone = await renewed(
             self.buckets,
             info,
-            lambda known: self.versions.delete(home, known, version, judge, deadline=deadline),
+            lambda known: self.versions.delete(placed, known, version, check, deadline=deadline),
             deadline=deadline,
         )
         if gone is not None and OBJECT_LOCK in info.settings:
-            self.cluster.spawn(lock.forget(home.bucket, home.key, gone, deadline=deadline))
+            self.cluster.spawn(lock.forget(placed.bucket, placed.key, gone, deadline=deadline))
         return gone

@@ -9,7 +9,7 @@ from node.model.conditions import check_read
 from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, ObjectReader
 from node.model.versions import is_version
 from node.objects.reader import Reader, resolve_range
-from node.objects.versions import Home, Versions
+from node.objects.versions import PlacedKey, Versions
 from node.protocol.record import Record
 from node.quorum.lookup import Lookup
 from node.quorum.sets import Cluster
@@ -62,11 +62,11 @@ class Reads:
         self, bucket: str, key: str, version: str, *, deadline: float
     ) -> Record | None:
         """Returns a version or delete marker by its id ("" for the current one), or None if it does not exist."""
-        home = Home(self.cluster.view(bucket, key), bucket, key)
+        placed = PlacedKey(self.cluster.view(bucket, key), bucket, key)
         if not version:
             located = await self.lookup.locate(
-                home.view, home.catalog_key, home.former, deadline=deadline
+                placed.view, placed.catalog_key, placed.former, deadline=deadline
             )
             return with_original_parts(located.record) if is_version(located.record) else None
-        found = await self.versions.find(home, version, inline=False, deadline=deadline)
+        found = await self.versions.find(placed, version, inline=False, deadline=deadline)
         return None if found is None or found.record is None else with_original_parts(found.record)

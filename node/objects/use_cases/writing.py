@@ -24,7 +24,7 @@ from node.model.cold import own_headers
 from node.model.conditions import check_source, write_condition
 from node.model.encryption import DEFAULT_ENCRYPTION, SEALS, Encryption
 from node.model.objects import NO_CONDITIONS, Body, Conditions, NewObject
-from node.objects.commits import Commits
+from node.objects.commits import ObjectCommitter
 from node.objects.reader import Reader
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
@@ -33,7 +33,7 @@ from node.shards.bodies import BytesBody, ReadingBody
 from node.shards.body_writer import BodyWriter
 
 PLAIN_TEXT = NewObject(headers={"content-type": "text/plain"})
-_USUAL = frozenset({DEFAULT})  # checksums that every node supports
+_DEFAULT_ONLY = frozenset({DEFAULT})  # checksums that every node supports
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +42,7 @@ class Writes:
     body_writer: BodyWriter
     buckets: BucketRegistry
     encrypter: Encrypter
-    commits: Commits
+    commits: ObjectCommitter
     reader: Reader
     quotas: Quotas
 
@@ -58,7 +58,7 @@ class Writes:
         deadline: float,
     ) -> Record:
         budget_s = deadline - self.cluster.clock.monotonic()
-        body.want(self._keepable(body.checksum))
+        body.want(self._supported_checksum(body.checksum))
         info = known or await self.buckets.get(bucket, deadline=deadline)
         if QUOTA in info.settings:
             await self.quotas.admit(info, body.size, deadline=deadline)
@@ -107,9 +107,9 @@ class Writes:
         try:
             object_key = await self.encrypter.new_key(info, encryption, provisional=True)
             body = ReadingBody(reading)
-            asked = new.checksum_algorithm
-            for algorithm in (asked,) if asked else tuple(source.checksums) or ("",):
-                body.want(self._keepable(algorithm))
+            requested = new.checksum_algorithm
+            for algorithm in (requested,) if requested else tuple(source.checksums) or ("",):
+                body.want(self._supported_checksum(algorithm))
             return await self._write(info, key, body, new, object_key, conditions, budget_s)
         finally:
             await reading.close()
@@ -129,7 +129,7 @@ class Writes:
             raise NoSuchBucket(bucket=bucket)
         return await self.put(bucket, key, BytesBody(data), new, known=info, deadline=deadline)
 
-    def _keepable(self, algorithm: str) -> str:
+    def _supported_checksum(self, algorithm: str) -> str:
         """Returns the requested checksum algorithm, or the default if none was requested or not every node has it."""
         known = bool(algorithm) and self.cluster.supports(ALGORITHMS[algorithm].level)
         return algorithm if known else DEFAULT
@@ -164,9 +164,11 @@ class Writes:
                 raise
             system = {**system, **wrapped, SEALS: sealing.seal()}
         checksums = stored.result.checksums
-        if new.checksums or checksums.keys() != _USUAL:
+        if new.checksums or checksums.keys() != _DEFAULT_ONLY:
             found = {**new.checksums, **checksums}
-            checksums = {name: found[name] for name in found if self._keepable(name) == name}
+            checksums = {
+                name: found[name] for name in found if self._supported_checksum(name) == name
+            }
         mtime_ns = int(self.cluster.clock.now() * 1e9)
 
         def make(epoch: bytes, base: bytes) -> Record:

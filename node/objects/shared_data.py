@@ -19,10 +19,10 @@ Shards = Mapping[int, bytes]
 Commit = Callable[[Shards | None], Awaitable[Record]]
 
 
-class SameData:
-    def __init__(self, lookup: Lookup, mender: PartRepairer) -> None:
+class SharedDataWriter:
+    def __init__(self, lookup: Lookup, part_repairer: PartRepairer) -> None:
         self._lookup = lookup
-        self._mender = mender
+        self._part_repairer = part_repairer
 
     async def commit(
         self, found: LookupResult, key: bytes, commit: Commit, *, deadline: float
@@ -39,6 +39,6 @@ class SameData:
             data_id = record.parts[0].data_id if record.parts else b""
             frames = stripes.inline_frames(data, data_id, record.k, record.n)
             shards = {slot: frames[view.shard_at(slot, record.rotation)] for slot in range(view.n)}
-        return await self._mender.commit(
+        return await self._part_repairer.commit(
             view, key, record.k, parts, lambda: commit(shards), deadline=deadline
         )

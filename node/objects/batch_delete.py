@@ -17,8 +17,8 @@ from node.limits import GROUP_DELETE_KEYS, GROUP_LOCK_S, SINGLE_WRITE_CONCURRENC
 from node.model.buckets import BucketInfo
 from node.model.objects import DeleteResult
 from node.model.versions import NULL, VERSIONING
-from node.objects.removal import Group, Removal, is_settled_base
-from node.objects.version_removals import VersionRemovals
+from node.objects.batch_delete_versions import VersionBatchDeleter
+from node.objects.batch_entry import BatchEntry, Group, is_safe_base
 from node.protocol import record as records
 from node.protocol.record import Kind
 from node.quorum.coordinator import Coordinator
@@ -27,27 +27,27 @@ from node.quorum.key_locks import resource_of
 from node.quorum.lookup import Lookup
 from node.quorum.sets import Cluster, SetView
 
-GROUPS_AT_ONCE = 2  # per request: one group is checked while the other commits
+GROUP_CONCURRENCY = 2  # per request: one group is checked while the other commits
 
 
-class Removals:
+class BatchDeleter:
     def __init__(
         self,
         cluster: Cluster,
         lookup: Lookup,
         writer: Coordinator,
-        together: GroupCommitter,
-        versions: VersionRemovals,
+        group_committer: GroupCommitter,
+        versions: VersionBatchDeleter,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._lookup = lookup
         self._locks = writer.locks
-        self._together = together
+        self._group_committer = group_committer
         self._versions = versions
 
     async def all(
-        self, info: BucketInfo, removals: Sequence[Removal], *, deadline: float
+        self, info: BucketInfo, removals: Sequence[BatchEntry], *, deadline: float
     ) -> list[DeleteResult]:
         """Returns the result of each delete, in request order."""
         done: dict[int, DeleteResult] = {}
@@ -57,7 +57,7 @@ class Removals:
             for view, group in groups:  # a shared iterator, so groups start in its order
                 done.update(await self._remove(view, info, group, deadline))
 
-        await asyncio.gather(*(worker() for _ in range(GROUPS_AT_ONCE)))
+        await asyncio.gather(*(worker() for _ in range(GROUP_CONCURRENCY)))
         limit = asyncio.Semaphore(SINGLE_WRITE_CONCURRENCY)
 
         async def alone(number: int) -> None:
@@ -71,7 +71,7 @@ class Removals:
         return [done[number] for number in range(len(removals))]
 
     def _groups(
-        self, info: BucketInfo, removals: Sequence[Removal]
+        self, info: BucketInfo, removals: Sequence[BatchEntry]
     ) -> Iterator[tuple[SetView, Group]]:
         """Yields groups within one erasure set, without duplicates, with each key's versions oldest first."""
         by_set: dict[int, tuple[SetView, list[int]]] = {}
@@ -100,9 +100,9 @@ class Removals:
         if by_id:
             done |= await self._locked(by_id, info, self._versions.by_id, view, deadline)
         if current and versioning:
-            done |= await self._locked(current, info, self._versions.behind_markers, view, deadline)
+            done |= await self._locked(current, info, self._versions.add_markers, view, deadline)
         elif current:
-            done |= await self._locked(current, info, self._plain, view, deadline)
+            done |= await self._locked(current, info, self._delete_unversioned, view, deadline)
         return done
 
     async def _locked(
@@ -148,16 +148,16 @@ class Removals:
         except QuorumLost:
             return await self._locks.take_all(resources, deadline)
 
-    async def _plain(
+    async def _delete_unversioned(
         self, view: SetView, info: BucketInfo, group: Group, deadline: float
     ) -> dict[int, DeleteResult]:
         keys = {n: records.catalog_key(info.name, one.key) for n, one in group.items()}
-        there = await self._lookup.find_many(view, list(keys.values()), deadline=deadline)
+        existing = await self._lookup.find_many(view, list(keys.values()), deadline=deadline)
         now_ns = int(self._clock.now() * 1e9)
         done: dict[int, DeleteResult] = {}
         drafts: dict[int, PlannedWrite] = {}
         for number, one in group.items():
-            found = there.get(keys[number])
+            found = existing.get(keys[number])
             if found is None:
                 continue
             record = found.record
@@ -170,7 +170,7 @@ class Removals:
                 continue
             if record is None:
                 done[number] = None
-            elif is_settled_base(found) and record.kind == Kind.OBJECT:
+            elif is_safe_base(found) and record.kind == Kind.OBJECT:
                 make = tombstone(now_ns, info.generation, one.system)
                 drafts[number] = PlannedWrite((info.name, one.key), make, found.highest)
-        return done | await self._together.replace(view, drafts, deadline=deadline)
+        return done | await self._group_committer.replace(view, drafts, deadline=deadline)

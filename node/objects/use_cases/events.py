@@ -15,16 +15,16 @@ from node.limits import EVENTS_WRITE_S
 from node.model.buckets import BucketInfo
 from node.model.notifications import NOTIFICATION, RequestOrigin, events_of, is_removed_version
 from node.model.replication import REPLICATION
-from node.objects.use_cases.replicating import ReplicationQueue
-from node.objects.use_cases.revising import Revisions
-from node.objects.versions import Home, Versions
+from node.objects.use_cases.metadata import MetadataUpdates
+from node.objects.use_cases.replication import ReplicationQueue
+from node.objects.versions import PlacedKey, Versions
 from node.protocol.record import Record
 from node.quorum.lookup import LookupResult
 from node.quorum.sets import Cluster
 
 
 @dataclass(frozen=True, slots=True)
-class Announcements:
+class EventQueue:
     """Adds events and versions to the outboxes. node.object_jobs.delivery sends them."""
 
     cluster: Cluster
@@ -33,7 +33,7 @@ class Announcements:
     outbox: Outbox
     walks: ReplicationScans
     queue: ReplicationQueue
-    revisions: Revisions
+    revisions: MetadataUpdates
 
     async def announce(
         self,
@@ -106,8 +106,8 @@ class Announcements:
         """Stores the replication status in the record of a version or delete marker."""
 
         async def find() -> LookupResult:
-            home = Home(self.cluster.view(bucket, key), bucket, key)
-            found = await self.versions.find(home, version, inline=True, deadline=deadline)
+            placed = PlacedKey(self.cluster.view(bucket, key), bucket, key)
+            found = await self.versions.find(placed, version, inline=True, deadline=deadline)
             if found is None:
                 raise NoSuchVersion(key=key, VersionId=version)
             return found

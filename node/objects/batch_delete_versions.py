@@ -27,9 +27,15 @@ from node.model.versions import (
     public_id,
     sort_key_of,
 )
+from node.objects.batch_entry import BatchEntry, Group, is_safe_base
 from node.objects.object_lock import document_name
-from node.objects.removal import Group, Removal, is_settled_base
-from node.objects.versions import CLAIMED, is_null_place, kept_name, split_kept, successor
+from node.objects.versions import (
+    CLAIMED,
+    is_null_sort_key,
+    noncurrent_name,
+    split_noncurrent_name,
+    successor,
+)
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
@@ -38,7 +44,7 @@ from node.quorum.group_commit import GroupCommitter, Outcome, PlannedWrite, tomb
 from node.quorum.lookup import Lookup, LookupResult
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 
-DELETED_TOGETHER_BYTES = 4 * MIB  # inline shard bytes that a drive copies for one group
+MAX_GROUP_COPY_BYTES = 4 * MIB  # inline shard bytes that a drive copies for one group
 _PAGES = 4  # pages of noncurrent versions scanned for one group
 
 
@@ -51,7 +57,7 @@ class _Version:
     current: bool
 
 
-class VersionRemovals:
+class VersionBatchDeleter:
     """Deletes one group of versions. The caller holds the locks of their keys."""
 
     def __init__(
@@ -60,54 +66,56 @@ class VersionRemovals:
         lookup: Lookup,
         lister: Lister,
         buckets: BucketRegistry,
-        together: GroupCommitter,
+        group_committer: GroupCommitter,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._lookup = lookup
         self._lister = lister
         self._buckets = buckets
-        self._together = together
+        self._group_committer = group_committer
 
     # ---- delete markers -------------------------------------------------------------------------
-    async def behind_markers(
+    async def add_markers(
         self, view: SetView, info: BucketInfo, group: Group, deadline: float
     ) -> dict[int, DeleteResult]:
         """Keeps each current version as a noncurrent one, then writes a delete marker over it."""
         keys = {n: records.catalog_key(info.name, one.key) for n, one in group.items()}
-        there = await self._lookup.find_many(
+        existing = await self._lookup.find_many(
             view, list(keys.values()), whole=True, deadline=deadline
         )
-        staying = {key: found for key, found in there.items() if _stays(info, found.record)}
+        staying = {key: found for key, found in existing.items() if _is_kept(info, found.record)}
         if info.settings.get(VERSIONING) != ENABLED:
             staying = await self._without_null(info.name, staying, deadline)
-        there = {key: found for key, found in there.items() if not _stays(info, found.record)}
-        there |= self._copied_together(staying)
+        existing = {
+            key: found for key, found in existing.items() if not _is_kept(info, found.record)
+        }
+        existing |= self._within_copy_limit(staying)
         now_ns = int(self._clock.now() * 1e9)
         done: dict[int, DeleteResult] = {}
         kept: dict[int, PlannedWrite] = {}
         markers: dict[int, PlannedWrite] = {}
         for number, one in group.items():
-            found = there.get(keys[number])
-            if found is None or not is_settled_base(found):
+            found = existing.get(keys[number])
+            if found is None or not is_safe_base(found):
                 continue
             version = found.record if is_version(found.record) else None
             if (error := _checked(one, version, True)) is not None:
                 done[number] = error
                 continue
-            if version is not None and _stays(info, version):
+            if version is not None and _is_kept(info, version):
                 kept[number] = _copy(info.name, one.key, found, version)
             make = tombstone(now_ns, info.generation, one.system)
             markers[number] = PlannedWrite(
                 (info.name, one.key), successor(make, info, one.key, version), found.highest
             )
-        copies = await self._together.replace(view, kept, deadline=deadline)
+        copies = await self._group_committer.replace(view, kept, deadline=deadline)
         ready = {
             number: draft
             for number, draft in markers.items()
             if number not in kept or isinstance(copies.get(number), Record)
         }
-        return done | await self._together.replace(view, ready, deadline=deadline)
+        return done | await self._group_committer.replace(view, ready, deadline=deadline)
 
     async def _without_null(
         self, bucket: str, staying: Mapping[bytes, LookupResult], deadline: float
@@ -118,20 +126,22 @@ class VersionRemovals:
         return {
             key: staying[key]
             for name, key in names.items()
-            if (places := older[name]) is not None and not any(map(is_null_place, places))
+            if (sort_keys := older[name]) is not None and not any(map(is_null_sort_key, sort_keys))
         }
 
-    def _copied_together(self, there: Mapping[bytes, LookupResult]) -> dict[bytes, LookupResult]:
+    def _within_copy_limit(
+        self, existing: Mapping[bytes, LookupResult]
+    ) -> dict[bytes, LookupResult]:
         """Returns as many entries as fit the limit on inline shards that a drive copies in one step."""
         if not self._cluster.supports(feature_levels.COPIES):
             return {}
-        room = DELETED_TOGETHER_BYTES
+        left_bytes = MAX_GROUP_COPY_BYTES
         chosen: dict[bytes, LookupResult] = {}
-        for key, found in there.items():
+        for key, found in existing.items():
             record = found.record
             shard_bytes = record.size // record.k if record and record.inline else 0
-            if shard_bytes <= room:
-                room -= shard_bytes
+            if shard_bytes <= left_bytes:
+                left_bytes -= shard_bytes
                 chosen[key] = found
         return chosen
 
@@ -152,8 +162,8 @@ class VersionRemovals:
         # Read after the versions, so that a concurrent protect finds the version deleted or touches it in time.
         info = await self._buckets.get(info.name, fresh=True, deadline=deadline)
         if OBJECT_LOCK in info.settings:
-            said = await self._said_later(info.name, group, versions, deadline)
-            versions = {n: one for n, one in versions.items() if n not in said}
+            documented = await self._with_lock_documents(info.name, group, versions, deadline)
+            versions = {n: one for n, one in versions.items() if n not in documented}
         for number, one in list(versions.items()):
             error = _checked(group[number], one.record, one.current)
             if error is None and one.record.kind != Kind.MARKER:
@@ -169,7 +179,7 @@ class VersionRemovals:
             for number, one in versions.items()
             if not one.current
         }
-        gone = await self._together.replace(view, older, deadline=deadline)
+        gone = await self._group_committer.replace(view, older, deadline=deadline)
         current = {n: group[n].key for n, one in versions.items() if one.current}
         behind = await self._older(info.name, current.values(), deadline)
         last = {
@@ -179,11 +189,11 @@ class VersionRemovals:
             for number, key in current.items()
             if behind[key] == []
         }
-        gone |= await self._together.replace(view, last, deadline=deadline)
+        gone |= await self._group_committer.replace(view, last, deadline=deadline)
         leaving = {
-            number: (versions[number].found, kept_name(info.name, key, places[0]))
+            number: (versions[number].found, noncurrent_name(info.name, key, sort_keys[0]))
             for number, key in current.items()
-            if (places := behind[key])
+            if (sort_keys := behind[key])
         }
         gone |= await self._promote(view, info, leaving, deadline)
         for number, outcome in gone.items():
@@ -199,41 +209,41 @@ class VersionRemovals:
     ) -> dict[int, Outcome]:
         """Replaces each current version with the newest noncurrent one, whose record name is given."""
         keys = {n: records.catalog_key(SYSTEM_BUCKET, name) for n, (_, name) in leaving.items()}
-        there = await self._lookup.find_many(
+        existing = await self._lookup.find_many(
             view, list(keys.values()), whole=True, deadline=deadline
         )
-        there = self._copied_together(there)
+        existing = self._within_copy_limit(existing)
         claims: dict[int, PlannedWrite] = {}
         versions: dict[int, Record] = {}
         for number, (_, name) in leaving.items():
-            older = there.get(keys[number])
-            if older is None or not is_version(older.record) or not is_settled_base(older):
+            older = existing.get(keys[number])
+            if older is None or not is_version(older.record) or not is_safe_base(older):
                 continue
             version = versions[number] = older.record
             if CLAIMED not in version.system:
-                claim = _again(version, system={**version.system, CLAIMED: ""})
+                claim = _same_data(version, system={**version.system, CLAIMED: ""})
                 source = older.key, version.epoch
                 claims[number] = PlannedWrite((SYSTEM_BUCKET, name), claim, older.highest, source)
-        claimed = await self._together.replace(view, claims, deadline=deadline)
+        claimed = await self._group_committer.replace(view, claims, deadline=deadline)
         kept = {n: one for n, one in claimed.items() if isinstance(one, Record)}
-        heirs = {
+        promotions = {
             number: PlannedWrite(
                 records.split_catalog_key(current.key),
-                _again(versions[number], bucket_generation=info.generation),
+                _same_data(versions[number], bucket_generation=info.generation),
                 current.highest,
                 (keys[number], kept[number].epoch),
             )
             for number, (current, _) in leaving.items()
             if number in kept
         }
-        gone = await self._together.replace(view, heirs, deadline=deadline)
+        gone = await self._group_committer.replace(view, promotions, deadline=deadline)
         forget = tombstone(int(self._clock.now() * 1e9), 0)
         twice = {
             number: PlannedWrite(claims[number].name, forget, kept[number].epoch)
             for number, outcome in gone.items()
             if isinstance(outcome, Record)
         }
-        forgotten = await self._together.replace(view, twice, deadline=deadline)
+        forgotten = await self._group_committer.replace(view, twice, deadline=deadline)
         return gone | {n: one for n, one in forgotten.items() if isinstance(one, HoldfastError)}
 
     async def _find(
@@ -242,22 +252,22 @@ class VersionRemovals:
         """Returns the versions that the group can delete, and the positions of those that do not exist."""
         keys = {n: records.catalog_key(bucket, one.key) for n, one in group.items()}
         kept = {
-            n: records.catalog_key(SYSTEM_BUCKET, kept_name(bucket, one.key, one.version))
+            n: records.catalog_key(SYSTEM_BUCKET, noncurrent_name(bucket, one.key, one.version))
             for n, one in group.items()
         }
         wanted = list(dict.fromkeys([*keys.values(), *kept.values()]))
-        there = await self._lookup.find_many(view, wanted, deadline=deadline)
+        existing = await self._lookup.find_many(view, wanted, deadline=deadline)
         versions: dict[int, _Version] = {}
         absent: set[int] = set()
         for number, one in group.items():
-            current, older = there.get(keys[number]), there.get(kept[number])
+            current, older = existing.get(keys[number]), existing.get(kept[number])
             if current is None or older is None:
                 continue
             if is_version(current.record) and public_id(current.record) == one.version:
-                if not is_version(older.record) and is_settled_base(current):
+                if not is_version(older.record) and is_safe_base(current):
                     versions[number] = _Version(current, current.record, True)
             elif is_version(older.record):
-                if CLAIMED not in older.record.system and is_settled_base(older):
+                if CLAIMED not in older.record.system and is_safe_base(older):
                     versions[number] = _Version(older, older.record, False)
             elif is_own_id(one.version):  # "null" and source ids do not give the sort key
                 absent.add(number)
@@ -270,22 +280,26 @@ class VersionRemovals:
             return error
         return None
 
-    async def _said_later(
+    async def _with_lock_documents(
         self, bucket: str, group: Group, versions: Mapping[int, _Version], deadline: float
     ) -> set[int]:
         """Returns the positions of the versions that have, or may have, a lock document."""
         by_set: dict[int, tuple[SetView, dict[int, bytes]]] = {}
-        said = set(versions)
+        documented = set(versions)
         for number, one in versions.items():
             name = document_name(bucket, group[number].key, one.record)
-            home = self._cluster.view(SYSTEM_BUCKET, name)
-            if home.previous_placement(SYSTEM_BUCKET, name) is None:
-                names = by_set.setdefault(home.index, (home, {}))[1]
+            owning_set = self._cluster.view(SYSTEM_BUCKET, name)
+            if owning_set.previous_placement(SYSTEM_BUCKET, name) is None:
+                names = by_set.setdefault(owning_set.index, (owning_set, {}))[1]
                 names[number] = records.catalog_key(SYSTEM_BUCKET, name)
-        for home, names in by_set.values():
-            there = await self._lookup.find_many(home, list(names.values()), deadline=deadline)
-            said -= {n for n, key in names.items() if key in there and not _exists(there[key])}
-        return said
+        for owning_set, names in by_set.values():
+            existing = await self._lookup.find_many(
+                owning_set, list(names.values()), deadline=deadline
+            )
+            documented -= {
+                n for n, key in names.items() if key in existing and not _exists(existing[key])
+            }
+        return documented
 
     async def _older(
         self, bucket: str, keys: Collection[str], deadline: float
@@ -294,7 +308,7 @@ class VersionRemovals:
         found: dict[str, list[str] | None] = {key: [] for key in keys}
         if not keys:
             return found
-        after, last = kept_name(bucket, min(keys), "").encode(), max(keys)
+        after, last = noncurrent_name(bucket, min(keys), "").encode(), max(keys)
         for _ in range(_PAGES):
             entries, end = await self._lister.entries(
                 SYSTEM_BUCKET,
@@ -305,22 +319,22 @@ class VersionRemovals:
                 deadline=deadline,
             )
             for entry in entries:
-                _, key, place = split_kept(entry.key.decode())
-                if (places := found.get(key)) is not None:
-                    places.append(place)
-            if end is None or (reached := split_kept(end.decode())[1]) > last:
+                _, key, sort_key = split_noncurrent_name(entry.key.decode())
+                if (sort_keys := found.get(key)) is not None:
+                    sort_keys.append(sort_key)
+            if end is None or (reached := split_noncurrent_name(end.decode())[1]) > last:
                 return found
             after = end
-        return {key: places if key < reached else None for key, places in found.items()}
+        return {key: sort_keys if key < reached else None for key, sort_keys in found.items()}
 
 
-def _stays(info: BucketInfo, there: Record | None) -> bool:
+def _is_kept(info: BucketInfo, existing: Record | None) -> bool:
     """Returns whether a replaced version is kept. A null version is kept only while versioning is enabled."""
     enabled = info.settings.get(VERSIONING) == ENABLED
-    return is_version(there) and (enabled or bool(there.version_id))
+    return is_version(existing) and (enabled or bool(existing.version_id))
 
 
-def _again(version: Record, **changes: Any) -> RecordFactory:
+def _same_data(version: Record, **changes: Any) -> RecordFactory:
     """Returns a factory for a new record with the same data."""
     return lambda epoch, base: records.replace(version, epoch=epoch, base=base, **changes)
 
@@ -330,9 +344,9 @@ def _copy(bucket: str, key: str, found: LookupResult, version: Record) -> Planne
     floor = max(state.floor for state in found.answers.values())
     # Assume that the name was never written; otherwise the drives refuse (see node.quorum.epoch_cache).
     base = ep.make(ep.number(floor) + 1, bytes(ep.ATTEMPT_BYTES)) if floor != ep.ZERO else floor
-    name = SYSTEM_BUCKET, kept_name(bucket, key, sort_key_of(version))
+    name = SYSTEM_BUCKET, noncurrent_name(bucket, key, sort_key_of(version))
     return PlannedWrite(
-        name, _again(version, bucket_generation=0), base, (found.key, version.epoch)
+        name, _same_data(version, bucket_generation=0), base, (found.key, version.epoch)
     )
 
 
@@ -340,9 +354,9 @@ def _exists(found: LookupResult) -> bool:
     return found.record is not None and found.record.kind == Kind.OBJECT
 
 
-def _checked(one: Removal, there: Record | None, current: bool) -> HoldfastError | None:
+def _checked(one: BatchEntry, existing: Record | None, current: bool) -> HoldfastError | None:
     try:
-        one.check(there, current)
+        one.check(existing, current)
     except HoldfastError as error:
         return error
     return None

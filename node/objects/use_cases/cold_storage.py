@@ -20,8 +20,8 @@ from node.limits import SYNC_BUDGET_S
 from node.model import cold
 from node.model.objects import ObjectReader
 from node.objects.reader import Reader
-from node.objects.use_cases.revising import Revisions
-from node.objects.versions import Home, Versions
+from node.objects.use_cases.metadata import MetadataUpdates
+from node.objects.versions import PlacedKey, Versions
 from node.protocol import record as records
 from node.protocol.record import Part, Record
 from node.quorum.lookup import LookupResult
@@ -31,18 +31,18 @@ from node.shards.body_writer import BodyWriter, StoredBody
 
 
 @dataclass(frozen=True, slots=True)
-class ColdCases:
+class ColdStorageOperations:
     """Cold storage operations on one version. `version` is a version id or "null"."""
 
     cluster: Cluster
     body_writer: BodyWriter
     versions: Versions
     reader: Reader
-    revisions: Revisions
+    revisions: MetadataUpdates
 
     async def _find(self, bucket: str, key: str, version: str, deadline: float) -> LookupResult:
-        home = Home(self.cluster.view(bucket, key), bucket, key)
-        found = await self.versions.find(home, version, inline=True, deadline=deadline)
+        placed = PlacedKey(self.cluster.view(bucket, key), bucket, key)
+        found = await self.versions.find(placed, version, inline=True, deadline=deadline)
         if found is None or found.record is None:
             raise NoSuchVersion(key=key, VersionId=version)
         return found
@@ -53,7 +53,7 @@ class ColdCases:
         assert found.record is not None
         return await self.reader.stored(found, 0, found.record.size, deadline=deadline)
 
-    async def reword(
+    async def rewrite_record(
         self,
         bucket: str,
         key: str,
@@ -84,26 +84,26 @@ class ColdCases:
                 "InvalidObjectState",
                 "Restore is not allowed for the object's current storage class",
             )
-        record = await self.reword(
+        record = await self.rewrite_record(
             bucket, key, version, lambda now: cold.with_restore(now, until_s), deadline=deadline
         )
         if cold.is_remote_only(record):
-            self.cluster.spawn(self._bring_back_now(bucket, key, version))
+            self.cluster.spawn(self._restore_in_background(bucket, key, version))
         return not cold.is_remote_only(record)
 
-    async def _bring_back_now(self, bucket: str, key: str, version: str) -> None:
+    async def _restore_in_background(self, bucket: str, key: str, version: str) -> None:
         with suppress(HoldfastError):
-            await self.bring_back(
+            await self.restore_data(
                 bucket, key, version, deadline=self.cluster.clock.monotonic() + SYNC_BUDGET_S
             )
 
-    async def bring_back(self, bucket: str, key: str, version: str, *, deadline: float) -> None:
+    async def restore_data(self, bucket: str, key: str, version: str, *, deadline: float) -> None:
         """Copies the data from cold storage. Raises PreconditionFailed unless a restore is pending."""
         found = await self._find(bucket, key, version, deadline)
         assert found.record is not None
-        away = found.record
-        place, until_s = cold.location_of(away), cold.restore_expiry(away)
-        if place is None or until_s is None or not cold.is_remote_only(away):
+        remote = found.record
+        location, until_s = cold.location_of(remote), cold.restore_expiry(remote)
+        if location is None or until_s is None or not cold.is_remote_only(remote):
             raise PreconditionFailed()
         view = self.cluster.view(bucket, key)
         geometry = view.geometry_for(bucket)
@@ -112,7 +112,7 @@ class ColdCases:
         parts: list[Part] = []
         begin = 0
         try:
-            for part in place.parts:
+            for part in location.parts:
                 if not part.size:
                     parts.append(part)
                     continue
@@ -137,7 +137,7 @@ class ColdCases:
 
         def here(now: Record) -> Record:
             until_s = cold.restore_expiry(now)
-            if until_s is None or not cold.is_remote_only(now) or cold.location_of(now) != place:
+            if until_s is None or not cold.is_remote_only(now) or cold.location_of(now) != location:
                 raise PreconditionFailed()
             here = records.replace(
                 now, parts=tuple(parts), k=geometry.k, n=geometry.n, rotation=rotation
@@ -146,7 +146,7 @@ class ColdCases:
 
         slots = [one.staged for one in stored if one.staged is not None]
         try:
-            await self.reword(
+            await self.rewrite_record(
                 bucket,
                 key,
                 version,

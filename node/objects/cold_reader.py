@@ -19,21 +19,21 @@ _SUM_BYTES = 8
 class ColdData(Protocol):
     """Fetches bytes [start, end) from a cold storage location, or raises Unavailable."""
 
-    async def __call__(self, place: ColdLocation, start: int, end: int) -> bytes: ...
+    async def __call__(self, location: ColdLocation, start: int, end: int) -> bytes: ...
 
 
-class ColdReading:
+class ColdObjectReader:
     """Implements `ObjectReader` for data in cold storage. `record` must include the original parts."""
 
     def __init__(
-        self, read: ColdData, record: Record, place: ColdLocation, start: int, end: int
+        self, read: ColdData, record: Record, location: ColdLocation, start: int, end: int
     ) -> None:
         self.record = record
         self.start = start
         self.end = end
         self.least_bytes = min(end - start, COLD_BLOCK_BYTES)
         self._read = read
-        self._place = place
+        self._location = location
 
     async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
         at = self.start
@@ -48,12 +48,14 @@ class ColdReading:
     async def _block(self, number: int) -> bytes:
         first = number * COLD_BLOCK_BYTES
         past = min(first + COLD_BLOCK_BYTES, self.record.size)
-        expected = self._place.sums[number * _SUM_BYTES : (number + 1) * _SUM_BYTES]
+        expected = self._location.sums[number * _SUM_BYTES : (number + 1) * _SUM_BYTES]
         for _ in range(2):  # a block that was damaged in transit is intact the second time
-            data = await self._read(self._place, first, past)
+            data = await self._read(self._location, first, past)
             if len(data) == past - first and xxhash.xxh3_64_digest(data) == expected:
                 return data
-        raise DataCorrupt(f"{self._place.target} returned data that differs from what was written")
+        raise DataCorrupt(
+            f"{self._location.target} returned data that differs from what was written"
+        )
 
     async def close(self) -> None:
         """Does nothing, because no remote resource is held."""

@@ -17,9 +17,9 @@ from node.model.replication_changes import differences, mark_changed
 from node.model.versions import public_id
 from node.objects.object_lock import ObjectLock
 from node.objects.reader import Reader
-from node.objects.same_data import SameData, Shards
-from node.objects.use_cases.replicating import ReplicationQueue
-from node.objects.versions import Home, Versions, split_kept
+from node.objects.shared_data import Shards, SharedDataWriter
+from node.objects.use_cases.replication import ReplicationQueue
+from node.objects.versions import PlacedKey, Versions, split_noncurrent_name
 from node.protocol import record as records
 from node.protocol.record import Record
 from node.quorum.coordinator import Coordinator
@@ -29,11 +29,11 @@ from node.repair.relocate import Relocator
 
 
 @dataclass(frozen=True, slots=True)
-class Revisions:
+class MetadataUpdates:
     cluster: Cluster
     writer: Coordinator
     buckets: BucketRegistry
-    same_data: SameData
+    shared_data: SharedDataWriter
     relocator: Relocator
     versions: Versions
     object_lock: ObjectLock
@@ -49,9 +49,9 @@ class Revisions:
         version: str = "",
         deadline: float,
     ) -> Record:
-        return await self._say(bucket, key, change, set(), version, deadline)
+        return await self._apply(bucket, key, change, set(), version, deadline)
 
-    async def _say(
+    async def _apply(
         self,
         bucket: str,
         key: str,
@@ -66,9 +66,9 @@ class Revisions:
         async def find() -> LookupResult:
             return await self.reader.find(bucket, key, version, inline=True, deadline=deadline)
 
-        def replicated(there: Record) -> Record:
-            new = change(there)
-            return mark_changed(new, differences(there, new) | set(aspects), info.settings)
+        def replicated(existing: Record) -> Record:
+            new = change(existing)
+            return mark_changed(new, differences(existing, new) | set(aspects), info.settings)
 
         record = await self.revise_found(bucket, key, find, replicated, deadline=deadline)
         await self.queue.enqueue(bucket, key, record)
@@ -118,9 +118,9 @@ class Revisions:
         assert read is not None
         revised = change(read)
         if name[0] != info.name:
-            bucket, key, _place = split_kept(name[1])
-            home = Home(self.cluster.view(bucket, key), bucket, key)
-            await self.versions.stay(home, read, deadline=deadline)
+            bucket, key, _place = split_noncurrent_name(name[1])
+            placed = PlacedKey(self.cluster.view(bucket, key), bucket, key)
+            await self.versions.cancel_promotion(placed, read, deadline=deadline)
             info = await self.buckets.get(name[0], deadline=deadline)
 
         async def commit(shards: Shards | None) -> Record:
@@ -139,7 +139,7 @@ class Revisions:
             assert written is not None
             return written
 
-        return await self.same_data.commit(found, found.key, commit, deadline=deadline)
+        return await self.shared_data.commit(found, found.key, commit, deadline=deadline)
 
     async def protect(
         self,
@@ -158,6 +158,6 @@ class Revisions:
 
         async def touch(record: Record) -> None:
             known = public_id(record)
-            await self._say(bucket, key, lambda there: there, {aspect}, known, deadline)
+            await self._apply(bucket, key, lambda existing: existing, {aspect}, known, deadline)
 
         return await self.object_lock.change(bucket, key, find, touch, change, deadline=deadline)

@@ -12,7 +12,7 @@ from node.model.conditions import check_source, write_condition
 from node.model.listings import CompletedPart, PartInfo, UploadInfo
 from node.model.objects import NO_CONDITIONS, Body, ByteRange, Conditions, NewObject
 from node.model.versions import VERSIONING, shown_id
-from node.objects.commits import Commits
+from node.objects.commits import ObjectCommitter
 from node.objects.multipart import Multipart
 from node.objects.reader import Reader, resolve_range
 from node.objects.upload_records import UploadRecords
@@ -27,7 +27,7 @@ class Uploads:
     buckets: BucketRegistry
     multipart: Multipart
     uploads: UploadRecords
-    commits: Commits
+    commits: ObjectCommitter
     reader: Reader
     quotas: Quotas
 
@@ -114,12 +114,12 @@ class Uploads:
         info = await self.buckets.get(bucket, deadline=deadline)
         wanted = write_condition(conditions)
 
-        def once(there: Record | None) -> None:
+        def once(existing: Record | None) -> None:
             """Prevents a repeated request from creating a second version."""
-            if there is not None and there.system.get("upload_id") == upload_id:
+            if existing is not None and existing.system.get("upload_id") == upload_id:
                 raise PreconditionFailed()
             if wanted is not None:
-                wanted(there)
+                wanted(existing)
 
         async def write(
             view: SetView, make: Callable[[bytes, bytes], Record], deadline: float

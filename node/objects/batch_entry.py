@@ -11,7 +11,7 @@ from node.quorum.lookup import LookupResult
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Removal:
+class BatchEntry:
     """One delete in a batch. An empty `version` means the current one, which may be kept behind a delete marker.
 
     `check(existing, is_current)` raises ClientError to refuse the delete. `alone` performs it outside the batch.
@@ -25,10 +25,10 @@ class Removal:
     bypass_governance: bool = False
 
 
-Group = Mapping[int, Removal]  # keyed by position in the response
+Group = Mapping[int, BatchEntry]  # keyed by position in the response
 
 
-def is_settled_base(found: LookupResult) -> bool:
+def is_safe_base(found: LookupResult) -> bool:
     """Returns whether a write based on the highest epoch found replaces exactly the record found."""
     highest, record = found.highest, found.record
     if highest == (record.epoch if record is not None else ep.ZERO):
