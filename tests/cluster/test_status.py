@@ -77,7 +77,7 @@ def test_a_frozen_node_outdates_the_census_and_shows_pending_alerts(world):
 
         assert "**Remedy.**" in until("a pending alert", pending)[0]["runbook"]
         page = get("/alerts/part")
-        assert ">pending<" in page and "is out of reach" in page
+        assert ">pending<" in page and "is unreachable" in page
     finally:
         world.signal(4, signal.SIGCONT)
     until("a new census", lambda: ": every object is whole" in get("/cluster/part"))

@@ -414,7 +414,7 @@ class Cluster:
         self.queue = 0
         for name, value in (("NODE_LOOK_S", 0.0), ("REPAIR_SEEN_S", 0.0), ("NODE_RETURN_S", 0.2)):
             monkeypatch.setattr(f"node.cli.nodes.{name}", value)
-        monkeypatch.setattr("node.cli.nodes.ask", self.ask)
+        monkeypatch.setattr("node.cli.nodes.call_api", self.ask)
 
     def ask(
         self, _method: str, path: str, body: Any = None, *, query: Any = (), **_: object
@@ -557,7 +557,7 @@ def test_following_asks_for_what_came_since(node: str, monkeypatch: pytest.Monke
             raise RequestFailed("the node is gone")
         return {"lines": found[0], "next_after": found[1]}
 
-    monkeypatch.setattr("node.cli.logs.ask", ask)
+    monkeypatch.setattr("node.cli.logs.call_api", ask)
     shown = run("logs", "--follow", "--console", node, **ROOT)
     assert [line.split()[-1] for line in shown.stdout.splitlines()] == ["one", "two"]
     assert asked == [None, "7", "7", "8"]
