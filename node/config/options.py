@@ -71,7 +71,6 @@ class Option:
         return PREFIX + self.name.upper()
 
 
-# ---- parsers ---------------------------------------------------------------------------------------
 def parse_listen(text: str) -> Address:
     """Parses 'host:port', or ':port' for all addresses. IPv6 hosts are in brackets."""
     match = re.fullmatch(r"(?:\[([0-9a-fA-F:.]+)\]|([^:\[\]\s]*)):(\d{1,5})", text)

@@ -83,7 +83,6 @@ class Migrations:
         self._below = below
         self._clock = clock
 
-    # ---- planning and starting ------------------------------------------------------------------
     async def source_buckets(self, target: str) -> tuple[str, ...]:
         source = self._sources.named(target)
         names: list[str] = []
@@ -200,7 +199,6 @@ class Migrations:
             return there
         return job
 
-    # ---- running migrations ---------------------------------------------------------------------
     async def migrations(self, *, deadline: float) -> tuple[models.Migration, ...]:
         names = await self._job_store.buckets(deadline=deadline)
         found = [await self._job_store.read(name, deadline=deadline) for name in names]

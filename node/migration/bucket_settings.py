@@ -172,7 +172,6 @@ async def _quota(source: Source) -> str:
     return answer.body.decode() if answer.status == 200 and is_set else ""
 
 
-# ---- comparing -----------------------------------------------------------------------------------------
 def differences(wanted: SettingsDraft, here: Mapping[str, str]) -> list[Loss]:
     """Returns the settings in which the bucket here differs from the source, including those that are lost."""
     found = list(wanted.losses)

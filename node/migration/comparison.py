@@ -66,7 +66,6 @@ def _has_class(there: Record, here: Record) -> bool:
     return theirs == ours or ours not in (STANDARD, _REDUCED)
 
 
-# ---- retention and legal hold --------------------------------------------------------------------------
 def same_protection(first: Protection, second: Protection, now_s: float) -> bool:
     """Servers differ in the precision of dates, and in whether they report a retention that has ended."""
 

@@ -71,7 +71,6 @@ class JobStore:
     async def forget(self, bucket: str, *, deadline: float) -> None:
         await self._documents.delete(_JOBS + bucket, expected=None, deadline=deadline)
 
-    # ---- what clients deleted -------------------------------------------------------------------
     async def note_deleted(self, bucket: str, key: str, mark: str, *, deadline: float) -> None:
         name = f"{_DELETED}{bucket}/{key}\0{mark}"
         await self._documents.write(name, b"-", expected=None, deadline=deadline)

@@ -63,7 +63,6 @@ class TaskRunner:
             await self._work[job.task](job, source, diff, outcome)
         return outcome
 
-    # ---- copying --------------------------------------------------------------------------------
     async def _copy(self, job: Job, source: Source, diff: KeyDiff, outcome: Outcome) -> None:
         """Copies the newest version first, so that clients get the right one soonest.
 
@@ -129,7 +128,6 @@ class TaskRunner:
             deadline=self._deadline(),
         )
 
-    # ---- repairing ------------------------------------------------------------------------------
     async def _repair(self, job: Job, source: Source, diff: KeyDiff, outcome: Outcome) -> None:
         """Copies what is missing, and corrects the copies that differ from the source."""
         await self._copy(job, source, diff, outcome)

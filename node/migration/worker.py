@@ -175,7 +175,6 @@ class MigrationWorker:
         except HoldfastError as error:  # the next failure tries to record it again
             self._log.warning("migration state write failed", reason=reason_of(error))
 
-    # ---- ranges of keys -------------------------------------------------------------------------
     async def _take(self, job: Job, source: Source) -> KeyRange | None:
         """Claims an abandoned range, or else the next keys of the listing."""
         me, alive = self._cluster.me, {self._cluster.me, *self._cluster.membership.alive()}

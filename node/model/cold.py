@@ -62,7 +62,6 @@ def own_headers(record: Record) -> dict[str, str]:
     return {n: v for n, v in record.headers.items() if n not in (CLASS_HEADER, RESTORE_HEADER)}
 
 
-# ---- changes of a record --------------------------------------------------------------------------------
 def transitioned(record: Record, name: str, place: ColdLocation) -> Record:
     """Returns the record after its transition to `place`, in the storage class `name`."""
     system = {**record.system, _LOCATION: base64.b64encode(_encode(place)).decode()}

@@ -49,7 +49,6 @@ class Inventory:
         return now > last
 
 
-# ---- the documents -----------------------------------------------------------------------------------
 def documents_of(settings: Mapping[str, str]) -> dict[str, str]:
     """Returns the XML of a bucket's configurations, keyed and sorted by id."""
     text = settings.get(INVENTORY)

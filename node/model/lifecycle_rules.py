@@ -119,7 +119,6 @@ def class_due(
     return max(due, default=(0, ""))[1]
 
 
-# ---- the document ------------------------------------------------------------------------------------
 @lru_cache(maxsize=256)
 def rules_of(text: str) -> tuple[Rule, ...]:
     """Returns the enabled rules of a stored configuration, which was validated when it was written."""

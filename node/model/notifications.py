@@ -116,7 +116,6 @@ class Event(msgspec.Struct, frozen=True, array_like=True):
         return f'{{"Records":[{self.record}]}}'.encode()
 
 
-# ---- the document ------------------------------------------------------------------------------------
 @lru_cache(maxsize=256)
 def rules_of(text: str) -> tuple[Rule, ...]:
     """Parses a stored configuration, which was validated when it was written."""
@@ -160,7 +159,6 @@ def _rule(element: Element) -> Rule:
     return Rule(rule_id=child_text(element, "Id"), target=queue[1], events=events, **ends)
 
 
-# ---- events ------------------------------------------------------------------------------------------
 def removal_event(gone: Record, version: str = "") -> str:
     """Returns the event name of a delete. `gone` is the result of ObjectStore.delete for the requested `version`."""
     marked = gone.kind == Kind.MARKER and not version

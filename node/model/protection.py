@@ -118,7 +118,6 @@ def default_retention(settings: Mapping[str, str]) -> DefaultRetention | None:
     return DefaultRetention(mode=Mode(mode), count=int(count), unit=unit)
 
 
-# ---- what a version is written with ------------------------------------------------------------------
 def protection_annotations(protection: Protection) -> dict[str, str]:
     """Returns the annotations for the record of a new version or an upload."""
     return {_SYSTEM: str(protection)} if protection else {}

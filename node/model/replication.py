@@ -88,7 +88,6 @@ class Rule:
         return self.kms or record.system.get(METHOD) != Method.KMS
 
 
-# ---- the document ------------------------------------------------------------------------------------
 @lru_cache(maxsize=256)
 def rules_of(text: str) -> tuple[Rule, ...]:
     """Returns the enabled rules of a stored configuration, highest priority first."""
@@ -212,7 +211,6 @@ def _request(message: str) -> CodedError:
     return CodedError("InvalidRequest", message)
 
 
-# ---- the status of a version -------------------------------------------------------------------
 def destinations(settings: Mapping[str, str], key: str, record: Record) -> list[str]:
     """Returns the destinations of a version. For each, the matching rule with the highest priority decides."""
     if REPLICATION not in settings or record.system.get(METHOD) == Method.CUSTOMER:
@@ -273,7 +271,6 @@ NOT_REPLICATED = ""
 LOCAL_ONLY = {REPLICATION: NOT_REPLICATED}
 
 
-# ---- replicas ----------------------------------------------------------------------------------------
 @dataclass(frozen=True, slots=True)
 class Replica:
     """The id and time that a version keeps from its source.

@@ -133,7 +133,6 @@ class ColdStorage:
     def _deadline(self) -> float:
         return self._clock.monotonic() + COLD_DEADLINE_S
 
-    # ---- transitions ----------------------------------------------------------------------------
     async def move(self, bucket: str, key: str, version: str, storage_class: str) -> bool:
         """Returns whether the data was moved. Small and very large objects, and cold ones, stay as they are.
 
@@ -199,7 +198,6 @@ class ColdStorage:
 
         return open_local
 
-    # ---- sweeping the targets -------------------------------------------------------------------
     async def run_once(self) -> None:
         """The node in charge checks the targets every few minutes, and sweeps them at least once a day."""
         now = self._clock.monotonic()
@@ -357,7 +355,6 @@ class ColdStorage:
                 raise
             await self._transfer.upload(open_local, record, place, digests)
 
-    # ---- documents ------------------------------------------------------------------------------
     async def _write(self, name: str, value: msgspec.Struct) -> None:
         data = msgspec.json.encode(value)
         await self._documents.write(name, data, expected=None, deadline=self._deadline())

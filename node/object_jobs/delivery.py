@@ -237,7 +237,6 @@ class Delivery:
         now_s = self._clock.now()
         self._observer.oldest_event(max((now_s - event.time_s for event in left), default=0.0))
 
-    # ---- the outboxes ----------------------------------------------------------------------------
     async def held(self) -> list[Event]:
         """Returns all queued events, possibly with some that were just delivered. Works on any node."""
         found = await self._read_outboxes()
@@ -296,7 +295,6 @@ class Delivery:
     def _deadline(self) -> float:
         return self._clock.monotonic() + EVENTS_DEADLINE_S
 
-    # ---- sending ---------------------------------------------------------------------------------
     def _lanes(self, events: list[Event], before: frozenset[Name]) -> dict[Lane, list[Event]]:
         """Returns each key's sendable events in order, up to the last one that the previous poll also found."""
         lanes: dict[Lane, list[Event]] = defaultdict(list)

@@ -220,7 +220,6 @@ class InventoryJob:
                     await self._discard(report)
                     await self._documents.delete(name, expected=None, deadline=self._deadline())
 
-    # ---- one report ------------------------------------------------------------------------------
     async def _read(self, name: str) -> tuple[Report, int]:
         """Returns the report and the version of its document."""
         document = await self._documents.read(name, deadline=self._deadline())
@@ -318,7 +317,6 @@ class InventoryJob:
                     bucket, key, version=public_id(there), deadline=self._deadline()
                 )
 
-    # ---- rows ------------------------------------------------------------------------------------
     async def _build_file(self, task: _Task, report: Report, until: float) -> tuple[_File, Report]:
         """Adds rows until the file is full or the time is up. Returns the file and the advanced report."""
         file, source, inventory = _File(), task.info.name, task.inventory

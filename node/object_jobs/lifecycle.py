@@ -219,7 +219,6 @@ class Lifecycle:
         document = await self._documents.read(_NAME, deadline=self._deadline())
         return msgspec.json.decode(document.data, type=Progress) if document else Progress()
 
-    # ---- one bucket ------------------------------------------------------------------------------
     async def _scan_bucket(
         self, info: BucketInfo, place: LifecycleCursor, until: float
     ) -> LifecycleCursor:

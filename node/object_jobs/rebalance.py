@@ -162,7 +162,6 @@ class Rebalancer:
                 self._log.warning("rebalancing blocked", error=str(error))
             self.status.problem = str(error)
 
-    # ---- heartbeat state ---------------------------------------------------------------------------
     def publish(self) -> dict[str, int]:
         """Returns the fields for this node's heartbeats."""
         known = self._cluster.topology.revision
@@ -203,7 +202,6 @@ class Rebalancer:
             for view in self._cluster.views
         )
 
-    # ---- one set -----------------------------------------------------------------------------------
     async def _work(self, view: SetView, state: _SetState, until: float) -> None:
         if await self._clear_due(view, state, until):
             return  # a scan would find tombstones that are not yet marked as committed
@@ -374,7 +372,6 @@ class Rebalancer:
             deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
         )
 
-    # ---- where keys belong -------------------------------------------------------------------------
     def _misplaced(self, view: SetView, key: bytes) -> bool:
         placed_by = self._placed_by(records.split_catalog_key(key))
         return placed_by is not None and self._cluster.view(*placed_by).index != view.index
