@@ -393,7 +393,7 @@ class MemoryDrive:
                     0,
                     0,
                     0.001,
-                    filling=catalog.rebuilding,
+                    rebuilding=catalog.rebuilding,
                     scrub=catalog.scrub,
                     counted_s=catalog.tallies.counted_s,
                 )
